@@ -68,9 +68,10 @@ pub(crate) fn put_in(
     Ok(count)
 }
 
-/// Adds the deletion of a value of so many pieces to a batch.
+/// Adds the deletion of a value to a batch. The last piece goes first, so that the number of pieces that
+/// a crash leaves says which they are.
 pub(crate) fn delete(batch: &mut Batch, key: &[u8], pieces: u16) {
-    for number in 0..pieces {
+    for number in (0..pieces).rev() {
         batch.delete(piece_key(key, number));
     }
 }
@@ -146,7 +147,8 @@ fn length(first: &mut Bytes) -> Option<usize> {
     (length <= BYTES_MAX).then_some(length)
 }
 
-fn piece_key(key: &[u8], number: u16) -> Vec<u8> {
+/// The key of a piece.
+pub(crate) fn piece_key(key: &[u8], number: u16) -> Vec<u8> {
     [key, &number.to_be_bytes()].concat()
 }
 

@@ -22,6 +22,7 @@ mod confirmations;
 pub mod disk;
 mod durability;
 pub mod error;
+mod executor;
 mod format;
 mod fragment;
 pub mod identity;

@@ -3,7 +3,7 @@
 //! Invariants: entries are applied in order, once; a view is published before any reply of its
 //! entries is sent, so that whoever has a reply finds its write. An entry that cannot be decoded is
 //! fatal: this replica would differ from the others. So is one of a level that is not known here. Must
-//! not know what a command means.
+//! not know what a command does.
 
 use std::{
     io,
@@ -14,9 +14,11 @@ use std::{
 use futures::{Stream, StreamExt};
 use openraft::{
     EntryPayload, OptionalSend,
-    storage::{ApplyResponder, EntryResponder, RaftStateMachine},
+    storage::{EntryResponder, RaftStateMachine},
 };
-use quorate_core::{Batch, LogIndex, Outcome, Stamp, State, Term, apply_request};
+use quorate_core::{
+    Batch, Command, KeyRange, Kind, LogIndex, Operation, Outcome, Stamp, State, Term, apply_request,
+};
 
 use crate::{
     checkpoint::{Checkpoint, CheckpointBuilder, Checkpoints},
@@ -27,25 +29,18 @@ use crate::{
     view::{Published, View},
 };
 
-/// Entries applied before a view is published, at most.
-const ENTRIES_PER_VIEW: usize = 256;
+/// Maximum number of keys in an entry that readers wait for: a few milliseconds of work.
+const BRIEF_KEYS_MAX: usize = 512;
 
 /// The replicated state, for openraft.
 pub struct StateMachine {
-    state: State,
     last: Option<LogId>,
-    membership: StoredMembership,
-    installs: u64,
-    /// What was committed when it was opened: applied again before anybody reads.
-    committed: u64,
+    /// Holds the state. Another handle of it here would make every change copy what it touches.
     published: Arc<Published>,
     checkpoints: Checkpoints,
     log: Arc<Shared>,
     metrics: Arc<Metrics>,
 }
-
-/// A reply that waits for its view.
-type Waiting = (ApplyResponder<TypeConfig>, Outcomes);
 
 impl StateMachine {
     pub(crate) fn new(
@@ -55,21 +50,9 @@ impl StateMachine {
         log: Arc<Shared>,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let (last, membership) = (meta.last_log_id, meta.last_membership);
         log.know_level(state.level());
-        let committed = log.view().committed_in_log().map_or(0, |committed| committed.index());
-        let published = Arc::new(Published::new(view(&state, last, &membership, 0)));
-        Self {
-            state,
-            last,
-            membership,
-            installs: 0,
-            committed,
-            published,
-            checkpoints,
-            log,
-            metrics,
-        }
+        let published = Arc::new(Published::new(view(state, &meta, 0)));
+        Self { last: meta.last_log_id, published, checkpoints, log, metrics }
     }
 
     /// Where the newest view is found.
@@ -84,57 +67,75 @@ impl StateMachine {
         &self.checkpoints
     }
 
+    /// Applies an entry and publishes the view after it.
     fn apply_entry(&mut self, entry: Entry) -> io::Result<Outcomes> {
         let index = LogIndex(entry.log_id.index());
         let term = Term(entry.log_id.committed_leader_id().term);
-        let outcomes = match entry.payload {
-            EntryPayload::Blank => Vec::new(),
-            EntryPayload::Membership(membership) => {
-                self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                Vec::new()
+        let batch = self.decode(&entry)?;
+        let apply = |view: &mut View| {
+            (view.index, view.term) = (index, term);
+            if let EntryPayload::Membership(membership) = entry.payload {
+                view.membership = StoredMembership::new(Some(entry.log_id), membership);
             }
-            EntryPayload::Normal(proposal) => match proposal.decode_at(self.checkpoints.known()) {
-                Ok(batch) => self.apply_batch(term, &batch),
-                Err(error) => {
-                    let fatal =
-                        Fatal(format!("storage failed: entry {index} of term {term}: {error}"));
-                    self.log.fail(&fatal);
-                    return Err(fatal.into());
-                }
-            },
+            let outcomes =
+                batch.as_ref().map(|batch| self.apply_batch(&mut view.state, term, batch));
+            self.published.mark(index, &view.state);
+            self.log.know_level(view.state.level());
+            outcomes.unwrap_or_default()
+        };
+        let outcomes = match batch.as_ref().is_some_and(is_brief) {
+            true => self.published.change_in_place(apply),
+            false => self.published.change_copy(apply),
         };
         self.last = Some(entry.log_id);
-        self.published.mark(index, &self.state);
         Ok(Outcomes { term, index, outcomes })
     }
 
-    fn apply_batch(&mut self, term: Term, batch: &Batch) -> Vec<Outcome> {
-        let at = Stamp { time_ms: batch.time_ms, term };
-        self.metrics.commands.fetch_add(batch.requests.len() as u64, Ordering::Relaxed);
-        let requests = batch.requests.iter();
-        requests.map(|request| apply_request(&mut self.state, at, request).outcome).collect()
+    /// The commands of an entry, if it is one that has commands.
+    fn decode(&self, entry: &Entry) -> io::Result<Option<Batch>> {
+        let EntryPayload::Normal(proposal) = &entry.payload else { return Ok(None) };
+        proposal.decode_at(self.checkpoints.known()).map(Some).map_err(|error| {
+            let (index, term) = (entry.log_id.index(), entry.log_id.committed_leader_id().term);
+            let fatal = Fatal(format!("storage failed: entry {index} of term {term}: {error}"));
+            self.log.fail(&fatal);
+            fatal.into()
+        })
     }
 
-    /// Publishes a view, then answers. While what was committed before is applied again, nobody waits, and a view would
-    /// only have the next entries copy what they change.
-    fn publish(&mut self, waiting: &mut Vec<Waiting>) {
-        self.log.know_level(self.state.level());
-        if waiting.is_empty() && self.last.is_some_and(|last| last.index() < self.committed) {
-            return;
-        }
-        self.published.publish(view(&self.state, self.last, &self.membership, self.installs));
-        for (responder, outcomes) in waiting.drain(..) {
-            responder.send(outcomes);
-        }
+    fn apply_batch(&self, state: &mut State, term: Term, batch: &Batch) -> Vec<Outcome> {
+        let at = Stamp { time_ms: batch.time_ms, term };
+        self.metrics.commands.fetch_add(batch.requests.len() as u64, Ordering::Relaxed);
+        batch.requests.iter().map(|request| apply_request(state, at, request).outcome).collect()
     }
 }
 
-fn view(state: &State, last: Option<LogId>, membership: &StoredMembership, installs: u64) -> View {
+/// Whether readers can wait while a batch is applied.
+fn is_brief(batch: &Batch) -> bool {
+    let keys = batch.requests.iter().map(|request| single_keys(&request.command));
+    keys.sum::<Option<usize>>().is_some_and(|keys| keys <= BRIEF_KEYS_MAX)
+}
+
+/// How many keys a command touches at most. None: that depends on the state.
+fn single_keys(command: &Command) -> Option<usize> {
+    let Command::Transaction(transaction) = command else { return None };
+    let is_single =
+        |range: &KeyRange| matches!(range, KeyRange::Single(key) if key.kind == Kind::Entry);
+    let tests = transaction.preconditions.iter().map(|condition| is_single(&condition.target));
+    let operations = transaction.success.iter().chain(&transaction.failure).map(|it| match it {
+        Operation::Put { key, .. } => key.kind == Kind::Entry,
+        Operation::Get { range, .. } | Operation::Delete { range, .. } => is_single(range),
+    });
+    tests.chain(operations).map(|is_single| is_single.then_some(1)).sum()
+}
+
+/// The view of a checkpoint's state.
+fn view(state: State, meta: &SnapshotMeta, installs: u64) -> View {
+    let last = meta.last_log_id;
     View {
-        state: state.clone(),
+        state,
         index: LogIndex(last.map_or(0, |last| last.index())),
         term: Term(last.map_or(0, |last| last.committed_leader_id().term)),
-        membership: membership.clone(),
+        membership: meta.last_membership.clone(),
         installs,
     }
 }
@@ -144,7 +145,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = CheckpointBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        Ok((self.last, self.membership.clone()))
+        Ok((self.last, self.published.load().membership.clone()))
     }
 
     async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
@@ -152,25 +153,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         let began = Instant::now();
-        let mut waiting = Vec::new();
-        let mut unpublished = 0;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let outcomes = self.apply_entry(entry)?;
-            waiting.extend(responder.map(|responder| (responder, outcomes)));
-            unpublished += 1;
-            if unpublished == ENTRIES_PER_VIEW {
-                self.publish(&mut waiting);
-                unpublished = 0;
+            if let Some(responder) = responder {
+                responder.send(outcomes);
             }
         }
-        self.publish(&mut waiting);
         self.metrics.apply.observe(began.elapsed());
         Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> CheckpointBuilder {
-        let (state, membership) = (self.state.clone(), self.membership.clone());
+        let View { state, membership, .. } = View::clone(&self.published.load());
         CheckpointBuilder::new(self.checkpoints.clone(), state, self.last, membership)
     }
 
@@ -184,21 +179,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         let identity = snapshot.summary().identity;
-        if identity != self.state.identity() {
+        if identity != self.published.load().state.identity() {
             let cluster = identity.cluster_id;
             let message = format!("the checkpoint is of another cluster: {cluster}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         let installed = self.checkpoints.install(snapshot).await;
-        self.state = installed.inspect_err(|error| {
+        let state = installed.inspect_err(|error| {
             self.log.fail_unless_closing("installing a checkpoint", error);
         })?;
         self.last = meta.last_log_id;
-        self.membership = meta.last_membership.clone();
-        (self.installs, self.committed) = (self.installs + 1, 0);
         self.published.forget_marks();
         self.metrics.installs.fetch_add(1, Ordering::Relaxed);
-        self.publish(&mut Vec::new());
+        let installs = self.published.load().installs + 1;
+        self.published.publish(view(state, meta, installs));
         Ok(())
     }
 

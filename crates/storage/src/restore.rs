@@ -25,9 +25,10 @@ use crate::{
     checkpoint::Frozen,
     disk::Disk,
     error::{CheckpointError, OpenError},
+    executor::Executor,
     identity::NodeIdentity,
     raft_types::{LogId, MemberAddress, Membership, StoredMembership, Vote},
-    storage::{Executor, Options, Started, Storage},
+    storage::{Options, Started, Storage},
 };
 
 /// The entry that the checkpoint stands for.

@@ -17,14 +17,16 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_core::{Identity, Level, State};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
+pub use crate::executor::Executor;
 use crate::{
     checkpoint::{Checkpoints, Generations},
     confirmations::{self, Confirmations},
     disk::{Database, Disk},
     durability::Keeper,
     error::{CheckpointError, Fatal, OpenError},
+    executor::{both, run},
     format::{seal, unseal},
     identity::{self, NodeIdentity},
     journal::JOURNAL_BYTES,
@@ -38,16 +40,6 @@ use crate::{
 const LOG: &str = "log";
 const STATE: &str = "state";
 const REMOVAL: &str = "removal";
-
-/// Where blocking work runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Executor {
-    /// Barriers on a thread of their own, checkpoints on tokio's blocking threads.
-    Threads,
-    /// All in tasks of the current tokio runtime, without a thread: for simulation, with a
-    /// [`crate::MemoryDisk`].
-    Tasks,
-}
 
 /// Sizes. The defaults are what was measured with.
 #[derive(Debug, Clone)]
@@ -97,57 +89,6 @@ impl Default for Options {
             simulated_barrier: SimulatedBarrier::default(),
         }
     }
-}
-
-/// Runs blocking work where the executor says.
-pub(crate) async fn run<T: Send + 'static>(
-    executor: Executor,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> io::Result<T> {
-    match executor {
-        Executor::Tasks => Ok(work()),
-        Executor::Threads => tokio::task::spawn_blocking(work).await.map_err(io::Error::other),
-    }
-}
-
-/// Does both, beside each other where the executor allows it.
-fn both<A: Send, B>(
-    executor: Executor,
-    one: impl FnOnce() -> A + Send,
-    other: impl FnOnce() -> B,
-) -> (A, B) {
-    if executor == Executor::Tasks {
-        return (one(), other());
-    }
-    thread::scope(|scope| {
-        let one = scope.spawn(one);
-        let other = other();
-        (one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), other)
-    })
-}
-
-/// How far long work gives way to writes: the niceness of its thread.
-const NICENESS: i32 = 10;
-
-/// Runs long work where the executor says, on what writes leave of the processor.
-pub(crate) async fn run_aside<T: Send + 'static>(
-    executor: Executor,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> io::Result<T> {
-    if executor == Executor::Tasks {
-        return Ok(work());
-    }
-    let (done, result) = oneshot::channel();
-    // A thread of its own: only root may take a niceness back.
-    thread::Builder::new().name("quorate-state".into()).spawn(move || {
-        let thread = rustix::thread::gettid();
-        if let Err(error) = rustix::process::setpriority_process(Some(thread), NICENESS) {
-            tracing::debug!(%error, "long work does not give way");
-        }
-        // Nobody waits any more when the receiver is gone.
-        drop(done.send(work()));
-    })?;
-    result.await.map_err(|_| io::Error::other("the thread panicked"))
 }
 
 /// An open disk. A clone is another handle of the same.
@@ -221,8 +162,7 @@ impl Storage {
     ) -> Result<Self, OpenError> {
         check_parts(&disk)?;
         // The lock first: whoever still holds it may write to everything that is read after.
-        // One after the other: of two processes that start at once, each could get one.
-        let (log, state) = (disk.open(LOG)?, disk.open(STATE)?);
+        let [log, state] = disk.open_both([LOG, STATE])?;
         let identity = identity::read(&*disk)?;
         let removal = read_removal(&*disk)?;
         let mut keeper = Keeper::open(disk.clone())?;

@@ -1,18 +1,18 @@
 //! The newest applied state, published for readers.
 //!
 //! Invariant: views are published in log order; a reader that was told of an index finds a view
-//! at least as new.
+//! at least as new; a view that somebody holds never changes.
 
 use std::{collections::VecDeque, sync::Arc};
 
-use arc_swap::ArcSwap;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use quorate_core::{LogIndex, Revision, State, StateHash, Term};
 use tokio::sync::watch;
 
 use crate::raft_types::StoredMembership;
 
-/// A state with its position in the log. Held as long as one likes: it never blocks apply.
+/// A state with its position in the log. Held as long as one likes: it never blocks apply, which
+/// copies what it changes instead. So a task that looks at every view drops it before it waits.
 #[derive(Debug, Clone)]
 pub struct View {
     /// The state.
@@ -56,7 +56,7 @@ impl Mark {
 /// Where the newest view is found. A clone of the `Arc` is the handle.
 #[derive(Debug)]
 pub struct Published {
-    view: ArcSwap<View>,
+    view: RwLock<Arc<View>>,
     applied: watch::Sender<LogIndex>,
     marks: Mutex<VecDeque<Mark>>,
 }
@@ -66,13 +66,13 @@ impl Published {
     #[must_use]
     pub fn new(view: View) -> Self {
         let applied = watch::Sender::new(view.index);
-        Self { view: ArcSwap::from_pointee(view), applied, marks: Mutex::default() }
+        Self { view: RwLock::new(Arc::new(view)), applied, marks: Mutex::default() }
     }
 
     /// The newest view.
     #[must_use]
     pub fn load(&self) -> Arc<View> {
-        self.view.load_full()
+        self.view.read().clone()
     }
 
     /// Tells of the index of every newest view, newest only.
@@ -84,8 +84,28 @@ impl Published {
     /// Publishes a newer view.
     pub fn publish(&self, view: View) {
         let index = view.index;
-        self.view.store(Arc::new(view));
+        // Freed when readers can go on.
+        let _older = std::mem::replace(&mut *self.view.write(), Arc::new(view));
         self.applied.send_replace(index);
+    }
+
+    /// Publishes a changed copy of the newest view. Readers get the older one meanwhile.
+    pub(crate) fn change_copy<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
+        let mut view = View::clone(&self.load());
+        let result = change(&mut view);
+        self.publish(view);
+        result
+    }
+
+    /// Changes the newest view while readers wait. That copies only those parts of the state that
+    /// somebody still holds, which makes small changes of a large state several times cheaper.
+    pub(crate) fn change_in_place<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
+        let mut view = self.view.write();
+        let result = change(Arc::make_mut(&mut view));
+        let index = view.index;
+        drop(view);
+        self.applied.send_replace(index);
+        result
     }
 
     /// Keeps what the state is after this entry, when it is one of those after which that is kept.
@@ -100,7 +120,7 @@ impl Published {
         marks.push_back(Mark::of(index, state));
     }
 
-    /// The state was replaced: what it was before is not what it became of.
+    /// Forgets all marks: the new state did not evolve from the old one.
     pub fn forget_marks(&self) {
         self.marks.lock().clear();
     }

@@ -6,24 +6,27 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::timeout};
 use tonic::transport::Channel;
 
 use crate::{
     Load, Measured,
+    call::{Store, is_serving},
     connection::connect,
-    etcd::{DeleteRangeRequest, PutRequest, RangeRequest, kv_client::KvClient},
+    etcd::{DeleteRangeRequest, kv_client::KvClient},
     payload::{Payload, all_keys, key},
 };
 
 /// The longest latency that is told apart: a minute.
 const LATENCY_US_MAX: u64 = 60_000_000;
+/// Scatters requests over the keys, as in `quorate bench`.
+const KEY_STEP: u64 = 2_654_435_761;
 
 /// What one client did.
 #[derive(Debug)]
@@ -38,6 +41,7 @@ pub(crate) struct Done {
 enum Request {
     Put,
     Get,
+    Empty,
 }
 
 /// Measures writes. Every reply must have a revision of its own.
@@ -49,7 +53,7 @@ pub(crate) async fn put(load: &Load) -> Result<Measured> {
     let seconds = start.elapsed().as_secs_f64();
     let revisions: BTreeSet<i64> = done.writes.iter().map(|write| write.0).collect();
     done.errors += load.total.saturating_sub(revisions.len() as u64 + done.errors);
-    clean(&channels[0]).await?;
+    clean(load, &channels[0]).await?;
     Ok(measured("put", load, done, seconds))
 }
 
@@ -61,8 +65,17 @@ pub(crate) async fn get(load: &Load) -> Result<Measured> {
     let start = Instant::now();
     let done = run(load, &channels, Request::Get, load.total).await?;
     let seconds = start.elapsed().as_secs_f64();
-    clean(&channels[0]).await?;
+    clean(load, &channels[0]).await?;
     Ok(measured("get", load, done, seconds))
+}
+
+/// Measures what a call costs by itself.
+pub(crate) async fn empty(load: &Load) -> Result<Measured> {
+    let channels = connect(load).await?;
+    run(load, &channels, Request::Empty, load.warmup()).await?;
+    let start = Instant::now();
+    let done = run(load, &channels, Request::Empty, load.total).await?;
+    Ok(measured("empty", load, done, start.elapsed().as_secs_f64()))
 }
 
 /// Writes `total` values; the number of a write is its sequence.
@@ -70,8 +83,11 @@ pub(crate) async fn writes(load: &Load, channels: &[Channel], total: u64) -> Res
     run(load, channels, Request::Put, total).await
 }
 
-/// Deletes all keys.
-pub(crate) async fn clean(channel: &Channel) -> Result<()> {
+/// Deletes all keys, unless they are to be kept.
+pub(crate) async fn clean(load: &Load, channel: &Channel) -> Result<()> {
+    if load.keep {
+        return Ok(());
+    }
     let (key, range_end) = all_keys();
     KvClient::new(channel.clone()).delete_range(DeleteRangeRequest { key, range_end }).await?;
     Ok(())
@@ -94,7 +110,11 @@ async fn run(load: &Load, channels: &[Channel], request: Request, total: u64) ->
     let mut clients = JoinSet::new();
     for number in 0..load.clients as usize {
         let client = Client {
-            kv: KvClient::new(channels[number % channels.len()].clone()),
+            store: if load.quorate { Store::Quorate } else { Store::Etcd },
+            channels: channels.to_vec(),
+            turn: number,
+            retry: load.retry_ms.map(Duration::from_millis),
+            key_set: load.key_set.clone(),
             payload: Payload::new(load.value_size),
             keys: u64::from(load.keys),
         };
@@ -118,7 +138,12 @@ impl Done {
 }
 
 struct Client {
-    kv: KvClient<Channel>,
+    store: Store,
+    channels: Vec<Channel>,
+    /// Which connection it uses.
+    turn: usize,
+    retry: Option<Duration>,
+    key_set: String,
     payload: Payload,
     keys: u64,
 }
@@ -131,11 +156,12 @@ impl Client {
             if sequence >= total {
                 return Ok(done);
             }
-            let key = key(sequence % self.keys);
+            let key = key(&self.key_set, sequence % self.keys * KEY_STEP % self.keys);
             let start = Instant::now();
             let right = match request {
                 Request::Put => self.put(key, sequence, &mut done.writes).await,
                 Request::Get => self.get(key, sequence % self.keys).await,
+                Request::Empty => is_serving(self.channel()).await,
             };
             let took = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
             done.latency_us.saturating_record(took);
@@ -143,22 +169,27 @@ impl Client {
         }
     }
 
-    async fn put(&mut self, key: Bytes, sequence: u64, writes: &mut Vec<(i64, u64)>) -> bool {
-        let value = self.payload.value(sequence);
-        let answer = self.kv.put(PutRequest { key, value }).await;
-        let header = answer.ok().and_then(|answer| answer.into_inner().header);
-        let revision = header.map_or(0, |header| header.revision);
-        writes.push((revision, sequence));
-        revision > 0
+    fn channel(&self) -> Channel {
+        self.channels[self.turn % self.channels.len()].clone()
     }
 
-    /// Before the reads, the n-th key was written with sequence n.
+    async fn put(&mut self, key: Bytes, sequence: u64, writes: &mut Vec<(i64, u64)>) -> bool {
+        let until = Instant::now() + Duration::from_micros(LATENCY_US_MAX);
+        let revision = loop {
+            let put = self.store.put(self.channel(), key.clone(), self.payload.value(sequence));
+            let Some(retry) = self.retry else { break put.await };
+            match timeout(retry, put).await.ok().flatten() {
+                None if Instant::now() < until => self.turn += 1,
+                revision => break revision,
+            }
+        };
+        writes.extend(revision.map(|revision| (revision, sequence)));
+        revision.is_some()
+    }
+
+    /// Before the reads, the key of sequence n was written with that sequence.
     async fn get(&mut self, key: Bytes, sequence: u64) -> bool {
-        let request = RangeRequest { key: key.clone(), range_end: Bytes::new() };
-        let answer = self.kv.range(request).await.map(tonic::Response::into_inner);
-        answer.is_ok_and(|answer| match &answer.kvs[..] {
-            [kv] => kv.key == key && self.payload.sequence(&kv.value) == Some(sequence),
-            _ => false,
-        })
+        let value = self.store.get(self.channel(), key).await;
+        value.is_some_and(|value| self.payload.sequence(&value) == Some(sequence))
     }
 }

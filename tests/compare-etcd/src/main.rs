@@ -2,8 +2,9 @@
 //! clients and connections, the same values, every reply checked. The last line of the output is
 //! one JSON object with the fields of `quorate bench`.
 //!
-//! `put` and `get` are in `load`, `watch` in `watch`; `payload` makes and recognises values.
+//! `load` and `watch` measure; `call` makes the requests; `payload` makes and recognises values.
 
+mod call;
 mod connection;
 mod load;
 mod payload;
@@ -41,6 +42,8 @@ enum Operation {
     Get(Load),
     /// Measure deliveries of changes to many watchers
     Watch(Load),
+    /// Measure calls that do nothing: health checks
+    Empty(Load),
 }
 
 /// The load, with the flags and defaults of `quorate bench`.
@@ -64,6 +67,18 @@ struct Load {
     /// How many different keys
     #[arg(long, default_value_t = 1_000)]
     keys: u32,
+    /// Use the keys below bench/NAME/
+    #[arg(long, value_name = "NAME", default_value = "keys")]
+    key_set: String,
+    /// Do not delete the keys at the end
+    #[arg(long)]
+    keep: bool,
+    /// Send a write again, on the next connection, when it fails or has no answer after this time
+    #[arg(long)]
+    retry_ms: Option<u64>,
+    /// Put and get on Quorate instead, in single calls as a generated client makes them
+    #[arg(long, requires = "keep")]
+    quorate: bool,
     /// Bytes per value
     #[arg(long, default_value_t = 256)]
     value_size: usize,
@@ -115,6 +130,7 @@ impl Measured {
             "ops_per_second": per_second(self.total),
             "p50_us": self.latency_us.value_at_quantile(0.5),
             "p99_us": self.latency_us.value_at_quantile(0.99),
+            "max_us": self.latency_us.max(),
         });
         if let Some(deliveries) = self.deliveries {
             line["deliveries_per_second"] = json!(per_second(deliveries));
@@ -128,6 +144,7 @@ async fn main() -> Result<ExitCode> {
     let measured = match Arguments::parse().operation {
         Operation::Put(load) => load::put(&load).await?,
         Operation::Get(load) => load::get(&load).await?,
+        Operation::Empty(load) => load::empty(&load).await?,
         Operation::Watch(load) => watch::watch(&load).await?,
     };
     say(&measured.json().to_string());

@@ -28,9 +28,9 @@ impl Payload {
     }
 }
 
-/// The n-th key.
-pub(crate) fn key(number: u64) -> Bytes {
-    format!("bench/{number:012}").into()
+/// The n-th key of a set.
+pub(crate) fn key(set: &str, number: u64) -> Bytes {
+    format!("bench/{set}/{number:07}").into()
 }
 
 /// The range that holds all keys.

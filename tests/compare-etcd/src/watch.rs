@@ -44,7 +44,7 @@ pub(crate) async fn watch(load: &Load) -> Result<Measured> {
     for story in stories {
         errors += u64::from(story? != done.writes);
     }
-    clean(&channels[0]).await?;
+    clean(load, &channels[0]).await?;
     done.errors = errors;
     let deliveries = Some(load.total * u64::from(load.watchers));
     Ok(Measured { deliveries, ..measured("watch", load, done, seconds) })

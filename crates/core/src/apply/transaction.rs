@@ -13,7 +13,7 @@ use crate::{
     command::{Guard, Operation, Precondition, Test, Transaction},
     key::{Key, KeyRange},
     mutation::{Mutation, planted},
-    record::{Record, Versioned},
+    record::{Entry, Record, Versioned},
     rejection::Rejection,
     reply::{KeyedRecord, OperationReply, TransactionReply},
     setting::Settings,
@@ -140,7 +140,7 @@ fn execute(
             if let Some(previous) = &previous {
                 meter.reply(path, key, previous)?;
             }
-            draft.put(key, record.clone());
+            draft.put(key, stored(record));
             Ok(OperationReply::Put { previous })
         }
         Operation::Delete { range, return_previous } => {
@@ -155,6 +155,17 @@ fn execute(
             let previous = if *return_previous { previous } else { Vec::new() };
             Ok(OperationReply::Delete { deleted, previous })
         }
+    }
+}
+
+/// A record as the state keeps it. A small value is copied: sharing it would take 32 bytes more for good.
+fn stored(record: &Record) -> Record {
+    const COPIED_BYTES_MAX: usize = 1_024;
+    match record {
+        Record::Entry(Entry { value, session }) if value.len() <= COPIED_BYTES_MAX => {
+            Record::Entry(Entry { value: value.to_vec().into(), session: *session })
+        }
+        other => other.clone(),
     }
 }
 

@@ -32,7 +32,7 @@ pub(super) fn check(state: &State, report: &mut Report) {
     let mut in_use = Usage::default();
     let mut granted: BTreeMap<(Name, Option<Name>, Name), u128> = BTreeMap::new();
     let mut required = BTreeSet::new();
-    for (key, versioned) in state.records() {
+    for (key, versioned) in super::beside_entries(state) {
         in_use.note(key, None, Some(&versioned.value));
         match &versioned.value {
             Record::Pool(pool) => {

@@ -21,13 +21,13 @@ mod session;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::{collections::BTreeSet, fmt};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use crate::{
     event::Event,
     hash,
     id::Revision,
-    key::Key,
+    key::{Key, Kind},
     level::Level,
     record::{Record, Versioned},
     setting::{self, Settings},
@@ -85,6 +85,14 @@ impl Report {
     }
 }
 
+/// The records of all kinds but entries, of which there may be millions.
+fn beside_entries(state: &State) -> impl Iterator<Item = (&Key, &Arc<Versioned<Record>>)> {
+    Kind::ALL
+        .into_iter()
+        .filter(|kind| *kind != Kind::Entry)
+        .flat_map(|kind| state.records_of(kind))
+}
+
 fn check_records(state: &State, report: &mut Report) {
     let mut sum = 0_u64;
     let mut settings = Settings::default();
@@ -122,7 +130,8 @@ fn check_records(state: &State, report: &mut Report) {
 /// Records of internal kinds are kept apart, and no connection leads back to where it begins.
 fn is_canonical(key: &Key) -> bool {
     let loops = key.as_connection().is_some_and(|id| id.from == id.to);
-    !key.kind.is_internal() && !key.bytes.is_empty() && key.kind.has_id(&key.bytes) && !loops
+    let has_id = key.kind == Kind::Entry || key.kind.has_id(&key.bytes);
+    !key.kind.is_internal() && !key.bytes.is_empty() && has_id && !loops
 }
 
 fn check_history(state: &State, report: &mut Report) {

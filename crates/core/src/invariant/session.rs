@@ -61,7 +61,7 @@ pub(super) fn check(state: &State, report: &mut Report) {
 /// How many connections each partition has.
 fn connections_of(state: &State) -> BTreeMap<PartitionId, u64> {
     let mut counts = BTreeMap::new();
-    let keys = state.records.keys().filter(|key| key.kind == Kind::Connection);
+    let keys = state.records_of(Kind::Connection).map(|(key, _)| key);
     for end in keys.filter_map(Key::as_connection).flat_map(|id| id.ends()) {
         *counts.entry(end).or_default() += 1;
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use openraft::async_runtime::watch::WatchReceiver;
-use quorate_storage::Metrics;
+use quorate_storage::{LogId, Metrics};
 use tokio_util::sync::CancellationToken;
 
 use super::Raft;
@@ -25,7 +25,7 @@ pub(crate) async fn run(
     stop: CancellationToken,
 ) {
     let written = || metrics.entry_bytes.load(Ordering::Relaxed);
-    let mut at_last = written();
+    let mut due = Due { at_bytes: written(), upto: 0 };
     let mut seen = Seen::default();
     loop {
         tokio::select! {
@@ -34,21 +34,40 @@ pub(crate) async fn run(
             () = tokio::time::sleep(LOOK_EVERY) => {}
         }
         let now = written();
-        let last_index = raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
+        let (last_index, applied, covered) = {
+            let metrics = raft.metrics();
+            let log = metrics.borrow_watched();
+            let index = |id: Option<LogId>| id.map_or(0, |id| id.index());
+            (log.last_log_index.unwrap_or(0), index(log.last_applied), index(log.snapshot))
+        };
         if let Some(upto) = seen.add(now, last_index, bytes_max.saturating_mul(KEPT_FACTOR)) {
             tracing::debug!(upto, "asking to purge the log by bytes");
             if raft.trigger().purge_log(upto).await.is_err() {
                 return;
             }
         }
-        if now.saturating_sub(at_last) < bytes_max {
-            continue;
-        }
-        tracing::info!(bytes = now - at_last, "the log has grown: making a checkpoint");
-        at_last = now;
-        if raft.trigger().snapshot().await.is_err() {
+        if due.look(now, bytes_max, applied) > covered && raft.trigger().snapshot().await.is_err() {
             return;
         }
+    }
+}
+
+/// The checkpoint that became due last. It is asked for until it is there: openraft drops a request
+/// that comes while it builds an earlier one.
+struct Due {
+    at_bytes: u64,
+    upto: u64,
+}
+
+impl Due {
+    /// The log entry that a checkpoint must cover by now.
+    fn look(&mut self, written: u64, bytes_max: u64, applied: u64) -> u64 {
+        let bytes = written.saturating_sub(self.at_bytes);
+        if bytes >= bytes_max {
+            tracing::info!(bytes, "the log has grown: making a checkpoint");
+            *self = Self { at_bytes: written, upto: applied };
+        }
+        self.upto
     }
 }
 
@@ -77,6 +96,16 @@ impl Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_checkpoint_stays_due_when_nothing_more_is_written() {
+        let mut due = Due { at_bytes: 10, upto: 0 };
+        let looks = [(109, 1), (110, 2), (110, 2), (209, 3), (210, 4)];
+        assert_eq!(
+            looks.map(|(written, applied)| due.look(written, 100, applied)),
+            [0, 2, 2, 2, 4]
+        );
+    }
 
     #[test]
     fn what_is_older_than_the_kept_bytes_goes() {

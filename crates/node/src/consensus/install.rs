@@ -23,7 +23,7 @@ use super::wire;
 use crate::transport::{Peer, PeerError, PeerErrorKind};
 
 /// Sends a checkpoint and waits until it is installed, or until it stands still for `idle_max` and
-/// as long again as it has taken so far: the receiver puts it together at its end.
+/// as long again as it has taken so far: the receiver checks it at its end.
 pub(super) async fn send(
     peer: &dyn Peer,
     header: v1::PeerHeader,

@@ -38,8 +38,7 @@ impl Removal {
         let mut applied = self.published.subscribe();
         let mut peers: BTreeMap<(MemberId, String), Arc<dyn Peer>> = BTreeMap::new();
         loop {
-            let view = self.published.load();
-            if members::standing(&view, self.me) == Some(Standing::Removed) {
+            if members::standing(&self.published.load(), self.me) == Some(Standing::Removed) {
                 return "its own log says so".to_owned();
             }
             if *self.contact.subscribe().borrow() {
@@ -50,7 +49,7 @@ impl Removal {
                 }
                 continue;
             }
-            self.know(&view, &mut peers);
+            self.know(&self.published.load(), &mut peers);
             let asked = peers.iter().map(|((id, _), peer)| self.says_so(*id, peer.as_ref()));
             let answers = futures::future::join_all(asked).await;
             if let Some(id) = answers.into_iter().flatten().next() {

@@ -15,8 +15,7 @@ pub(super) async fn run(coordinator: Coordinator, stop: CancellationToken) {
     };
     loop {
         applied.mark_unchanged();
-        let view = coordinator.view();
-        log.follow(&view.state, coordinator.leads().is_some());
+        log.follow(&coordinator.view().state, coordinator.leads().is_some());
         tokio::select! {
             biased;
             () = stop.cancelled() => return,

@@ -3,13 +3,13 @@
 //! A backup is made from a state that nobody changes any more, a piece whenever there is room for
 //! one, so it neither holds up writes nor grows in memory. Holding that state costs what changes
 //! meanwhile, hence it is let go when the caller stands still for too long, and few are made at a
-//! time.
+//! time. While writes go on, a backup pauses between its pieces.
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream, stream::BoxStream};
-use quorate_core::{Area, Need, Right};
+use quorate_core::{Area, LogIndex, Need, Right};
 use quorate_proto::{
     ErrorDetails, Reason,
     convert::Header,
@@ -17,8 +17,8 @@ use quorate_proto::{
 };
 use quorate_storage::{BackupPiece, BackupPieces, View, backup::Origin};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-    time::timeout,
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Code, Request, Response, Status, async_trait};
@@ -34,11 +34,16 @@ const CHUNK_BYTES_MAX: usize = 512 << 10;
 /// Messages that are made ahead of the caller.
 const AHEAD: usize = 2;
 
+/// The pause after a message, when something was written within [`QUIET_AFTER`]: some 30 MB a second.
+const PAUSE: Duration = Duration::from_millis(1);
+const QUIET_AFTER: Duration = Duration::from_millis(20);
+
 type Message = v1::SaveSnapshotResponse;
 
 /// `SnapshotService`.
 pub(super) struct Snapshots {
     reader: Reader,
+    applied: watch::Receiver<LogIndex>,
     cluster_name: String,
     limits: Limits,
     places: Arc<Semaphore>,
@@ -51,6 +56,7 @@ impl Snapshots {
         let limits = context.config.limits.clone();
         Self {
             reader,
+            applied: context.coordinator.applied(),
             cluster_name: context.config.cluster.name.as_str().to_owned(),
             places: Arc::new(Semaphore::new(limits.snapshots_max)),
             limits,
@@ -86,12 +92,12 @@ impl Snapshots {
         };
         let (messages, receiver) = mpsc::channel(AHEAD);
         let idle = Duration::from_millis(self.limits.snapshot_idle_ms_max);
-        let shutdown = self.shutdown.clone();
+        let (shutdown, applied) = (self.shutdown.clone(), self.applied.clone());
         let made = self.tasks.spawn(async move {
             let _permit = permit;
             tokio::select! {
                 biased;
-                made = make(pieces, messages, idle) => made,
+                made = make(pieces, messages, idle, applied) => made,
                 () = shutdown.cancelled() => Err(stopping()),
             }
         });
@@ -133,8 +139,16 @@ async fn make(
     pieces: BackupPieces,
     messages: mpsc::Sender<Message>,
     idle: Duration,
+    mut applied: watch::Receiver<LogIndex>,
 ) -> Result<(), Status> {
+    let mut quiet_from = Instant::now();
     for message in pieces.flat_map(cut) {
+        if applied.borrow_and_update().has_changed() {
+            quiet_from = Instant::now() + QUIET_AFTER;
+        }
+        if Instant::now() < quiet_from {
+            sleep(PAUSE).await;
+        }
         match timeout(idle, messages.send(message)).await {
             Ok(Ok(())) => {}
             // The caller went away.

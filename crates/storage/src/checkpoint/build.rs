@@ -6,14 +6,25 @@
 //! that is smaller than a quarter of it is put together with the next block, which is not split
 //! again then: or the rests would push each other through all blocks to the end. Events: whole
 //! blocks are kept, the front is trimmed, the end grows.
+//!
+//! What has changed follows from the revisions of the records. That reads all of them, but needs no
+//! older state in memory to compare with.
+
+use std::{hint::black_box, iter};
 
 use bytes::Bytes;
-use quorate_core::{Key, Kind as RecordKind, Revision, State};
+use quorate_core::{Key, Kind as RecordKind, Record, Revision, State, checkpoint::RecordRef};
 
 use super::{
     block::{Encoder, Kind},
-    manifest::{BlockRef, Span},
+    manifest::{BlockRef, Manifest, Span},
 };
+
+/// Where all keys begin.
+static LOWEST: Key = Key { kind: RecordKind::ALL[0], bytes: Bytes::new() };
+
+/// Records that are fetched from memory together.
+const FETCHED_TOGETHER: usize = 32;
 
 /// A block of the new checkpoint.
 pub(crate) enum Piece {
@@ -23,24 +34,13 @@ pub(crate) enum Piece {
     New(BlockRef, Bytes),
 }
 
-/// The older checkpoint.
-#[derive(Clone, Copy)]
-pub(crate) struct Base<'a> {
-    /// Its blocks.
-    pub(crate) blocks: &'a [BlockRef],
-    /// Its state, from which the new one came.
-    pub(crate) state: &'a State,
-}
-
-/// Takes a state apart; `emit` gets the blocks in their order.
+/// Takes a state apart; `emit` gets the blocks in their order. The state evolved from that of `base`.
 pub(crate) fn take_apart<E>(
     state: &State,
-    base: Option<Base<'_>>,
+    base: Option<&Manifest>,
     block_bytes: usize,
     emit: &mut impl FnMut(Piece) -> Result<(), E>,
 ) -> Result<(), E> {
-    // A state that did not come from the base shares nothing with it.
-    let base = base.filter(|base| base.state.revision() <= state.revision());
     records(state, base, block_bytes, emit)?;
     events(state, base, block_bytes, emit)
 }
@@ -55,30 +55,26 @@ fn first_key(block: &BlockRef) -> Option<&Key> {
 
 fn records<E>(
     state: &State,
-    base: Option<Base<'_>>,
+    base: Option<&Manifest>,
     block_bytes: usize,
     emit: &mut impl FnMut(Piece) -> Result<(), E>,
 ) -> Result<(), E> {
-    let changed = base.map(|base| state.changed_since(base.state)).unwrap_or_default();
     let old: Vec<&Key> =
         base.map(|base| base.blocks.iter().map_while(first_key).collect()).unwrap_or_default();
-    let mut changed = changed.iter().peekable();
     let mut run = RecordRun { state, block_bytes, open: None };
     // Without an older block, one run covers everything.
-    if old.is_empty() {
-        run.encode(None, None, block_bytes, emit)?;
+    let Some(base) = base.filter(|_| !old.is_empty()) else {
+        run.encode(&LOWEST, None, block_bytes, emit)?;
         return run.close(emit);
-    }
+    };
     for (number, &first) in old.iter().enumerate() {
         let end = old.get(number + 1).copied();
-        let before_end = |key: &&Key| end.is_none_or(|end| *key < end);
-        let mut dirty = false;
-        while changed.next_if(before_end).is_some() {
-            dirty = true;
-        }
-        // The first block begins where all keys begin.
-        let from = (number > 0).then_some(first);
-        if dirty {
+        let from = if number == 0 { &LOWEST } else { first };
+        if !is_unchanged(
+            state.records_between(from, end),
+            &base.blocks[number],
+            base.summary.revision,
+        ) {
             run.encode(from, end, block_bytes, emit)?;
         } else if run.is_small() {
             run.encode(from, end, block_bytes * 2, emit)?;
@@ -88,6 +84,20 @@ fn records<E>(
         }
     }
     run.close(emit)
+}
+
+/// Whether these are the records that a block held at a revision: none is newer, and none is gone.
+fn is_unchanged<'a>(
+    records: impl Iterator<Item = RecordRef<'a>>,
+    block: &BlockRef,
+    at: Revision,
+) -> bool {
+    // Internal records change without a revision of their own: one of that very revision may be newer.
+    let is_old = |(key, record): RecordRef<'_>| match key.kind.is_internal() {
+        true => record.modified < at,
+        false => record.modified <= at,
+    };
+    records.map(|item| is_old(item).then_some(1)).sum::<Option<u32>>() == Some(block.count)
 }
 
 /// Encodes consecutive ranges of records.
@@ -105,18 +115,16 @@ impl RecordRun<'_> {
 
     fn encode<E>(
         &mut self,
-        from: Option<&Key>,
+        from: &Key,
         to: Option<&Key>,
         block_bytes_max: usize,
         emit: &mut impl FnMut(Piece) -> Result<(), E>,
     ) -> Result<(), E> {
-        let lowest = Key { kind: RecordKind::ALL[0], bytes: Bytes::new() };
-        for (key, record) in self.state.records_from(from.unwrap_or(&lowest)) {
-            if to.is_some_and(|to| key >= *to) {
-                break;
-            }
+        let mut records = self.state.records_between(from, to).fuse();
+        let fetched = iter::repeat_with(|| fetch(&mut records)).take_while(|some| !some.is_empty());
+        for (key, record) in fetched.flatten() {
             let new = || Encoder::new(Kind::Records, self.state.level());
-            let (_, open) = self.open.get_or_insert_with(|| (key.clone(), new()));
+            let (_, open) = self.open.get_or_insert_with(|| (Key::clone(&key), new()));
             open.push(&(key, record));
             if open.len() >= block_bytes_max {
                 self.close(emit)?;
@@ -133,6 +141,22 @@ impl RecordRun<'_> {
     }
 }
 
+/// Takes the next records and reads a byte of each cache line of theirs. They lie all over the memory, and
+/// this way the processor waits for them at once and not in turn.
+fn fetch<'a>(records: impl Iterator<Item = RecordRef<'a>>) -> Vec<RecordRef<'a>> {
+    let mut some = Vec::with_capacity(FETCHED_TOGETHER);
+    some.extend(records.take(FETCHED_TOGETHER));
+    for (key, record) in &some {
+        black_box((key.bytes.first().copied(), record.created, record.value.kind()));
+    }
+    for (_, record) in &some {
+        if let Record::Entry(entry) = &record.value {
+            entry.value.iter().step_by(64).take(8).for_each(|byte| _ = black_box(*byte));
+        }
+    }
+    some
+}
+
 /// The revisions of a block of events.
 fn revisions(block: &BlockRef) -> Option<(Revision, Revision)> {
     match &block.span {
@@ -143,14 +167,14 @@ fn revisions(block: &BlockRef) -> Option<(Revision, Revision)> {
 
 fn events<E>(
     state: &State,
-    base: Option<Base<'_>>,
+    base: Option<&Manifest>,
     block_bytes: usize,
     emit: &mut impl FnMut(Piece) -> Result<(), E>,
 ) -> Result<(), E> {
     let history = state.history();
     let mut all = history.from(history.oldest()).peekable();
     let Some(first) = all.peek().map(|event| event.revision) else { return Ok(()) };
-    let blocks = base.map_or(&[][..], |base| base.blocks).iter().enumerate();
+    let blocks = base.map_or(&[][..], |base| &base.blocks).iter().enumerate();
     let mut kept: Vec<(usize, Revision, Revision)> = blocks
         .filter_map(|(number, block)| revisions(block).map(|(from, to)| (number, block, from, to)))
         // The newest block grows until it is large enough.

@@ -6,6 +6,7 @@
 //! ```text
 //! m <generation u64> -> ids of its blocks, and its manifest as it is sent
 //! b <block id u64>   -> a block
+//! c                  -> nothing: keeps the two apart
 //! ```
 //!
 //! Invariants: a block stays as long as a generation refers to it, a generation as long as it is
@@ -22,30 +23,34 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_core::{Event, Level, State, checkpoint::Builder};
+use quorate_core::{Level, State};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    block::{self, Item, damaged},
-    manifest::{Manifest, Span},
+    block::{self, damaged},
+    bulk::{self, Extent},
+    contents::{Contents, mismatch},
+    manifest::Manifest,
 };
 use crate::{
-    disk::{Batch, Database},
+    disk::Database,
     durability::Pointer,
     error::CheckpointError,
+    executor::Throttle,
     format::{seal, unseal},
     fragment,
     metrics::Metrics,
 };
 
 const BLOCK_PREFIX: u8 = b'b';
+const SEPARATOR: &[u8] = b"c";
 const MANIFEST_PREFIX: u8 = b'm';
 
-/// Values that are deleted in one batch.
-const DELETES_PER_BATCH: usize = 64;
+/// Values that are deleted in one step.
+const DELETES_PER_STEP: usize = 64;
 
 /// Blocks that are read ahead of what is put together.
-const READ_AHEAD: usize = 16;
+const READ_AHEAD: usize = 1_024;
 
 /// A generation as it is on disk, next to its blocks.
 #[derive(Serialize, Deserialize)]
@@ -63,19 +68,8 @@ pub(crate) struct Generation {
     pub(crate) encoded: Bytes,
     /// The ids of the other blocks.
     pub(crate) ids: Vec<u64>,
-    /// Shared with the state that came from it.
-    loaded: Mutex<Loaded>,
-}
-
-/// What is in memory of a generation's state.
-#[derive(Debug, Default)]
-enum Loaded {
-    #[default]
-    Nothing,
-    /// All of it, checked, until somebody takes it.
-    Whole(State),
-    /// What the next checkpoint is compared with.
-    Records(State),
+    /// Its state, from when it was checked until somebody takes it.
+    loaded: Mutex<Option<State>>,
 }
 
 impl Generation {
@@ -85,12 +79,9 @@ impl Generation {
         Pointer { last: self.manifest.last, generation: self.number, checksum }
     }
 
-    /// Its records, when they are in memory.
-    pub(crate) fn records(&self) -> Option<State> {
-        match &*self.loaded.lock() {
-            Loaded::Nothing => None,
-            Loaded::Whole(state) | Loaded::Records(state) => Some(state.clone()),
-        }
+    /// Keeps its state, which was checked, for who takes it.
+    pub(crate) fn hold(&self, state: State) {
+        *self.loaded.lock() = Some(state);
     }
 
     /// Bytes of all blocks.
@@ -109,12 +100,6 @@ pub(crate) struct Generations {
     inner: Mutex<Inner>,
     /// Whether nothing is left of what a crash left behind.
     is_tidy: Mutex<bool>,
-}
-
-/// What a block holds.
-enum Contents {
-    Records(Vec<Item>),
-    Events(Vec<Arc<Event>>),
 }
 
 #[derive(Default)]
@@ -180,7 +165,7 @@ impl Generations {
         let (encoded, ids) = (stored.manifest, stored.ids);
         let loaded = Mutex::default();
         let generation = Generation { number, manifest, encoded, ids, loaded };
-        match self.check(&generation) {
+        match self.assemble(&generation).map(|state| generation.hold(state)) {
             Ok(()) => Ok(generation),
             Err(CheckpointError::Damaged(error)) => Err(damaged(format!("{}: {error}", name()))),
             Err(error @ (CheckpointError::Newer(_) | CheckpointError::Io(_))) => Err(error),
@@ -195,7 +180,8 @@ impl Generations {
         if !*is_tidy {
             let mut strangers = self.strangers(BLOCK_PREFIX)?;
             strangers.extend(self.strangers(MANIFEST_PREFIX)?);
-            self.delete(strangers)?;
+            bulk::delete(&*self.db, &strangers)?;
+            bulk::separate(&*self.db, SEPARATOR)?;
             *is_tidy = true;
         }
         Ok(())
@@ -203,7 +189,7 @@ impl Generations {
 
     /// What does not belong to the current generation: keys and pieces. Numbers of what is written next
     /// come after all that is there.
-    fn strangers(&self, prefix: u8) -> io::Result<Vec<(Vec<u8>, u16)>> {
+    fn strangers(&self, prefix: u8) -> io::Result<Vec<Extent>> {
         let mut found = Vec::new();
         fragment::scan::<io::Error>(&*self.db, prefix, |value| {
             found.push((value.key.to_vec(), value.pieces));
@@ -229,12 +215,7 @@ impl Generations {
         self.inner.lock().current.clone()
     }
 
-    /// Writes a block that no generation refers to yet.
-    pub(crate) fn write_block(&self, block: &Bytes) -> io::Result<u64> {
-        Ok(self.write_blocks(std::slice::from_ref(block))?.start)
-    }
-
-    /// Writes blocks that no generation refers to yet, all or none, and gives their ids.
+    /// Writes blocks that no generation refers to yet, and gives their ids.
     pub(crate) fn write_blocks(&self, blocks: &[Bytes]) -> io::Result<Range<u64>> {
         self.tidy()?;
         let first = {
@@ -243,11 +224,8 @@ impl Generations {
             inner.next_block += blocks.len() as u64;
             first
         };
-        let mut batch = Batch::default();
-        for (id, block) in (first..).zip(blocks) {
-            fragment::put(&mut batch, &key(BLOCK_PREFIX, id), block)?;
-        }
-        self.db.apply(batch)?;
+        let keys = (first..).map(|id| key(BLOCK_PREFIX, id).to_vec());
+        bulk::write(&*self.db, &keys.zip(blocks).collect::<Vec<_>>())?;
         let bytes: usize = blocks.iter().map(Bytes::len).sum();
         self.metrics.checkpoint_bytes_written.fetch_add(bytes as u64, Ordering::Relaxed);
         Ok(first..first + blocks.len() as u64)
@@ -259,13 +237,12 @@ impl Generations {
     }
 
     /// Writes the manifest of a new generation, whose blocks are written, and syncs it all. Not
-    /// current yet. `state` is that of which it was made, if it was made here.
+    /// current yet.
     pub(crate) fn seal(
         &self,
         manifest: Manifest,
         encoded: Bytes,
         ids: Vec<u64>,
-        state: Option<&State>,
     ) -> io::Result<Arc<Generation>> {
         self.tidy()?;
         let number = {
@@ -274,13 +251,10 @@ impl Generations {
             inner.next_generation - 1
         };
         let stored = Stored { ids, manifest: encoded };
-        let mut batch = Batch::default();
-        fragment::put(&mut batch, &key(MANIFEST_PREFIX, number), &seal(&stored))?;
-        self.db.apply(batch)?;
+        bulk::write(&*self.db, &[(key(MANIFEST_PREFIX, number).to_vec(), &seal(&stored).into())])?;
         self.db.sync()?;
         let Stored { ids, manifest: encoded } = stored;
-        let loaded = state.map(|state| Loaded::Records(state.clone().without_history()));
-        let loaded = Mutex::new(loaded.unwrap_or_default());
+        let loaded = Mutex::default();
         let generation = Arc::new(Generation { number, manifest, encoded, ids, loaded });
         let mut inner = self.inner.lock();
         inner.refer(&generation);
@@ -316,7 +290,7 @@ impl Generations {
     }
 
     /// Removes what nobody refers to any more.
-    pub(crate) fn collect(&self) -> io::Result<()> {
+    pub(crate) fn collect(&self, throttle: &mut Throttle<'_>) -> io::Result<()> {
         let mut gone = Vec::new();
         {
             let mut inner = self.inner.lock();
@@ -341,14 +315,10 @@ impl Generations {
             let garbage = std::mem::take(&mut inner.garbage);
             gone.extend(garbage.into_iter().map(|(id, n)| (key(BLOCK_PREFIX, id).to_vec(), n)));
         }
-        self.delete(gone)
-    }
-
-    fn delete(&self, gone: Vec<(Vec<u8>, u16)>) -> io::Result<()> {
-        for some in gone.chunks(DELETES_PER_BATCH) {
-            let mut batch = Batch::default();
-            some.iter().for_each(|(key, pieces)| fragment::delete(&mut batch, key, *pieces));
-            self.db.apply(batch)?;
+        gone.sort_unstable();
+        for some in gone.chunks(DELETES_PER_STEP) {
+            bulk::delete(&*self.db, some)?;
+            throttle.step();
         }
         Ok(())
     }
@@ -371,74 +341,27 @@ impl Generations {
         Ok(block)
     }
 
-    /// Checks the state of a generation, and keeps it for who takes it.
-    pub(crate) fn check(&self, generation: &Generation) -> Result<(), CheckpointError> {
-        let state = self.assemble(generation)?;
-        *generation.loaded.lock() = Loaded::Whole(state);
-        Ok(())
-    }
-
-    /// Takes the state of a generation, checked. Its records stay in memory.
+    /// Takes the state of a generation, checked.
     pub(crate) fn take(&self, generation: &Generation) -> Result<State, CheckpointError> {
-        let known = match &*generation.loaded.lock() {
-            Loaded::Whole(state) => Some(state.clone()),
-            Loaded::Nothing | Loaded::Records(_) => None,
-        };
-        let state = known.map_or_else(|| self.assemble(generation), Ok)?;
-        *generation.loaded.lock() = Loaded::Records(state.clone().without_history());
-        Ok(state)
+        let loaded = generation.loaded.lock().take();
+        loaded.map_or_else(|| self.assemble(generation), Ok)
     }
 
     /// Puts a state together and checks it. Another thread reads ahead.
     fn assemble(&self, generation: &Generation) -> Result<State, CheckpointError> {
-        let Manifest { summary, level, blocks, .. } = &generation.manifest;
-        let mut builder = Builder::new(summary.clone()).at_level(*level);
+        let mut builder = generation.manifest.builder();
         thread::scope(|scope| {
             let (sender, read) = mpsc::sync_channel(READ_AHEAD);
             scope.spawn(move || {
-                let mut all = (1..=blocks.len()).map(|number| self.contents(generation, number));
+                let blocks = generation.manifest.blocks.iter().zip(1..);
+                let mut all = blocks
+                    .map(|(it, number)| Contents::decode(it, &self.block(generation, number)?));
                 // Nobody waits any more after the first error.
                 all.try_for_each(|contents| sender.send(contents))
             });
-            read.into_iter().try_for_each(|contents| {
-                let added = match contents? {
-                    Contents::Records(records) => records
-                        .into_iter()
-                        .try_for_each(|(key, record)| builder.record(key, record)),
-                    Contents::Events(events) => {
-                        events.into_iter().try_for_each(|event| builder.event(event))
-                    }
-                };
-                added.map_err(|error| damaged(error.to_string()))
-            })
+            read.into_iter().try_for_each(|contents| contents?.add_to(&mut builder))
         })?;
-        builder.finish().map_err(|error| damaged(error.to_string()))
-    }
-
-    /// What a block of a generation holds.
-    fn contents(
-        &self,
-        generation: &Generation,
-        number: usize,
-    ) -> Result<Contents, CheckpointError> {
-        let block = self.block(generation, number)?;
-        let (mut records, mut events) = (Vec::new(), Vec::new());
-        Ok(match generation.manifest.blocks[number - 1].span {
-            Span::Records { .. } => {
-                block::records(&block, |record| {
-                    records.push(record);
-                    Ok(())
-                })?;
-                Contents::Records(records)
-            }
-            Span::Events { .. } => {
-                block::events(&block, |event| {
-                    events.push(event);
-                    Ok(())
-                })?;
-                Contents::Events(events)
-            }
-        })
+        builder.finish().map_err(mismatch)
     }
 }
 

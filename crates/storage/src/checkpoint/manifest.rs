@@ -1,7 +1,10 @@
 //! What a checkpoint consists of: its first block.
 
 use bytes::Bytes;
-use quorate_core::{Key, Level, Revision, checkpoint::Summary};
+use quorate_core::{
+    Key, Level, Revision,
+    checkpoint::{Builder, Summary},
+};
 use serde::{Deserialize, Serialize};
 
 use super::block::{self, Encoder, Kind, damaged};
@@ -99,6 +102,11 @@ impl Manifest {
         })?;
         let manifest: Self = manifest.ok_or_else(|| damaged("the manifest is empty".into()))?;
         Ok(Self { level: block::level(block, known)?, ..manifest })
+    }
+
+    /// Begins to put its state together.
+    pub(crate) fn builder(&self) -> Builder {
+        Builder::new(self.summary.clone()).at_level(self.level)
     }
 
     /// What openraft wants to know.

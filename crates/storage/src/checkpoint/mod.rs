@@ -5,8 +5,10 @@
 //! then the history. They are sent to a follower in this order, as they are.
 //!
 //! - `block`: the form of a block
+//! - `contents`: the items of a block, decoded
 //! - `manifest`: the form of block 0
 //! - `build`: which blocks a state needs, and which of an older checkpoint it can keep
+//! - `bulk`: how blocks are put into the database and deleted
 //! - `generation`: the checkpoints on disk, what is current and what can go
 //! - `transfer`: collecting blocks from a peer
 //!
@@ -19,6 +21,8 @@
 
 pub(crate) mod block;
 mod build;
+mod bulk;
+mod contents;
 mod generation;
 mod manifest;
 mod transfer;
@@ -32,22 +36,20 @@ use quorate_core::{Level, State};
 pub use transfer::CheckpointWriter;
 
 pub(crate) use self::generation::{Generation, Generations};
-use self::{
-    build::{Base, Piece},
-    manifest::Manifest,
-};
+use self::{build::Piece, manifest::Manifest};
 use crate::{
     error::CheckpointError,
+    executor::{Executor, Throttle, run, run_aside},
     format::Position,
-    fragment,
     log::Shared,
     metrics::Metrics,
     raft_types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
-    storage::{Executor, run, run_aside},
 };
 
 /// Bytes of blocks that are read and sent together. Each alone would cost a change of threads on both sides.
 const SENT_TOGETHER: usize = 256 << 10;
+/// Bytes of new blocks that are written in one step.
+const WRITTEN_TOGETHER: usize = 512 << 10;
 
 /// A complete checkpoint on disk, built here or received. As long as a handle lives, its blocks
 /// stay, whatever newer checkpoints come. A clone is another handle.
@@ -193,50 +195,55 @@ impl Checkpoints {
             return Checkpoint::new(self, base.clone());
         }
         let this = self.clone();
-        let generation = run_aside(self.executor, move || this.write(&frozen)).await??;
+        let generation = run_aside(self.executor, move || this.write(frozen)).await??;
         self.adopt(generation).await?;
         self.metrics.checkpoint.observe(began.elapsed());
         self.current()?.ok_or_else(|| block::damaged("there is no current checkpoint".into()))
     }
 
-    /// Writes the blocks that are new, and the manifest.
-    fn write(&self, frozen: &Frozen) -> io::Result<Arc<Generation>> {
-        self.generations.collect()?;
-        let mut blocks = Vec::new();
-        let mut ids = Vec::new();
-        let mut new = Vec::new();
-        let base = frozen.base.as_deref();
-        let records = base.and_then(Generation::records);
-        let known = base.zip(records.as_ref());
-        let known = known.map(|(base, state)| Base { blocks: &base.manifest.blocks, state });
-        let written = build::take_apart(&frozen.state, known, self.block_bytes, &mut |piece| {
-            let (described, id) = match (piece, base) {
-                (Piece::Kept(at), Some(base)) => (base.manifest.blocks[at].clone(), base.ids[at]),
-                (Piece::New(described, block), _) => {
-                    let id = self.generations.write_block(&block)?;
-                    new.push((id, fragment::pieces(block.len())));
-                    (described, id)
+    /// Writes the blocks that are new, and the manifest. A failure stops the coordinator, which removes
+    /// what was written after its next start.
+    fn write(&self, frozen: Frozen) -> io::Result<Arc<Generation>> {
+        let mut throttle = Throttle::new(self.executor, &self.metrics);
+        self.generations.collect(&mut throttle)?;
+        let last = frozen.last.map(Position::from);
+        // A state that did not come from the base shares nothing with it.
+        let base = frozen.base.as_deref().filter(|base| base.manifest.last <= last);
+        let (mut blocks, mut kept_ids, mut new_ids) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut unwritten, mut unwritten_bytes) = (Vec::new(), 0);
+        let older = base.map(|base| &base.manifest);
+        build::take_apart(&frozen.state, older, self.block_bytes, &mut |piece| {
+            let (described, id) = match piece {
+                Piece::Kept(at) => {
+                    let base = base.expect("only blocks of a base are kept");
+                    (base.manifest.blocks[at].clone(), Some(base.ids[at]))
                 }
-                (Piece::Kept(_), None) => {
-                    return Err(io::Error::other("a block was kept of no checkpoint"));
+                Piece::New(described, block) => {
+                    unwritten_bytes += block.len();
+                    unwritten.push(block);
+                    (described, None)
                 }
             };
             blocks.push(described);
-            ids.push(id);
-            Ok(())
-        });
-        let sealed = written.and_then(|()| {
-            let manifest = Manifest {
-                level: frozen.state.level(),
-                summary: frozen.state.summary(),
-                last: frozen.last.map(Position::from),
-                membership: (&frozen.membership).into(),
-                blocks,
-            };
-            let encoded = manifest.encode();
-            self.generations.seal(manifest, encoded, ids, Some(&frozen.state))
-        });
-        sealed.inspect_err(|_| self.generations.abandon(new))
+            kept_ids.push(id);
+            if unwritten_bytes >= WRITTEN_TOGETHER {
+                new_ids.extend(self.generations.write_blocks(&std::mem::take(&mut unwritten))?);
+                unwritten_bytes = 0;
+                throttle.step();
+            }
+            Ok::<_, io::Error>(())
+        })?;
+        let mut new_ids = new_ids.into_iter().chain(self.generations.write_blocks(&unwritten)?);
+        let ids = kept_ids.into_iter().filter_map(|id| id.or_else(|| new_ids.next())).collect();
+        let manifest = Manifest {
+            level: frozen.state.level(),
+            summary: frozen.state.summary(),
+            last,
+            membership: (&frozen.membership).into(),
+            blocks,
+        };
+        let encoded = manifest.encode();
+        self.generations.seal(manifest, encoded, ids)
     }
 
     /// Makes a generation the current one, durably, unless the current one is as new; then removes
@@ -245,7 +252,9 @@ impl Checkpoints {
         self.log.flip(generation.pointer()).await?;
         self.generations.promote(generation);
         let this = self.clone();
-        run_aside(self.executor, move || this.generations.collect()).await?
+        let collect =
+            move || this.generations.collect(&mut Throttle::new(this.executor, &this.metrics));
+        run_aside(self.executor, collect).await?
     }
 
     /// Takes a received checkpoint as the current one. Returns its state, checked.

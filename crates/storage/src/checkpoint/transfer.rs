@@ -6,21 +6,29 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::checkpoint::Builder;
 
-use super::{Checkpoint, Checkpoints, block::damaged, manifest::Manifest};
-use crate::{error::CheckpointError, fragment, raft_types::Snapshot, storage::run};
+use super::{
+    Checkpoint, Checkpoints,
+    block::damaged,
+    contents::{Contents, mismatch},
+    manifest::Manifest,
+};
+use crate::{error::CheckpointError, executor::run, fragment, raft_types::Snapshot};
 
-/// Collects the blocks of a checkpoint from a peer, in order, on disk. Holds none in memory but
-/// the manifest.
+/// Collects the blocks of a checkpoint from a peer, in order, on disk, and puts its state together
+/// meanwhile. Holds no block in memory but the manifest.
 pub struct CheckpointWriter {
     home: Checkpoints,
     head: Option<(Arc<Manifest>, Bytes)>,
     ids: Vec<u64>,
+    /// None before the manifest, and after blocks that could not be taken in.
+    builder: Option<Builder>,
 }
 
 impl CheckpointWriter {
     pub(super) fn new(home: Checkpoints) -> Self {
-        Self { home, head: None, ids: Vec::new() }
+        Self { home, head: None, ids: Vec::new(), builder: None }
     }
 
     /// Takes the next block; the first is the manifest.
@@ -46,23 +54,35 @@ impl CheckpointWriter {
         if self.head.is_none() && !blocks.is_empty() {
             let block = blocks.remove(0);
             let manifest = Manifest::decode(&block, self.home.generations.known)?;
+            self.builder = Some(manifest.builder());
             self.head = Some((Arc::new(manifest), block));
         }
         let Some((manifest, _)) = self.head.clone().filter(|_| !blocks.is_empty()) else {
             return Ok(());
         };
-        let (home, at) = (self.home.clone(), self.ids.len());
-        let ids = run(self.home.executor, move || {
-            let described = manifest.blocks.get(at..at + blocks.len());
-            let described = described.ok_or_else(|| damaged("there are too many blocks".into()))?;
-            described.iter().zip(&blocks).try_for_each(|(known, block)| known.check(block))?;
-            Ok::<_, CheckpointError>(home.generations.write_blocks(&blocks)?)
+        let at = self.ids.len();
+        let described = manifest.blocks.get(at..at + blocks.len());
+        let described = described.ok_or_else(|| damaged("there are too many blocks".into()))?;
+        described.iter().zip(&blocks).try_for_each(|(known, block)| known.check(block))?;
+        let (mut builder, home, written) =
+            (self.take_builder()?, self.home.clone(), blocks.clone());
+        let write = run(home.executor, move || home.generations.write_blocks(&written));
+        let add = run(self.home.executor, move || {
+            let mut all = manifest.blocks[at..].iter().zip(&blocks);
+            all.try_for_each(|(it, block)| Contents::decode(it, block)?.add_to(&mut builder))?;
+            Ok::<_, CheckpointError>(builder)
         });
-        self.ids.extend(ids.await??);
+        let (ids, builder) = futures::future::join(write, add).await;
+        self.ids.extend(ids??);
+        self.builder = Some(builder??);
         Ok(())
     }
 
-    /// Ends: all blocks are there. Puts the state together, so that nothing is handed to openraft
+    fn take_builder(&mut self) -> Result<Builder, CheckpointError> {
+        self.builder.take().ok_or_else(|| damaged("earlier blocks were not taken in".into()))
+    }
+
+    /// Ends: all blocks are there. Checks the state, so that nothing is handed to openraft
     /// that could not be installed. The meta comes from the manifest.
     ///
     /// # Errors
@@ -92,12 +112,13 @@ impl CheckpointWriter {
             let (is, should) = (self.ids.len(), manifest.blocks.len());
             return Err(damaged(format!("{is} of {should} blocks came")));
         }
+        let builder = self.take_builder()?;
         // They belong to the generation from now on, also when it turns out to be damaged.
         let (home, ids) = (self.home.clone(), std::mem::take(&mut self.ids));
         let sealed = run(self.home.executor, move || {
             let manifest = Manifest::clone(&manifest);
-            let generation = home.generations.seal(manifest, encoded, ids, None)?;
-            home.generations.check(&generation)?;
+            let generation = home.generations.seal(manifest, encoded, ids)?;
+            generation.hold(builder.finish().map_err(mismatch)?);
             Ok::<_, CheckpointError>(generation)
         });
         let generation = sealed.await??;

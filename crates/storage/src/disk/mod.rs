@@ -44,6 +44,12 @@ impl Batch {
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
+
+    /// Applies one change after the other, so that a crash may leave the first ones only. To apply
+    /// several at once, sled writes to its file twice and stops all databases of the process meanwhile.
+    pub(crate) fn apply_singly(self, db: &dyn Database) -> io::Result<()> {
+        self.changes.into_iter().try_for_each(|change| db.apply(Self { changes: vec![change] }))
+    }
 }
 
 /// A key with its value.
@@ -104,6 +110,14 @@ pub trait Disk: Send + Sync {
     /// # Errors
     /// [`OpenError`].
     fn open(&self, name: &str) -> Result<Arc<dyn Database>, OpenError>;
+
+    /// Opens two databases. Of two processes that do so at once, one gets both.
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    fn open_both(&self, [one, other]: [&str; 2]) -> Result<[Arc<dyn Database>; 2], OpenError> {
+        Ok([self.open(one)?, self.open(other)?])
+    }
 
     /// Whether a database is there.
     ///

@@ -23,13 +23,20 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use rustix::{
+    fs::{Advice, FlockOperation, fadvise, flock},
+    io::Errno,
+};
 
 use super::{
     Batch, Database, Disk, KeyValue, SLOT_BYTES, Slot, VALUE_BYTES_MAX,
     fence::{self, Fault, fence},
     small_files,
 };
-use crate::error::OpenError;
+use crate::{
+    error::OpenError,
+    executor::{Executor, both},
+};
 
 /// Bytes of a segment of sled's file.
 const SEGMENT_BYTES: usize = 8 << 20;
@@ -46,6 +53,11 @@ const BACKGROUND_MS: u64 = 100;
 /// together in one of 256 parts, and values here are read and written once: without this, most of a
 /// database stays in memory.
 const LOOKS: usize = 6;
+/// sled is told of this part of its cache. The rest is for what it does not count: nodes that still wait
+/// for their looks, and the buffers of its segments.
+const COUNTED_PART: u64 = 8;
+/// sled panics with a smaller cache.
+const CACHE_BYTES_MIN: u64 = 256;
 
 /// The tree of the small keys.
 const SMALL: &str = "small";
@@ -100,7 +112,7 @@ impl SledDisk {
         sled::Config::new()
             .path(path)
             .segment_size(SEGMENT_BYTES)
-            .cache_capacity(self.options.cache_bytes)
+            .cache_capacity((self.options.cache_bytes / COUNTED_PART).max(CACHE_BYTES_MIN))
             .flush_every_ms(Some(BACKGROUND_MS))
             .mode(sled::Mode::HighThroughput)
     }
@@ -125,6 +137,22 @@ impl SledDisk {
                 Err(fault) => {
                     return Err(OpenError::Damaged(format!("{}: {fault}", path.display())));
                 }
+            }
+        }
+    }
+
+    /// Locks the directory against other processes that open its databases. None: the file system
+    /// cannot lock directories.
+    fn turn_to_open(&self) -> Result<Option<File>, OpenError> {
+        let (dir, began, waited) = (File::open(&self.dir)?, Instant::now(), self.options.lock_wait);
+        loop {
+            match flock(&dir, FlockOperation::NonBlockingLockExclusive) {
+                Ok(()) => return Ok(Some(dir)),
+                Err(Errno::WOULDBLOCK) if began.elapsed() < waited => thread::sleep(LOCK_RETRY),
+                Err(Errno::WOULDBLOCK) => {
+                    return Err(OpenError::Locked { path: self.dir.clone(), waited });
+                }
+                Err(_) => return Ok(None),
             }
         }
     }
@@ -154,6 +182,9 @@ impl SledDisk {
             return Ok(file.clone());
         }
         let file = OpenOptions::new().write(true).open(self.dir.join(JOURNAL))?;
+        // Read or written whole, it may be cached as one large page, all of which each barrier would
+        // look through. Only advice: a refusal costs time and nothing else.
+        let _ = fadvise(&file, 0, None, Advice::DontNeed);
         Ok(journal.insert(Arc::new(file)).clone())
     }
 }
@@ -177,8 +208,16 @@ impl Disk for SledDisk {
             file,
             blobs,
             unsynced: AtomicUsize::new(0),
-            typical: AtomicUsize::new(0),
         }))
+    }
+
+    /// Beside each other: sled reads all that was written since it was last opened.
+    fn open_both(&self, [one, other]: [&str; 2]) -> Result<[Arc<dyn Database>; 2], OpenError> {
+        let Some(_turn) = self.turn_to_open()? else {
+            return Ok([self.open(one)?, self.open(other)?]);
+        };
+        let (one, other) = both(Executor::Threads, || self.open(one), || self.open(other));
+        Ok([one?, other?])
     }
 
     fn exists(&self, name: &str) -> io::Result<bool> {
@@ -275,8 +314,6 @@ struct SledDatabase {
     blobs: PathBuf,
     /// Bytes given to sled since the last barrier, about.
     unsynced: AtomicUsize,
-    /// Bytes of a value, about: what a deletion costs, since its neighbours are written again.
-    typical: AtomicUsize,
 }
 
 impl SledDatabase {
@@ -305,27 +342,13 @@ impl SledDatabase {
 
 impl Database for SledDatabase {
     fn apply(&self, batch: Batch) -> io::Result<()> {
-        let mut bytes = 0;
-        for (key, value) in &batch.changes {
-            let typical = self.typical.load(Ordering::Relaxed);
-            bytes += key.len();
-            match value {
-                Some(value) => {
-                    debug_assert!(value.len() <= VALUE_BYTES_MAX);
-                    bytes += value.len();
-                    self.typical.store((typical * 7 + value.len()) / 8, Ordering::Relaxed);
-                }
-                None => bytes += typical,
-            }
-        }
         let (small, large): (Vec<Change>, Vec<Change>) =
             batch.changes.into_iter().partition(|(key, _)| is_small(key));
-        self.with("apply", |trees| {
-            apply(&trees.small, small)?;
-            let put = large.iter().filter(|(_, value)| value.is_some());
-            let keys: Vec<Vec<u8>> = put.map(|(key, _)| key.clone()).collect();
-            apply(&trees.large, large)?;
-            keys.iter().try_for_each(|key| look_again(&trees.large, key))
+        let bytes = self.with("apply", |trees| {
+            let bytes = apply(&trees.small, &small)? + apply(&trees.large, &large)?;
+            let mut filled = large.iter().filter(|(_, value)| length(value.as_deref()) > 0);
+            filled.try_for_each(|(key, _)| look_again(&trees.large, key))?;
+            Ok(bytes)
         })?;
         let unsynced = self.unsynced.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if unsynced > UNSYNCED_BYTES_MAX { self.sync() } else { Ok(()) }
@@ -386,24 +409,36 @@ fn look_again(tree: &sled::Tree, key: &[u8]) -> sled::Result<()> {
 /// A change of a batch.
 type Change = (Vec<u8>, Option<Bytes>);
 
-/// Applies changes, all or nothing. sled writes a batch to its file at once, in two parts and with
-/// a wake-up of another thread for each; a single change, which needs no batch, waits for a flush.
-fn apply(tree: &sled::Tree, mut changes: Vec<Change>) -> sled::Result<()> {
-    if changes.len() > 1 {
-        let mut batch = sled::Batch::default();
-        for (key, value) in changes {
-            match value {
-                Some(value) => batch.insert(key, &*value),
-                None => batch.remove(key),
+/// Applies changes, all or nothing. Gives the bytes that they count for: a value that goes counts too,
+/// since its neighbours are written again.
+///
+/// sled writes a batch to its file at once, in two parts and with a wake-up of another thread for each;
+/// a single change, which needs no batch, waits for a flush.
+fn apply(tree: &sled::Tree, changes: &[Change]) -> sled::Result<usize> {
+    let counted = |(key, value): &Change, before: Option<sled::IVec>| {
+        debug_assert!(length(value.as_deref()) <= VALUE_BYTES_MAX);
+        key.len() + length(value.as_deref()) + length(before.as_deref())
+    };
+    match changes {
+        [] => Ok(0),
+        [change @ (key, Some(value))] => Ok(counted(change, tree.insert(key, &**value)?)),
+        [change @ (key, None)] => Ok(counted(change, tree.remove(key)?)),
+        changes => {
+            let (mut batch, mut bytes) = (sled::Batch::default(), 0);
+            for change @ (key, value) in changes {
+                bytes += counted(change, tree.get(key)?);
+                match value {
+                    Some(value) => batch.insert(&**key, &**value),
+                    None => batch.remove(&**key),
+                }
             }
+            tree.apply_batch(batch).map(|()| bytes)
         }
-        return tree.apply_batch(batch);
     }
-    match changes.pop() {
-        Some((key, Some(value))) => tree.insert(key, &*value).map(drop),
-        Some((key, None)) => tree.remove(key).map(drop),
-        None => Ok(()),
-    }
+}
+
+fn length(value: Option<&[u8]>) -> usize {
+    value.map_or(0, <[u8]>::len)
 }
 
 fn is_lock(error: &sled::Error) -> bool {

@@ -276,7 +276,8 @@ impl Flusher {
         let block = open.finish();
         let mut batch = Batch::default();
         let pieces = self.shared.put_block(&mut batch, &block)?;
-        self.shared.db.apply(batch)?;
+        // A crash may leave a part of it, which the next open drops.
+        batch.apply_singly(&*self.shared.db)?;
         self.chain = block.chain;
         self.fresh.push(block.bytes);
         let info = BlockInfo { last: block.last, pieces };
@@ -391,11 +392,11 @@ impl Flusher {
     /// Deletes some of the blocks that were purged, in order.
     fn tidy(&mut self) {
         let some = self.purged.len().min(DELETES_PER_BARRIER);
-        if some == 0 {
-            return;
+        let mut batch = Batch::default();
+        for (first, info) in self.purged.drain(..some) {
+            fragment::delete(&mut batch, &block_key(first), info.pieces);
         }
-        let some: Vec<_> = self.purged.drain(..some).collect();
-        if let Err(error) = self.delete(some) {
+        if let Err(error) = batch.apply_singly(&*self.shared.db) {
             self.failed = true;
             self.shared.fail(&Fatal(format!("storage failed: purging the log: {error}")));
         }

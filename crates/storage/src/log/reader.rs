@@ -17,9 +17,9 @@ use super::{
     shared::Shared,
 };
 use crate::{
+    executor::Executor,
     fragment,
     raft_types::{Entry, TypeConfig, Vote},
-    storage::Executor,
 };
 
 /// How often a read starts again when the blocks that it wanted were just removed. More often than

@@ -99,6 +99,9 @@ impl LogView {
         // While a truncation waits, the blocks hold other entries at these indices than the tail.
         if !self.queue.iter().any(|op| matches!(op, Op::Truncate(_))) {
             self.tail.evict(durable, bytes_max);
+            // Only a member that lags asks for committed entries again.
+            let committed = self.committed.map_or(0, |committed| committed.index());
+            self.tail.evict(durable.min(committed), bytes_max / 4);
         }
     }
 

@@ -4,8 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
-use quorate_core::State;
-use quorate_storage::{Checkpoint, CheckpointError, Disk, Executor, MemoryDisk, Options, Snapshot};
+use quorate_core::{
+    Batch, Call, Command, Key, KeyRange, Operation, Request, Serial, State, Transaction,
+};
+use quorate_storage::{
+    Checkpoint, CheckpointError, Disk, Executor, MemoryDisk, Options, Proposal, Snapshot,
+};
 
 use crate::support::{Draw, Store, entry, id, put, sled_disk, small};
 
@@ -48,10 +52,7 @@ async fn a_disk_that_fails_while_a_checkpoint_comes_is_fatal() {
     leader.append(1, 1..40).await;
     leader.apply(1..40).await;
     let snapshot = leader.checkpoint().await;
-    // Each block is a write, then come the manifest and its barrier.
-    let writes = snapshot.snapshot.blocks() as u64 + 1;
-    assert!(writes > 2, "{writes} writes");
-    for failing in 0..writes {
+    for failing in 0.. {
         let (disk, follower) = memory();
         let mut writer = follower.checkpoints.receive();
         disk.fail_after(failing);
@@ -66,6 +67,10 @@ async fn a_disk_that_fails_while_a_checkpoint_comes_is_fatal() {
             Ok(()) => writer.finish().await.map(drop),
             Err(error) => Err(error),
         };
+        if received.is_ok() {
+            assert!(failing > snapshot.snapshot.blocks() as u64, "{failing} writes");
+            return;
+        }
         assert!(matches!(received, Err(CheckpointError::Io(_))), "{failing}: {received:?}");
         let fatal = follower.storage.fatal().borrow().clone();
         let fatal =
@@ -114,6 +119,71 @@ async fn incremental_checkpoints_equal_full_ones() {
     let store = Store::open(Arc::new(disk)).unwrap();
     assert_eq!(store.published.load().state.hash(), hash);
     assert_eq!(store.published.load().installs, 0);
+}
+
+/// Deletions leave no newer record behind, and replies are kept and forgotten without a revision.
+#[tokio::test(flavor = "multi_thread")]
+async fn deletions_and_replies_reach_the_next_checkpoint() {
+    let (_, mut store) = memory();
+    let logged = |index, proposal| quorate_storage::Entry {
+        log_id: id(1, index),
+        payload: openraft::EntryPayload::Normal(proposal),
+    };
+    let key = |number: u64| format!("key-{number:03}");
+    store.apply_entries((1..100).map(|n| logged(n, put(key(n), vec![1; 100]))).collect()).await;
+    let batch =
+        |request: Request| Proposal::new(&Batch { time_ms: 1_000, requests: vec![request] });
+    let open = Command::OpenSession { ttl_ms: 10_000, label: "test".into() };
+    store.apply_entries(vec![logged(100, batch(open.into()))]).await;
+    let (session, _) = store.published.load().state.sessions_after(None).next().unwrap();
+    store.checkpoint().await;
+    for serial in 1..30 {
+        // Two of three delete what is gone already, and take no revision.
+        let range = KeyRange::Single(Key::entry(key(1 + serial / 3 * 10)));
+        let success = vec![Operation::Delete { range, return_previous: false }];
+        let delete = Command::Transaction(Transaction { success, ..Transaction::default() });
+        let call = Call {
+            session,
+            serial: Serial(serial),
+            acknowledged: Serial(serial - 1),
+            digest: serial,
+        };
+        let request = Request { call: Some(call), ..delete.into() };
+        store.apply_entries(vec![logged(100 + serial, batch(request))]).await;
+        let (_, mut other) = memory();
+        transfer(&store.checkpoint().await, &mut other).await.unwrap();
+        same(&other.published.load().state, &store.published.load().state);
+        assert!(other.published.load().state.kept_reply(&call).is_some());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_is_copied_only_while_somebody_holds_it() {
+    let (_, mut store) = memory();
+    let place = Arc::as_ptr(&store.published.load());
+    store.apply_entries(vec![entry(1, 1)]).await;
+    let held = store.published.load();
+    assert_eq!(Arc::as_ptr(&held), place);
+    store.apply_entries(vec![entry(1, 2)]).await;
+    let newest = store.published.load();
+    assert_eq!([held, newest].map(|view| (view.index.0, view.state.len())), [(1, 1), (2, 2)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sled_writes_the_blocks_of_a_checkpoint_about_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store =
+        Store::open_with(sled_disk(dir.path()), Options::default(), Executor::Threads).unwrap();
+    let logged = |index| quorate_storage::Entry {
+        log_id: id(1, index),
+        payload: openraft::EntryPayload::Normal(put(format!("key-{index}"), vec![1; 1_000])),
+    };
+    store.apply_entries((1..1_000).map(logged).collect()).await;
+    let bytes = store.checkpoint().await.snapshot.bytes();
+    store.storage.close().await;
+    let file = std::fs::read(dir.path().join("state/db")).unwrap();
+    let written = file.iter().filter(|byte| **byte != 0).count() as u64;
+    assert!(written < bytes * 3 / 2, "{written} bytes for a checkpoint of {bytes}");
 }
 
 /// One changed record costs a few blocks, wherever it is and however the sizes fall.

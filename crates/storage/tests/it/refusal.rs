@@ -158,23 +158,24 @@ async fn a_log_without_its_beginning_is_refused() {
 #[tokio::test]
 async fn a_log_without_its_beginning_and_without_a_frame_is_refused() {
     let mut seen = 0;
-    for writes in 2..6 {
+    for writes in 2..16 {
         let disk = MemoryDisk::new();
         let mut store = open(&disk).unwrap();
         disk.fail_after(writes);
-        let entries = (1..200).map(|index| crate::support::entry(1, index)).collect();
+        let entries = (1..400).map(|index| crate::support::entry(1, index)).collect();
         store.submit(entries).await.unwrap().await.unwrap_err();
         drop(store);
         // The draw decides how many of the batches are kept.
         disk.crash(writes);
         let kept = blocks(&disk);
-        if kept.len() > 1 {
+        // The last block may lack pieces, and is dropped then: one in between is whole.
+        if kept.iter().filter(|key| key.ends_with(&[0, 0])).count() > 2 {
             delete(&disk, &kept[0]);
             refused(&disk);
             seen += 1;
         }
     }
-    assert!(seen > 0, "no crash left two blocks");
+    assert!(seen > 0, "no crash left three blocks");
 }
 
 /// A restore that was left half way is refused when it is started, as often as it is tried.

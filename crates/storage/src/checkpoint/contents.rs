@@ -1,0 +1,52 @@
+//! What a block holds, on its way into a state.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::{
+    Event,
+    checkpoint::{Builder, Mismatch},
+};
+
+use super::{
+    block::{self, Item, damaged},
+    manifest::{BlockRef, Span},
+};
+use crate::error::CheckpointError;
+
+/// The items of a block.
+#[derive(Default)]
+pub(super) struct Contents {
+    records: Vec<Item>,
+    events: Vec<Arc<Event>>,
+}
+
+impl Contents {
+    pub(super) fn decode(described: &BlockRef, block: &Bytes) -> Result<Self, CheckpointError> {
+        let mut contents = Self::default();
+        match described.span {
+            Span::Records { .. } => block::records(block, |record| {
+                contents.records.push(record);
+                Ok(())
+            })?,
+            Span::Events { .. } => block::events(block, |event| {
+                contents.events.push(event);
+                Ok(())
+            })?,
+        };
+        Ok(contents)
+    }
+
+    pub(super) fn add_to(self, builder: &mut Builder) -> Result<(), CheckpointError> {
+        self.records
+            .into_iter()
+            .try_for_each(|(key, it)| builder.record(key, it))
+            .map_err(mismatch)?;
+        self.events.into_iter().try_for_each(|event| builder.event(event)).map_err(mismatch)
+    }
+}
+
+/// Blocks that do not make the state that their manifest describes.
+pub(super) fn mismatch(error: Mismatch) -> CheckpointError {
+    damaged(error.to_string())
+}
