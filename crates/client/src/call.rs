@@ -153,10 +153,13 @@ macro_rules! rpc {
                 Ok(answer) => return answer,
                 Err(request) => request,
             };
-            quorate_proto::v1::$module::$client::new(channel)
-                .max_decoding_message_size(message_bytes_max)
-                .$method(request)
-                .await
+            Box::pin(async move {
+                quorate_proto::v1::$module::$client::new(channel)
+                    .max_decoding_message_size(message_bytes_max)
+                    .$method(request)
+                    .await
+            })
+            .await
         }
 
         fn header(answer: &Self::Answer) -> Option<quorate_proto::v1::ResponseHeader> {

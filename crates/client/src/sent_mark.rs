@@ -57,7 +57,7 @@ impl MarkingChannel {
         Self { channel, mark, pipeline: None }
     }
 
-    /// Lets a small call go with others.
+    /// Lets a small call go with others. The coordinator is told the timeout either way.
     pub(crate) fn with_pipeline(self, pipeline: Arc<Pipeline>, timeout: Duration) -> Self {
         Self { pipeline: Some((pipeline, timeout)), ..self }
     }
@@ -99,7 +99,12 @@ impl Service<http::Request<Body>> for MarkingChannel {
         self.channel.poll_ready(context)
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> ResponseFuture {
+    fn call(&mut self, mut request: http::Request<Body>) -> ResponseFuture {
+        if let Some((_, timeout)) = self.pipeline {
+            let mut timed = tonic::Request::new(());
+            timed.set_timeout(timeout);
+            request.headers_mut().extend(timed.into_parts().0.into_headers());
+        }
         let mark = self.mark.clone();
         self.channel.call(request.map(|body| Body::new(MarkedBody { body, mark })))
     }

@@ -14,20 +14,22 @@ mod cursor;
 
 use std::{collections::VecDeque, time::Duration};
 
-use futures::Stream;
+use futures::{FutureExt as _, Stream};
+use http::uri::PathAndQuery;
 use quorate_core::{Filter, Revision};
 use quorate_proto::{
     ConvertError,
     convert::{Header, ResumeToken, Start, WatchEvent, WatchSpec},
-    level, v1,
+    decoded, level, v1,
 };
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout},
 };
-use tonic::{Code, Request, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming, client::Grpc};
 
 use crate::{
+    authorized::AuthorizedChannel,
     call::Call,
     client::Client,
     endpoint_pool::{EndpointIndex, TriedEndpoints, delay},
@@ -106,7 +108,7 @@ pub struct Watch {
 #[derive(Debug)]
 struct Connection {
     index: EndpointIndex,
-    messages: Streaming<v1::WatchResponse>,
+    messages: Streaming<decoded::Response>,
 }
 
 /// What was tried since the last message.
@@ -149,16 +151,13 @@ impl Watch {
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
         loop {
             if let Some(Step { event, token }) = self.ready.pop_front() {
-                self.delivered = token;
-                if let Some(token) = token {
-                    self.position.send_replace(token.revision);
-                }
+                self.stand_at(token);
                 return Ok(event);
             }
             if let Some(error) = &self.ended {
                 return Err(error.clone());
             }
-            if let Err(error) = self.fill().await {
+            if let Err(error) = self.fill().boxed().await {
                 self.failed(error)?;
             }
         }
@@ -197,7 +196,7 @@ impl Watch {
             self.find_now().await?;
         }
         if self.connection.is_none() {
-            self.connect().await?;
+            self.connect().boxed().await?;
         }
         let silence = self.silence_max();
         let connection = self.connection.as_mut().expect("connected above");
@@ -239,11 +238,10 @@ impl Watch {
             progress_interval: self.options.progress_interval,
             message_bytes_max: config.message_bytes_max,
         };
-        let mut service = v1::watch_service_client::WatchServiceClient::new(pool.channel(index))
-            .max_decoding_message_size(config.message_bytes_max);
         let mut request = Request::new(v1::WatchRequest::from(spec));
         level::tell(request.metadata_mut());
-        let opened = timeout(config.attempt_timeout, service.watch(request));
+        let opened = open(pool.channel(index), request, config.message_bytes_max);
+        let opened = timeout(config.attempt_timeout, opened);
         let result = match opened.await {
             Err(_) => Err(Error::timed_out(Effect::None, config.attempt_timeout)),
             Ok(Err(status)) => Err(Error::from_status(&status, Effect::None)),
@@ -263,13 +261,13 @@ impl Watch {
         }
     }
 
-    fn take_in(&mut self, message: v1::WatchResponse) -> Result<(), Error> {
+    fn take_in(&mut self, message: decoded::Response) -> Result<(), Error> {
         let unreadable = |error: ConvertError| Error::unreadable(Effect::None, &error);
         let header = Header::of(message.header).map_err(unreadable)?;
         let wrong = |message| Error::wrong_cluster(Effect::None, message);
         self.client.watermark().observe(&header).map_err(wrong)?;
         let Header { cluster_id, restore_epoch, .. } = header;
-        let events = message.events.into_iter().map(WatchEvent::try_from);
+        let events = message.events.into_iter().map(decoded::event);
         let events = events.collect::<Result<_, _>>().map_err(unreadable)?;
         let resume = message.resume.map(|token| Revision(token.revision));
         let identity = Identity { cluster_id, restore_epoch };
@@ -281,11 +279,16 @@ impl Watch {
         Ok(())
     }
 
-    /// The stream is further than the last event, with nothing for the caller in between.
+    /// The caller has everything up to here.
     fn stand_at(&mut self, token: Option<ResumeToken>) {
         self.delivered = token;
         if let Some(token) = token {
-            self.position.send_replace(token.revision);
+            // Waking nobody costs as much as decoding an event.
+            let is_awaited = self.position.receiver_count() > 0;
+            self.position.send_if_modified(|position| {
+                *position = token.revision;
+                is_awaited
+            });
         }
     }
 
@@ -334,6 +337,18 @@ impl Watch {
         };
         SILENCE_MIN.max(interval.saturating_mul(SILENCE_INTERVALS))
     }
+}
+
+/// Calls `WatchService.Watch`.
+async fn open(
+    channel: AuthorizedChannel,
+    request: Request<v1::WatchRequest>,
+    message_bytes_max: usize,
+) -> Result<Response<Streaming<decoded::Response>>, Status> {
+    let mut grpc = Grpc::new(channel).max_decoding_message_size(message_bytes_max);
+    grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+    let path = PathAndQuery::from_static(decoded::PATH);
+    grpc.server_streaming(request, path, decoded::Codec::default()).await
 }
 
 /// How far a watch is: a revision up to which its caller has every matching change.

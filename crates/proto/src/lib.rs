@@ -7,6 +7,7 @@
 //! Names of services end in `Service`: a service and a message of one package cannot share a name.
 
 pub mod convert;
+pub mod decoded;
 pub mod encoded;
 pub mod errors;
 pub mod level;

@@ -8,10 +8,17 @@
 //!   a rejection               Err                Err: the first outcome of the serial
 //! ```
 //!
+//! What few calls need is boxed, so that the future of every call stays small.
+//!
 //! Invariant: a serial is finished, and with it never applied later, when its call has ended.
 
-use std::{future::Future, pin::pin, time::Duration};
+use std::{
+    future::Future,
+    pin::{Pin, pin},
+    time::Duration,
+};
 
+use futures::FutureExt as _;
 use quorate_core::Revision;
 use quorate_proto::{
     ConvertError, Reason,
@@ -170,7 +177,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
             return Ok(index);
         }
         let read = self.read_as(client.watermark().revision());
-        answering::find(client, index, read, self.stagger(), self.deadline).await
+        answering::find(client, index, read, self.stagger(), self.deadline).boxed().await
     }
 
     /// How long an endpoint may be silent before others are asked whether they answer.
@@ -246,13 +253,12 @@ impl<'a, O: Operation> Attempts<'a, O> {
             false => now + left.min(self.patience),
         };
         let carried = Carried { read: self.read_as(floor), context: self.context() };
-        let (mut request, timeout) =
+        let (request, timeout) =
             (tonic::Request::new(self.call.operation.request(carried)), end - now);
-        request.set_timeout(timeout);
         let mark = SentMark::default();
         let (channel, pipeline) = client.pool().connection(index);
         let channel = MarkingChannel::new(channel, mark.clone()).with_pipeline(pipeline, timeout);
-        let sent = O::send(channel, client.config().message_bytes_max, request);
+        let sent = pin!(O::send(channel, client.config().message_bytes_max, request));
         let result = self.while_it_is_there(index, now, end, sent).await;
         // What was not sent changed nothing.
         let effect = if mark.is_set() { self.effect } else { Effect::None };
@@ -270,12 +276,12 @@ impl<'a, O: Operation> Attempts<'a, O> {
         index: EndpointIndex,
         sent_at: Instant,
         end: Instant,
-        answer: impl Future<Output = T>,
+        mut answer: Pin<&mut (dyn Future<Output = T> + Send)>,
     ) -> Option<T> {
         if self.only.is_some() || self.has_all_the_time() {
             return timeout_at(end, answer).await.ok();
         }
-        let (mut answer, stagger) = (pin!(answer), self.stagger());
+        let stagger = self.stagger();
         if let Ok(answer) = timeout_at(end.min(sent_at + stagger), &mut answer).await {
             return Some(answer);
         }
@@ -284,7 +290,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         tokio::select! {
             biased;
             answer = timeout_at(end, answer) => answer.ok(),
-            () = answering::gone(client, index, sent_at, read, stagger, end) => None,
+            () = answering::gone(client, index, sent_at, read, stagger, end).boxed() => None,
         }
     }
 

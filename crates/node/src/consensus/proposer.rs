@@ -69,6 +69,12 @@ pub(crate) const COMMAND_BYTES_MAX: usize = 32 << 20;
 /// Bytes of commands that wait at most, unless there is only one.
 const QUEUE_BYTES_MAX: usize = 256 << 20;
 
+/// From this number of commands in an entry on, callers are many: the next entry waits until that one
+/// is applied, but no longer than [`LINGER_MAX`]. Each entry costs every member a barrier and a message,
+/// so fewer and larger ones answer them all sooner.
+const CROWD_MIN: usize = 3;
+const LINGER_MAX: Duration = Duration::from_millis(3);
+
 /// Where a command came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
@@ -186,6 +192,7 @@ impl Dispatcher {
 
     async fn run(self, mut queue: mpsc::Receiver<Pending>, stop: CancellationToken) {
         let mut waiting = VecDeque::with_capacity(self.limits.batch);
+        let mut lingers = false;
         loop {
             tokio::select! {
                 biased;
@@ -200,10 +207,11 @@ impl Dispatcher {
                 let permit = tokio::select! {
                     biased;
                     () = stop.cancelled() => break,
-                    permit = self.ready() => permit,
+                    permit = self.ready(lingers) => permit,
                     () = self.contact.lost() => None,
                 };
-                self.gather(&mut queue, &mut waiting);
+                let has_room = self.gather(&mut queue, &mut waiting);
+                lingers = has_room && waiting.len() >= CROWD_MIN;
                 match permit {
                     Some(permit) => self.propose(waiting.drain(..), permit).await,
                     None => waiting.drain(..).for_each(|pending| fail(pending, no_quorum())),
@@ -220,12 +228,17 @@ impl Dispatcher {
     }
 
     /// Waits until this leader knows the time and has room for one more entry.
-    async fn ready(&self) -> Option<OwnedSemaphorePermit> {
+    async fn ready(&self, lingers: bool) -> Option<OwnedSemaphorePermit> {
         clock_keeper::started(&self.raft, &self.clock).await;
+        if lingers {
+            let all = u32::try_from(self.limits.in_flight).unwrap_or(u32::MAX);
+            drop(tokio::time::timeout(LINGER_MAX, self.in_flight.acquire_many(all)).await);
+        }
         self.in_flight.clone().acquire_owned().await.ok()
     }
 
-    fn gather(&self, queue: &mut mpsc::Receiver<Pending>, waiting: &mut VecDeque<Pending>) {
+    /// Takes what waits, as far as it fits into an entry. True: there is room for more.
+    fn gather(&self, queue: &mut mpsc::Receiver<Pending>, waiting: &mut VecDeque<Pending>) -> bool {
         let mut bytes: usize = waiting.iter().map(|pending| pending.command.len()).sum();
         while waiting.len() < self.limits.batch && bytes < self.limits.batch_bytes {
             match queue.try_recv() {
@@ -233,9 +246,10 @@ impl Dispatcher {
                     bytes += pending.command.len();
                     waiting.push_back(pending);
                 }
-                Err(_) => break,
+                Err(_) => return true,
             }
         }
+        false
     }
 
     /// Proposes one entry for all of them. Those whose callers are gone are left out.

@@ -14,12 +14,13 @@ const MARGIN_MAX: Duration = Duration::from_millis(50);
 
 /// The deadline that a request's headers ask for, within the limits.
 pub(crate) fn of(headers: &HeaderMap, limits: &Limits) -> Instant {
-    Instant::now() + allowed(headers, limits)
+    Instant::now() + allowed(timeout(headers), limits)
 }
 
-fn allowed(headers: &HeaderMap, limits: &Limits) -> Duration {
+/// How long a request may take whose caller has this timeout, or none.
+pub(crate) fn allowed(timeout: Option<Duration>, limits: &Limits) -> Duration {
     let most = Duration::from_millis(limits.deadline_ms_max);
-    match timeout(headers) {
+    match timeout {
         Some(asked) => (asked - (asked / MARGIN_SHARE).min(MARGIN_MAX)).min(most),
         None => Duration::from_millis(limits.deadline_ms_default),
     }
@@ -51,13 +52,13 @@ mod tests {
     fn of_text(text: &str) -> Duration {
         let mut headers = HeaderMap::new();
         headers.insert("grpc-timeout", text.parse().unwrap());
-        allowed(&headers, &Limits::default())
+        allowed(timeout(&headers), &Limits::default())
     }
 
     #[test]
     fn the_callers_deadline_counts_within_the_limits() {
         let ms = Duration::from_millis;
-        assert_eq!(allowed(&HeaderMap::new(), &Limits::default()), ms(5_000));
+        assert_eq!(allowed(timeout(&HeaderMap::new()), &Limits::default()), ms(5_000));
         assert_eq!(of_text("100m"), ms(90));
         assert_eq!(of_text("2S"), ms(1_950));
         assert_eq!(of_text("1H"), ms(60_000));

@@ -14,19 +14,18 @@ use futures::{
     FutureExt as _, Stream, StreamExt as _, future::BoxFuture, stream::FuturesUnordered,
 };
 use prost::Message as _;
-use quorate_proto::v1::{
-    self, pipelined_answer::Answer, pipelined_call::Request as Asked,
-    store_service_server::StoreService,
-};
+use quorate_proto::v1::{self, pipelined_answer::Answer, pipelined_call::Request as Asked};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
-use super::{Context, audit::Audit, store::Store};
+use super::{Context, audit::Audit, caller::Caller, store::Store};
 use crate::{
     activity::{PanicPlace, Panics, panic_message},
+    config::Limits,
     identity::Identity,
     metrics::RpcMetrics,
+    rpc::deadline,
 };
 
 /// How long a client may take to end its stream once it was told that this coordinator stops.
@@ -40,6 +39,7 @@ pub(super) struct Pipelines {
     pub(super) metrics: RpcMetrics,
     pub(super) panics: Panics,
     pub(super) audit: Audit,
+    pub(super) limits: Limits,
     /// Calls under way on one stream, at most; further ones wait.
     pub(super) calls_max: usize,
     /// Cancelled when this coordinator is about to stop.
@@ -53,6 +53,7 @@ impl Pipelines {
             metrics: context.metrics.rpc.clone(),
             panics: context.coordinator.panics().clone(),
             audit,
+            limits: context.config.limits.clone(),
             calls_max: usize::try_from(calls_max).unwrap_or(usize::MAX),
             stop: context.shutdown.clone(),
         }
@@ -62,7 +63,6 @@ impl Pipelines {
 /// One stream.
 struct Pipeline<R> {
     store: Arc<Store>,
-    common: Pipelines,
     identity: Identity,
     requests: R,
     /// Whether more requests may come.
@@ -77,21 +77,12 @@ struct Pipeline<R> {
 /// Serves the calls of a stream.
 pub(super) fn serve(
     store: Arc<Store>,
-    common: Pipelines,
     identity: Identity,
     requests: impl Stream<Item = Result<v1::PipelineRequest, Status>> + Send + Unpin,
 ) -> impl Stream<Item = Result<v1::PipelineResponse, Status>> + Send {
     let (waiting, under_way) = (VecDeque::new(), FuturesUnordered::new());
-    let pipeline = Pipeline {
-        store,
-        common,
-        identity,
-        requests,
-        is_open: true,
-        end_at: None,
-        waiting,
-        under_way,
-    };
+    let pipeline =
+        Pipeline { store, identity, requests, is_open: true, end_at: None, waiting, under_way };
     futures::stream::unfold(pipeline, |mut pipeline| async {
         let response = pipeline.next().await?;
         Some((Ok(response), pipeline))
@@ -102,10 +93,10 @@ impl<R: Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin> Pipeline<R> 
     /// The next message. None: there will be no more.
     async fn next(&mut self) -> Option<v1::PipelineResponse> {
         loop {
-            while self.under_way.len() < self.common.calls_max {
+            while self.under_way.len() < self.store.pipelines.calls_max {
                 let Some(call) = self.waiting.pop_front() else { break };
-                let (store, common) = (self.store.clone(), self.common.clone());
-                self.under_way.push(answer(store, common, self.identity.clone(), call).boxed());
+                self.under_way
+                    .push(answer(self.store.clone(), self.identity.clone(), call).boxed());
             }
             tokio::select! {
                 biased;
@@ -113,7 +104,7 @@ impl<R: Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin> Pipeline<R> 
                     let answers = self.gather(first);
                     return Some(v1::PipelineResponse { answers, ending: self.end_at.is_some() });
                 }
-                () = self.common.stop.cancelled(), if self.is_open && self.end_at.is_none() => {
+                () = self.store.pipelines.stop.cancelled(), if self.is_open && self.end_at.is_none() => {
                     self.end_at = Some(Instant::now() + ENDING_MAX);
                     return Some(v1::PipelineResponse { answers: Vec::new(), ending: true });
                 }
@@ -152,14 +143,15 @@ async fn until(at: Option<Instant>) {
 
 async fn answer(
     store: Arc<Store>,
-    common: Pipelines,
     identity: Identity,
     call: v1::PipelinedCall,
 ) -> v1::PipelinedAnswer {
-    let began = Instant::now();
+    let (began, common) = (Instant::now(), &store.pipelines);
     let path = path(call.request.as_ref());
-    let with = Common { timeout_ms: call.timeout_ms, identity: &identity };
-    let answered = AssertUnwindSafe(ask(&store, call.request, with)).catch_unwind().await;
+    let timeout = (call.timeout_ms > 0).then(|| Duration::from_millis(call.timeout_ms.into()));
+    let deadline = began + deadline::allowed(timeout, &common.limits);
+    let caller = Caller { identity: identity.clone(), deadline };
+    let answered = AssertUnwindSafe(ask(&store, call.request, caller)).catch_unwind().await;
     let answer = answered.unwrap_or_else(|panic| {
         common.panics.caught(PanicPlace::Call, panic_message(&*panic));
         Err(Status::internal("a bug in this coordinator ended the call"))
@@ -190,38 +182,15 @@ fn path(asked: Option<&Asked>) -> &'static str {
     }
 }
 
-async fn ask(store: &Store, asked: Option<Asked>, with: Common<'_>) -> Result<Answer, Status> {
+/// Boxed one by one, so that a call takes the memory that its own kind needs.
+async fn ask(store: &Store, asked: Option<Asked>, caller: Caller) -> Result<Answer, Status> {
     match asked {
-        Some(Asked::Range(it)) => {
-            store.range(single(it, with)).await.map(Response::into_inner).map(Answer::Range)
-        }
-        Some(Asked::Put(it)) => {
-            store.put(single(it, with)).await.map(Response::into_inner).map(Answer::Put)
-        }
-        Some(Asked::Delete(it)) => {
-            store.delete(single(it, with)).await.map(Response::into_inner).map(Answer::Delete)
-        }
+        Some(Asked::Range(it)) => store.serve_range(it, caller).boxed().await.map(Answer::Range),
+        Some(Asked::Put(it)) => store.serve_put(it, caller).boxed().await.map(Answer::Put),
+        Some(Asked::Delete(it)) => store.serve_delete(it, caller).boxed().await.map(Answer::Delete),
         Some(Asked::Transaction(it)) => {
-            let answer = store.transaction(single(it, with)).await;
-            answer.map(Response::into_inner).map(Answer::Transaction)
+            store.serve_transaction(it, caller).boxed().await.map(Answer::Transaction)
         }
         None => Err(Status::unimplemented("a call that this coordinator does not know")),
     }
-}
-
-/// What a call has beside its message.
-#[derive(Clone, Copy)]
-struct Common<'a> {
-    timeout_ms: u32,
-    identity: &'a Identity,
-}
-
-/// The request as it would come alone.
-fn single<T>(message: T, with: Common<'_>) -> Request<T> {
-    let mut request = Request::new(message);
-    request.extensions_mut().insert(with.identity.clone());
-    if with.timeout_ms > 0 {
-        request.set_timeout(Duration::from_millis(with.timeout_ms.into()));
-    }
-    request
 }

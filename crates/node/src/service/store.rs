@@ -14,6 +14,7 @@ use quorate_proto::{
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{
+    caller::Caller,
     page::{Bounds, Detail, Page, page, room},
     pipeline::{self, Pipelines},
     read::Reader,
@@ -35,13 +36,13 @@ pub(super) struct Store {
     pub(super) pipelines: Pipelines,
 }
 
-#[async_trait]
-impl StoreService for Store {
-    async fn range(
+/// The calls, whether they come alone or on a stream.
+impl Store {
+    pub(super) async fn serve_range(
         &self,
-        request: Request<v1::RangeRequest>,
-    ) -> Result<Response<v1::RangeResponse>, Status> {
-        let (request, caller) = self.reader.open(request);
+        request: v1::RangeRequest,
+        caller: Caller,
+    ) -> Result<v1::RangeResponse, Status> {
         let range = required_range(request.selector, "selector")?;
         let (view, header) =
             self.reader.view(request.read, &caller, &[Need::read(range.clone())]).await?;
@@ -58,45 +59,80 @@ impl StoreService for Store {
             (false, false) => Detail::Full,
         };
         let Page { records, more, count } = page(&view.state, &range, detail, bounds);
-        Ok(Response::new(v1::RangeResponse { header, records, more, count }))
+        Ok(v1::RangeResponse { header, records, more, count })
+    }
+
+    pub(super) async fn serve_put(
+        &self,
+        mut request: v1::PutRequest,
+        caller: Caller,
+    ) -> Result<v1::PutResponse, Status> {
+        let context = request.context.take();
+        let transaction = Transaction::try_from(request)?;
+        let sender = Sender::new(context, &transaction, caller)?;
+        let keys = PutKeys::of(&transaction);
+        let (header, reply) = self.writer.transaction(transaction, PUT, &sender).await?;
+        Ok(put_response(header, &keys, &reply))
+    }
+
+    pub(super) async fn serve_delete(
+        &self,
+        mut request: v1::DeleteRequest,
+        caller: Caller,
+    ) -> Result<v1::DeleteResponse, Status> {
+        let context = request.context.take();
+        let transaction = Transaction::try_from(request)?;
+        let sender = Sender::new(context, &transaction, caller)?;
+        let (header, reply) = self.writer.transaction(transaction, DELETE, &sender).await?;
+        Ok(delete_response(header, &reply))
+    }
+
+    pub(super) async fn serve_transaction(
+        &self,
+        mut request: v1::TransactionRequest,
+        caller: Caller,
+    ) -> Result<v1::TransactionResponse, Status> {
+        let context = request.context.take();
+        let transaction = Transaction::try_from(request)?;
+        let sender = Sender::new(context, &transaction, caller)?;
+        let keys = PutKeys::of(&transaction);
+        let (header, reply) = self.writer.transaction(transaction, "", &sender).await?;
+        Ok(transaction_response(header, &keys, &reply))
+    }
+}
+
+#[async_trait]
+impl StoreService for Store {
+    async fn range(
+        &self,
+        request: Request<v1::RangeRequest>,
+    ) -> Result<Response<v1::RangeResponse>, Status> {
+        let (request, caller) = self.reader.open(request);
+        self.serve_range(request, caller).await.map(Response::new)
     }
 
     async fn put(
         &self,
         request: Request<v1::PutRequest>,
     ) -> Result<Response<v1::PutResponse>, Status> {
-        let (mut request, caller) = self.writer.open(request);
-        let context = request.context.take();
-        let transaction = Transaction::try_from(request)?;
-        let sender = Sender::new(context, &transaction, caller)?;
-        let keys = PutKeys::of(&transaction);
-        let (header, reply) = self.writer.transaction(transaction, PUT, &sender).await?;
-        Ok(Response::new(put_response(header, &keys, &reply)))
+        let (request, caller) = self.writer.open(request);
+        self.serve_put(request, caller).await.map(Response::new)
     }
 
     async fn delete(
         &self,
         request: Request<v1::DeleteRequest>,
     ) -> Result<Response<v1::DeleteResponse>, Status> {
-        let (mut request, caller) = self.writer.open(request);
-        let context = request.context.take();
-        let transaction = Transaction::try_from(request)?;
-        let sender = Sender::new(context, &transaction, caller)?;
-        let (header, reply) = self.writer.transaction(transaction, DELETE, &sender).await?;
-        Ok(Response::new(delete_response(header, &reply)))
+        let (request, caller) = self.writer.open(request);
+        self.serve_delete(request, caller).await.map(Response::new)
     }
 
     async fn transaction(
         &self,
         request: Request<v1::TransactionRequest>,
     ) -> Result<Response<v1::TransactionResponse>, Status> {
-        let (mut request, caller) = self.writer.open(request);
-        let context = request.context.take();
-        let transaction = Transaction::try_from(request)?;
-        let sender = Sender::new(context, &transaction, caller)?;
-        let keys = PutKeys::of(&transaction);
-        let (header, reply) = self.writer.transaction(transaction, "", &sender).await?;
-        Ok(Response::new(transaction_response(header, &keys, &reply)))
+        let (request, caller) = self.writer.open(request);
+        self.serve_transaction(request, caller).await.map(Response::new)
     }
 
     type PipelineStream = BoxStream<'static, Result<v1::PipelineResponse, Status>>;
@@ -105,9 +141,8 @@ impl StoreService for Store {
         &self,
         request: Request<Streaming<v1::PipelineRequest>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
-        let (store, common) = (Arc::new(self.clone()), self.pipelines.clone());
         let identity = request.extensions().get::<Identity>().cloned().unwrap_or_default();
-        let served = pipeline::serve(store, common, identity, request.into_inner());
+        let served = pipeline::serve(Arc::new(self.clone()), identity, request.into_inner());
         Ok(Response::new(served.boxed()))
     }
 }

@@ -67,7 +67,7 @@ impl Writer {
 
     async fn newest(&self, sender: &Sender) -> Result<Arc<View>, Status> {
         let deadline = sender.caller.deadline;
-        let view = self.coordinator.read(Freshness::Linearizable, deadline).await;
+        let view = Box::pin(self.coordinator.read(Freshness::Linearizable, deadline)).await;
         view.map_err(|unanswered| status::read(&unanswered))
     }
 
@@ -112,7 +112,7 @@ impl Writer {
     /// A new cluster comes to the level of its members within a moment. Who needs it before waits that long.
     async fn wait_for_level(&self, needed: Level, deadline: Instant) {
         let is_there = || self.coordinator.view().state.level() >= needed;
-        if is_there() || self.coordinator.level_known() < needed {
+        if needed == Level::RELEASED || is_there() || self.coordinator.level_known() < needed {
             return;
         }
         let until = deadline.min(Instant::now() + LEVEL_PATIENCE);

@@ -76,7 +76,7 @@ impl Cursor {
 
     /// Starts with the records of a view.
     pub(super) fn snapshot(seat: Seat, on_loss: OnLoss, view: Arc<View>) -> Self {
-        let walk = Walk::new(view, &seat.lens().filter, false);
+        let walk = Walk::new(seat.pin(view), &seat.lens().filter, false);
         Self { seat, on_loss, phase: Phase::Walk(walk) }
     }
 
@@ -91,6 +91,7 @@ impl Cursor {
             Phase::Walk(walk) => match walk.next(&self.seat.lens().filter, self.seat.member()) {
                 Chunk::Part(frame) => Step::Send(frame),
                 Chunk::Nothing => Step::Again,
+                Chunk::Released => self.lose(view),
                 Chunk::Last(frame, revision) => {
                     self.phase = Phase::Follow { next: revision.next() };
                     Step::Send(frame)
@@ -121,16 +122,11 @@ impl Cursor {
         match self.on_loss {
             OnLoss::End => Step::Lost { oldest: view.state.history().oldest() },
             OnLoss::Resync => {
-                let mut walk = Walk::new(Arc::clone(view), &self.seat.lens().filter, true);
-                let chunk = walk.next(&self.seat.lens().filter, self.seat.member());
-                self.phase = Phase::Walk(walk);
-                match chunk {
-                    Chunk::Part(frame) => Step::Resync(frame),
-                    Chunk::Nothing => Step::Again,
-                    Chunk::Last(frame, revision) => {
-                        self.phase = Phase::Follow { next: revision.next() };
-                        Step::Resync(frame)
-                    }
+                let pin = self.seat.pin(Arc::clone(view));
+                self.phase = Phase::Walk(Walk::new(pin, &self.seat.lens().filter, true));
+                match self.step(view) {
+                    Step::Send(frame) => Step::Resync(frame),
+                    step => step,
                 }
             }
         }

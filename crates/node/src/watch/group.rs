@@ -21,7 +21,10 @@ use quorate_core::{MemberId, Revision};
 use quorate_proto::v1;
 use quorate_storage::View;
 
-use super::scan::{Lens, Slice, slice};
+use super::{
+    pins::{Pin, Pins},
+    scan::{Lens, Slice, slice},
+};
 
 const SLICES_MAX: usize = 4;
 const KEPT_BYTES_MAX: usize = 64 << 20;
@@ -35,6 +38,7 @@ struct Inner {
     member: MemberId,
     encoded: IntCounter,
     kept_bytes: AtomicUsize,
+    pins: Pins,
     groups: Mutex<HashMap<Vec<u8>, Arc<Group>>>,
 }
 
@@ -61,7 +65,7 @@ impl Groups {
     /// No groups yet. `encoded` counts the messages that are put together.
     pub(super) fn new(member: MemberId, encoded: IntCounter) -> Self {
         let (kept_bytes, groups) = (AtomicUsize::new(0), Mutex::default());
-        Self(Arc::new(Inner { member, encoded, kept_bytes, groups }))
+        Self(Arc::new(Inner { member, encoded, kept_bytes, pins: Pins::default(), groups }))
     }
 
     /// Joins those who see the same.
@@ -120,6 +124,11 @@ impl Seat {
     /// What this subscriber sees.
     pub(super) fn lens(&self) -> &Lens {
         &self.group.lens
+    }
+
+    /// Pins the newest view for a snapshot.
+    pub(super) fn pin(&self, view: Arc<View>) -> Pin {
+        self.groups.0.pins.pin(view)
     }
 
     /// The coordinator that sends.

@@ -22,9 +22,9 @@ use super::group::Groups;
 use crate::{config::Limits, coordinator::Coordinator, metrics::StreamMetrics};
 
 /// What one more stream adds to the time between two tellings. A message costs some 15 microseconds
-/// from waking the stream to the socket, so telling takes about a quarter of a core at most, and
+/// from waking the stream to the socket, so telling takes about a tenth of a core at most, and
 /// leaves the rest to the writes that are told of.
-const PACE_PER_STREAM: Duration = Duration::from_micros(60);
+const PACE_PER_STREAM: Duration = Duration::from_micros(150);
 
 /// The longest time between two tellings.
 const PACE_MAX: Duration = Duration::from_millis(100);

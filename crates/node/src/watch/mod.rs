@@ -12,7 +12,7 @@
 //!
 //! Invariants:
 //! - A subscriber pulls. It holds a revision and no queue, so a slow one costs nothing that grows
-//!   with its lag. A snapshot in progress pins one state.
+//!   with its lag. A snapshot in progress pins one state; `pins` bounds what those cost.
 //! - Everything up to a message's resume token was delivered; a revision is never split.
 //! - Subscribers with equal filters at equal revisions are sent the very same bytes (`group`).
 //! - A stream never ends or jumps in silence: it ends with a status, or says `RESYNC`.
@@ -23,6 +23,7 @@ mod cursor;
 mod frame;
 mod group;
 mod hub;
+mod pins;
 mod scan;
 mod server;
 mod start;

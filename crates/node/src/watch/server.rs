@@ -13,6 +13,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body_util::StreamBody;
 use quorate_proto::{
     convert::WatchSpec,
+    decoded::PATH,
     encoded::WatchCodec,
     level,
     v1::{self, watch_service_server::SERVICE_NAME},
@@ -23,7 +24,6 @@ use tower::Service;
 use super::{hub::Watches, subscription::Subscription};
 use crate::{identity::Identity, rpc::deadline};
 
-const PATH: &str = "/quorate.v1.WatchService/Watch";
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// How often a quiet stream says how far it is, when the request does not say.

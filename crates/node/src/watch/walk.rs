@@ -10,7 +10,7 @@ use quorate_core::{Filter, Key, KeyRange, KeyedRecord, MemberId, Revision};
 use quorate_proto::encoded::EncodedEvent;
 use quorate_storage::View;
 
-use super::frame::Frame;
+use super::{frame::Frame, pins::Pin};
 
 /// The size of a chunk, about, bytes of keys and values. A larger record goes alone.
 const CHUNK_BYTES: u64 = 128 << 10;
@@ -21,7 +21,7 @@ const SCANNED_MAX: usize = 4_096;
 /// A walk over a view's records.
 #[derive(Debug)]
 pub(super) struct Walk {
-    view: Arc<View>,
+    pin: Pin,
     ranges: VecDeque<KeyRange>,
     resync: bool,
 }
@@ -35,41 +35,44 @@ pub(super) enum Chunk {
     Nothing,
     /// The last message: it carries the end marker. Changes after this revision follow.
     Last(Frame, Revision),
+    /// Its state was released before the walk had ended.
+    Released,
 }
 
 impl Walk {
     /// Starts a walk. `resync`: the subscriber is told first that it lost history.
-    pub(super) fn new(view: Arc<View>, filter: &Filter, resync: bool) -> Self {
-        Self { view, ranges: filter.ranges().collect(), resync }
+    pub(super) fn new(pin: Pin, filter: &Filter, resync: bool) -> Self {
+        Self { pin, ranges: filter.ranges().collect(), resync }
     }
 
     /// The next chunk.
     pub(super) fn next(&mut self, filter: &Filter, member: MemberId) -> Chunk {
-        let revision = self.view.state.revision();
+        let Some(view) = self.pin.view() else { return Chunk::Released };
+        let revision = view.state.revision();
         let mut events = Vec::new();
         if std::mem::take(&mut self.resync) {
             events.push(EncodedEvent::resync(revision));
         }
-        let records = self.take(filter);
+        let records = self.take(&view, filter);
         if !records.is_empty() {
             events.push(EncodedEvent::snapshot(revision, &records));
         }
         if self.ranges.is_empty() {
             events.push(EncodedEvent::snapshot_end(revision));
-            let frame = Frame::new(member, &self.view, events, Some(revision));
+            let frame = Frame::new(member, &view, events, Some(revision));
             return Chunk::Last(frame, revision);
         }
         if events.is_empty() {
             return Chunk::Nothing;
         }
-        Chunk::Part(Frame::new(member, &self.view, events, None))
+        Chunk::Part(Frame::new(member, &view, events, None))
     }
 
     /// Takes records up to the bounds of a chunk, and shortens the ranges by what was looked at.
-    fn take(&mut self, filter: &Filter) -> Vec<KeyedRecord> {
+    fn take(&mut self, view: &View, filter: &Filter) -> Vec<KeyedRecord> {
         let (mut records, mut bytes, mut scanned) = (Vec::new(), 0, 0);
         while let Some(range) = self.ranges.pop_front() {
-            for (key, record) in self.view.state.range(&range) {
+            for (key, record) in view.state.range(&range) {
                 scanned += 1;
                 if filter.matches_record(key, &record.value) {
                     bytes += key.bytes.len() as u64 + record.value.size();

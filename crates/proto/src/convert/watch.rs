@@ -243,9 +243,7 @@ impl TryFrom<v1::Event> for WatchEvent {
         match v1::EventType::try_from(event.r#type) {
             Ok(v1::EventType::Changes) => {
                 let changes = super::each(event.changes, "changes", TryInto::try_into)?;
-                let origin = Origin { label: event.label.into(), reason: event.reason.into() };
-                let who = access::attribution(&event.account);
-                let origin = who.map_or(origin.clone(), |who| origin.by(&who));
+                let origin = origin(Origin::new(&event.label, &event.reason), &event.account);
                 let v1::Event { time_ms, previous_left_out, .. } = event;
                 Ok(Self::Changes { revision, changes, origin, time_ms, previous_left_out })
             }
@@ -259,6 +257,14 @@ impl TryFrom<v1::Event> for WatchEvent {
                 Err(ConvertError::new("type", format!("unknown value {}", event.r#type)))
             }
         }
+    }
+}
+
+/// What a client said of itself, with its account if it has one.
+pub(crate) fn origin(own: Origin, account: &str) -> Origin {
+    match (!account.is_empty()).then(|| access::attribution(account)).flatten() {
+        Some(who) => own.by(&who),
+        None => own,
     }
 }
 

@@ -219,3 +219,28 @@ fn an_installed_state_is_a_continuation_or_an_explicit_loss() {
     assert_eq!(drain(&mut falls_behind, &installed(&log), &mut all), None);
     assert_eq!(all.events, []);
 }
+
+#[test]
+fn few_stalled_snapshots_keep_states_that_the_history_has_left_behind() {
+    use crate::watch::pins::OUTDATED_MAX;
+
+    let (mut log, groups) = (Log::new(), groups());
+    let start = |log: &mut Log, on_loss| {
+        log.put("a", "v");
+        Cursor::snapshot(groups.join(lens(prefix("a"))), on_loss, log.view())
+    };
+    let mut within_history = start(&mut log, OnLoss::End);
+    let (mut ends, mut resyncs) = (start(&mut log, OnLoss::End), start(&mut log, OnLoss::Resync));
+    let mut newest: Vec<_> = (0..OUTDATED_MAX).map(|_| start(&mut log, OnLoss::End)).collect();
+    assert!(matches!(within_history.step(&log.view()), Step::Send(_)));
+
+    log.keep("history_bytes_max", 0);
+    newest.push(start(&mut log, OnLoss::End));
+    assert_eq!(ends.step(&log.view()), Step::Lost { oldest: log.revision() });
+    let (again, revision) = (received(&mut resyncs, &log), log.revision());
+    assert_eq!(again.events.first(), Some(&WatchEvent::Resync { revision }));
+    assert_eq!(again.events.last(), Some(&WatchEvent::SnapshotEnd { revision }));
+    for cursor in &mut newest {
+        assert!(matches!(cursor.step(&log.view()), Step::Send(_)));
+    }
+}
