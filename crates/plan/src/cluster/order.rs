@@ -14,6 +14,9 @@ use super::{
 
 /// Sorts steps into waves. Their order stays within a wave.
 pub(super) fn waves(view: &ClusterView, steps: Vec<Step>) -> Vec<Vec<Move>> {
+    if steps.is_empty() {
+        return Vec::new();
+    }
     let mut arrived = Usage::without_traffic(view);
     let mut leaves: Vec<Vec<usize>> = vec![Vec::new(); view.workers.len()];
     let mut wave_of: Vec<usize> = Vec::with_capacity(steps.len());

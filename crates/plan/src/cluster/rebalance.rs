@@ -55,7 +55,8 @@ pub fn rebalance(view: &ClusterView, policy: &BalancePolicy) -> Plan {
     }
     if policy.moves == MoveScope::Worthwhile {
         balance::balance(&mut draft);
-        traffic::bring_together(&mut draft);
+        let all = if draft.moves.is_empty() { before.traffic } else { draft.usage.all_traffic() };
+        traffic::bring_together(&mut draft, all);
         draft.settle();
     }
     let moved = (!draft.moves.is_empty()).then(|| draft.usage.standing());

@@ -33,15 +33,18 @@ const MOVED_PART: usize = 16;
 /// and so many times when nothing else is to be done.
 const LAST_LOOKS: u32 = 4;
 
-/// Makes the moves that are worth it.
-pub(super) fn bring_together(draft: &mut Draft<'_>) {
-    let all = draft.usage.all_traffic();
+/// Makes the moves that are worth it. `all`: what all traffic costs now.
+pub(super) fn bring_together(draft: &mut Draft<'_>, all: u64) {
     if all == 0 {
         return;
     }
     for lambda in LAMBDAS {
+        let search = Search::new(draft, lambda, all);
+        if search.heap.is_empty() {
+            return;
+        }
         let mut tried = draft.clone();
-        let within = improve(&mut tried, lambda, all);
+        let within = improve(&mut tried, search);
         if within || Some(&lambda) == LAMBDAS.last() {
             *draft = tried;
             return;
@@ -50,8 +53,7 @@ pub(super) fn bring_together(draft: &mut Draft<'_>) {
 }
 
 /// Makes the moves that are worth it at a price, the best first. Whether they were within the bounds.
-fn improve(draft: &mut Draft<'_>, lambda: i64, all: u64) -> bool {
-    let mut search = Search::new(draft, lambda, all);
+fn improve(draft: &mut Draft<'_>, mut search: Search) -> bool {
     let mut budget = Budget::of(draft);
     while let Some((partition, to)) = search.next(draft) {
         let size = draft.usage.size(partition, &draft.totals);
@@ -201,11 +203,8 @@ impl Prices {
     /// Where a partition that may be moved is, what its traffic costs there, and the price of a move.
     fn of(&self, draft: &Draft<'_>, partition: u32) -> Option<(u32, i64, i64)> {
         let from = draft.usage.of(partition)?;
-        if !draft.is_free(partition) {
-            return None;
-        }
         let now = draft.usage.traffic(partition, from);
-        if now < self.gain_min {
+        if now < self.gain_min || !draft.is_free(partition) {
             return None;
         }
         let size = draft.usage.size(partition, &draft.totals);

@@ -58,24 +58,23 @@ impl<'a> Usage<'a> {
     }
 
     fn at_home(view: &'a ClusterView, pulls: BTreeMap<u32, Pull>) -> Self {
-        let (workers, resources) = (view.workers.len(), view.resources.len());
+        let workers = view.workers.len();
+        let placed = || (0..).zip(&view.home).filter_map(|(it, home)| Some((it, (*home)?)));
+        let mut counts = vec![0; workers];
+        placed().for_each(|(_, worker)| counts[worker as usize] += 1);
         let mut usage = Self {
             view,
-            of: vec![None; view.partitions.len()],
-            members: vec![Vec::new(); workers],
+            of: view.home.clone(),
+            members: counts.into_iter().map(Vec::with_capacity).collect(),
             place: vec![0; view.partitions.len()],
-            used: vec![0; workers * resources],
-            busy: if view.is_observed() { vec![0; workers * resources] } else { Vec::new() },
+            used: by_home(view, &view.needs),
+            busy: view.busy.as_ref().map_or_else(Vec::new, |busy| by_home(view, busy)),
             weight: weights(view),
             spread: GroupPlaces::default(),
             pulls,
             bytes: view.bytes.as_ref().map_or_else(Vec::new, |_| vec![0; workers]),
         };
-        for partition in view.partition_numbers() {
-            if let Some(worker) = view.home[partition as usize] {
-                usage.put(partition, worker);
-            }
-        }
+        placed().for_each(|(partition, worker)| usage.list(partition, worker));
         usage
     }
 
@@ -115,14 +114,23 @@ impl<'a> Usage<'a> {
 
     fn put(&mut self, partition: u32, to: u32) {
         self.of[partition as usize] = Some(to);
-        self.place[partition as usize] = self.members[to as usize].len();
-        self.members[to as usize].push(partition);
         let (view, start) = (self.view, to as usize * self.view.resources.len());
         add(&mut self.used[start..], view.needs(partition));
         if view.is_observed() {
             add(&mut self.busy[start..], view.busy(partition));
         }
-        self.spread.put(&view.groups, partition, to);
+        self.list(partition, to);
+    }
+
+    /// Makes a partition a member of a worker, without counting what it needs.
+    #[inline]
+    fn list(&mut self, partition: u32, to: u32) {
+        let view = self.view;
+        self.place[partition as usize] = self.members[to as usize].len();
+        self.members[to as usize].push(partition);
+        if !view.groups.of(partition).is_empty() {
+            self.spread.put(&view.groups, partition, to);
+        }
         self.pulled(partition, |pull, rate| pull.add(&view.nearness, to, rate));
     }
 
@@ -234,7 +242,7 @@ impl<'a> Usage<'a> {
         }
         let mut sum = 0_i64;
         for (neighbor, rate) in self.view.neighbors(partition) {
-            if let Some(there) = self.of(*neighbor) {
+            if let Some(there) = self.of(*neighbor).filter(|there| *there != worker) {
                 let distance = i64::from(self.view.distance(worker, there));
                 sum = sum.saturating_add(rate.saturating_mul(distance));
             }
@@ -293,6 +301,18 @@ impl<'a> Usage<'a> {
         let deviation_ppm = imbalance_ppm(&loads);
         Standing { workers, deviation_ppm, traffic: self.all_traffic() }
     }
+}
+
+/// Sums amounts by partition and resource up by worker and resource.
+fn by_home(view: &ClusterView, amounts: &[u64]) -> Vec<u128> {
+    let resources = view.resources.len();
+    let mut sums = vec![0; view.workers.len() * resources];
+    for (home, amounts) in view.home.iter().zip(amounts.chunks_exact(resources)) {
+        if let Some(worker) = home {
+            add(&mut sums[*worker as usize * resources..], amounts);
+        }
+    }
+    sums
 }
 
 fn add(sums: &mut [u128], parts: &[u64]) {

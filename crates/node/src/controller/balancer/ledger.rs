@@ -2,7 +2,7 @@
 //!
 //! All of it can be had from the state and the time again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Partition, PartitionId, PartitionState, Revision, State};
 use quorate_plan::cluster::{ClusterError, ClusterView};
@@ -17,8 +17,19 @@ pub(super) struct Ledger {
     view: ClusterView,
     /// What is to be released.
     releasing: BTreeSet<PartitionId>,
-    /// What may have been granted lately. Nothing else was.
-    granted: BTreeSet<PartitionId>,
+    /// Of the other partitions, those that may have been granted lately, by the revision of their epoch.
+    grants: BTreeMap<Revision, Cohort>,
+    /// Where each of them is in `grants`.
+    granted_at: BTreeMap<PartitionId, Revision>,
+}
+
+/// Partitions that were granted at one revision, or got or lost processes: both begin an epoch, and after
+/// both their load is yet to be seen. They begin and end to rest together.
+#[derive(Debug, Default)]
+struct Cohort {
+    partitions: BTreeSet<PartitionId>,
+    /// What the view says of them.
+    rests: bool,
 }
 
 impl Ledger {
@@ -28,8 +39,8 @@ impl Ledger {
     /// None for a state whose invariants hold.
     fn of(state: &State) -> Result<Self, ClusterError> {
         let view = ClusterView::of(state)?;
-        let (releasing, granted) = (BTreeSet::new(), BTreeSet::new());
-        let mut ledger = Self { seen: state.revision(), view, releasing, granted };
+        let (releasing, grants, granted_at) = Default::default();
+        let mut ledger = Self { seen: state.revision(), view, releasing, grants, granted_at };
         state.all::<Partition>().for_each(|(id, partition)| ledger.take(id, Some(partition)));
         Ok(ledger)
     }
@@ -67,36 +78,42 @@ impl Ledger {
     pub(super) fn rest(&mut self, state: &State, now_ms: u64) -> u64 {
         let cooldown_ms = state.settings().balance_cooldown_ms;
         let mut resting = 0;
-        let Self { view, releasing, granted, .. } = self;
-        granted.retain(|id| {
-            let granted_ms = state.partition(id).and_then(|it| granted_ms(state, it));
+        let Self { view, grants, granted_at, .. } = self;
+        grants.retain(|revision, cohort| {
+            // A grant that the history does not hold any more counts as long ago, and so does one from
+            // far in the future: a clock was wrong then.
+            let granted_ms = state.history().get(*revision).map(|event| event.time_ms);
             let rests = granted_ms.is_some_and(|at| now_ms.abs_diff(at) < cooldown_ms);
-            let releasing = releasing.contains(id);
-            view.rest(id, rests || releasing);
-            resting += u64::from(rests && !releasing);
+            if std::mem::replace(&mut cohort.rests, rests) != rests {
+                cohort.partitions.iter().for_each(|id| view.rest(id, rests));
+            }
+            resting += if rests { cohort.partitions.len() as u64 } else { 0 };
             // One from the future rests when its time has come.
-            granted_ms.is_some_and(|at| now_ms < at.saturating_add(cooldown_ms))
+            let may_rest = granted_ms.is_some_and(|at| now_ms < at.saturating_add(cooldown_ms));
+            if !may_rest {
+                cohort.partitions.iter().for_each(|id| _ = granted_at.remove(id));
+            }
+            may_rest
         });
         resting
     }
 
+    /// Takes in a partition that the view has just read from the state.
     fn take(&mut self, id: PartitionId, partition: Option<&Partition>) {
-        let releasing = partition.is_some_and(|it| it.state == PartitionState::Releasing);
-        if releasing {
-            self.releasing.insert(id.clone());
-        } else {
-            self.releasing.remove(&id);
+        self.releasing.remove(&id);
+        if let Some(cohort) = self.granted_at.remove(&id).and_then(|at| self.grants.get_mut(&at)) {
+            cohort.partitions.remove(&id);
         }
-        if partition.is_some_and(|it| it.epoch.is_some()) {
-            self.granted.insert(id);
+        let Some(partition) = partition else { return };
+        if partition.state == PartitionState::Releasing {
+            self.releasing.insert(id);
+        } else if let Some(epoch) = partition.epoch {
+            let cohort = self.grants.entry(epoch.revision).or_default();
+            if cohort.rests {
+                self.view.rest(&id, true);
+            }
+            cohort.partitions.insert(id.clone());
+            self.granted_at.insert(id, epoch.revision);
         }
     }
-}
-
-/// When a partition was granted, or got or lost processes: both begin an epoch, and after both its load
-/// is yet to be seen. A grant that the history does not hold any more counts as long ago, and so does
-/// one from far in the future: a clock was wrong then.
-fn granted_ms(state: &State, partition: &Partition) -> Option<u64> {
-    let epoch = partition.epoch?;
-    state.history().get(epoch.revision).map(|event| event.time_ms)
 }
