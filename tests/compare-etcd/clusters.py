@@ -3,18 +3,24 @@
 With `Cluster.secured`, all connections of both have TLS, and both sides of each show a certificate.
 """
 
+import contextlib
 import json
 import os
 import pathlib
+import shutil
 import signal
 import socket
+import statistics
 import subprocess
 import sys
+import tempfile
 import time
 import urllib.request
+from collections.abc import Callable, Iterator
 from typing import IO, Any, Self
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
+TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 READY_WITHIN_S = 60
 ROW_TIMEOUT_S = 900
 
@@ -34,12 +40,21 @@ def free_ports(count: int) -> list[int]:
     sys.exit("no free ports")
 
 
+def wait_until(what: str, holds: Callable[[], object], seconds: float = 120, pause: float = 0.05) -> None:
+    """A member that does not answer yet counts as no."""
+    until = time.monotonic() + seconds
+    while time.monotonic() < until:
+        with contextlib.suppress(subprocess.SubprocessError, OSError, KeyError):
+            if holds():
+                return
+        time.sleep(pause)
+    raise RuntimeError(f"waited {seconds} s in vain until {what}")
+
+
 class Cluster:
     """Three processes, ended when the `with` ends."""
 
     name = ""
-    # What the load needs to leave its records there.
-    keeping: list[str] = []
     secured = False
 
     def __init__(self, folder: pathlib.Path) -> None:
@@ -51,6 +66,13 @@ class Cluster:
         self.addresses = [f"127.0.0.1:{port}" for port in self.ports[:3]]
         # The leader first, as soon as there is one.
         self.endpoints = self.addresses
+
+    @classmethod
+    @contextlib.contextmanager
+    def fresh(cls) -> Iterator[Self]:
+        """A running cluster in a new folder, which is removed at the end."""
+        with tempfile.TemporaryDirectory(prefix=f"{cls.name}-", dir=TARGET) as folder, cls(pathlib.Path(folder)) as cluster:
+            yield cluster
 
     def command(self, number: int) -> list[str]:
         """What runs one of the three."""
@@ -64,13 +86,17 @@ class Cluster:
         """Up to which log entry one of them has applied everything."""
         raise NotImplementedError
 
-    def written_aside(self) -> int:
-        """Bytes of checkpoints that were written so far, as far as it tells."""
-        return 0
+    def transfer(self, leader: int) -> None:
+        """Lets the leader hand over to another member."""
+        raise NotImplementedError
 
     def bench(self, operation: str) -> list[str]:
         """The command that puts a load on it, without the load."""
         raise NotImplementedError
+
+    def single_calls(self, operation: str) -> list[str]:
+        """The same, with a gRPC call for each request."""
+        return self.bench(operation)
 
     def start(self, number: int) -> subprocess.Popen[bytes]:
         """Starts one of the three."""
@@ -78,6 +104,14 @@ class Cluster:
         environment = {k: v for k, v in os.environ.items() if not k.startswith(("QUORATE_", "ETCD_"))}
         return subprocess.Popen(
             self.command(number), stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
+
+    def catch_up(self, number: int) -> float:
+        """Starts a member, and returns after how many seconds it has what the others have now."""
+        wanted = max(self.applied(other) for other in range(3) if other != number)
+        began = time.monotonic()
+        self.processes[number:number + 1] = [self.start(number)]
+        wait_until("a member has caught up", lambda: self.applied(number) >= wanted)
+        return time.monotonic() - began
 
     def certificate(self, name: str, ending: str = "pem") -> str:
         """Where a certificate is, or with "key" its key."""
@@ -136,9 +170,9 @@ class Cluster:
             time.sleep(0.2)
         sys.exit(f"{self.name} is not ready after {READY_WITHIN_S} s: {why}; logs in {self.folder}")
 
-    def load(self, arguments: list[str], total: int) -> dict[str, float]:
+    def load(self, arguments: list[str], total: int, single: bool = False) -> dict[str, float]:
         """Runs one row; the last line of the output is the result."""
-        command = self.bench(arguments[0]) + arguments[1:] + ["--total", str(total)]
+        command = (self.single_calls if single else self.bench)(arguments[0]) + arguments[1:] + ["--total", str(total)]
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=ROW_TIMEOUT_S)
         lines = done.stdout.strip().splitlines()
         if done.returncode != 0 or not lines:
@@ -147,6 +181,11 @@ class Cluster:
         if result["errors"] != 0:
             raise RuntimeError(f"{' '.join(command)}: {result['errors']} wrong answers")
         return result
+
+    def slowest_ms(self, arguments: list[str], total: int) -> tuple[float, float]:
+        """Runs a load: the 99th percentile of its requests, and the longest."""
+        result = self.load(arguments, total)
+        return result["p99_us"] / 1000, result["max_us"] / 1000
 
 
 class Etcd(Cluster):
@@ -192,11 +231,16 @@ class Etcd(Cluster):
         return int(self.statuses([self.addresses[number]])[0]["raftAppliedIndex"])
 
     def statuses(self, addresses: list[str]) -> list[dict[str, Any]]:
-        endpoints = ",".join(map(self.url, addresses))
-        command = ["etcdctl", "--endpoints", endpoints, *self.shown("--cacert"), "endpoint", "status", "-w", "json"]
+        return [one["Status"] for one in json.loads(self.etcdctl(addresses, "endpoint", "status", "-w", "json"))]
+
+    def transfer(self, leader: int) -> None:
+        other = self.statuses([self.addresses[leader - 1]])[0]["header"]["member_id"]
+        self.etcdctl([self.addresses[leader]], "move-leader", f"{other:x}")
+
+    def etcdctl(self, addresses: list[str], *arguments: str) -> str:
+        command = ["etcdctl", "--endpoints", ",".join(map(self.url, addresses)), *self.shown("--cacert"), *arguments]
         environment = {**os.environ, "ETCDCTL_API": "3"}
-        answer = subprocess.run(command, capture_output=True, text=True, timeout=10, env=environment, check=True).stdout
-        return [one["Status"] for one in json.loads(answer)]
+        return subprocess.run(command, capture_output=True, text=True, timeout=10, env=environment, check=True).stdout
 
     def bench(self, operation: str) -> list[str]:
         endpoints = ",".join(self.endpoints)
@@ -231,7 +275,6 @@ class Nats(Cluster):
 
 class Quorate(Cluster):
     name = "quorate"
-    keeping = ["--keep"]
     binary = ""
 
     def listening(self, number: int) -> list[str]:
@@ -265,35 +308,51 @@ class Quorate(Cluster):
         return self.addresses.index(leaders[0]) if leaders and len(statuses) == 3 else None
 
     def applied(self, number: int) -> int:
-        address = self.listening(number)[0]
-        asked = self.statuses([address])
-        return next(status["applied_index"] or 0 for status in asked if status["endpoint"] == address)
+        return int(self.metrics(number)["quorate_applied_index"])
+
+    def metrics(self, number: int) -> dict[str, float]:
+        with urllib.request.urlopen(f"http://{self.listening(number)[2]}/metrics", timeout=10) as answer:
+            lines = [line.rpartition(" ") for line in answer.read().decode().splitlines() if line.startswith("quorate_")]
+        return {name: float(value) for name, _, value in lines}
 
     def statuses(self, addresses: list[str]) -> list[dict[str, Any]]:
         command = [self.binary, "--endpoints", ",".join(addresses), *self.shown(), "--output", "json", "status"]
         answer = subprocess.run(command, capture_output=True, text=True, timeout=10, check=True).stdout
         return [json.loads(line) for line in answer.splitlines()]
 
-    def run(self, *arguments: str) -> subprocess.Popen[bytes]:
+    def run(self, *arguments: str) -> list[dict[str, Any]]:
         """A command of an operator."""
-        command = [self.binary, "--endpoints", ",".join(self.endpoints), *self.shown(), "--timeout", "60s", *arguments]
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+        command = [self.binary, "--endpoints", ",".join(self.endpoints), *self.shown(), "--timeout", "60s", "--output", "json"]
+        done = subprocess.run([*command, *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+        if done.returncode != 0:
+            raise RuntimeError(f"quorate {' '.join(arguments)}: {done.stderr[-500:]}")
+        return [json.loads(line) for line in done.stdout.splitlines()]
 
-    def add_member(self) -> None:
-        """Lets a fourth member come, which is not started."""
-        client, peer, _ = self.listening(3)
-        if self.run("member", "add", "4", "--peer", peer, "--client", client).wait() != 0:
-            raise RuntimeError("a fourth member cannot be added")
-        self.logs.append(open(self.folder / f"{self.name}4.log", "w"))
+    def transfer(self, leader: int) -> None:
+        self.run("member", "transfer")
 
-    def written_aside(self) -> int:
-        written = 0
-        for number in range(3):
-            with urllib.request.urlopen(f"http://{self.listening(number)[2]}/metrics", timeout=10) as answer:
-                lines = answer.read().decode().splitlines()
-            name = "quorate_storage_checkpoint_written_bytes_total"
-            written += sum(int(line.split()[1]) for line in lines if line.startswith(name + " "))
-        return written
+    @contextlib.contextmanager
+    def further_member(self) -> Iterator[int]:
+        """Adds a member, for the caller to start, and removes it again."""
+        number = len(self.processes)
+        client, peer, _ = self.listening(number)
+        self.run("member", "add", str(number + 1), "--peer", peer, "--client", client)
+        self.logs.append(open(self.folder / f"{self.name}{number + 1}.log", "w"))
+        yield number
+        self.processes[number].kill()
+        self.processes[number].wait()
+        self.run("member", "remove", str(number + 1))
+
+    def slowest_ms(self, arguments: list[str], total: int) -> tuple[float, float]:
+        """Only the table tells the longest. A wrong answer fails the command."""
+        command = [self.binary, "--endpoints", ",".join(self.endpoints), *self.shown(), "bench", *arguments]
+        table = subprocess.run(
+            [*command, "--total", str(total)], capture_output=True, text=True, timeout=ROW_TIMEOUT_S, check=True).stdout
+        _, p99, _, longest = (float(line.split()[-2]) for line in table.splitlines() if line.endswith(" ms"))
+        return p99, longest
+
+    def single_calls(self, operation: str) -> list[str]:
+        return [Etcd.loader, operation, "--quorate", "--keep", "--endpoints", ",".join(self.endpoints), *self.shown()]
 
     def bench(self, operation: str) -> list[str]:
         endpoints = ",".join(self.endpoints)
@@ -308,7 +367,21 @@ class WithoutSessions(Quorate):
         return [*super().bench(operation), "--no-sessions"]
 
 
-def build(target: pathlib.Path) -> None:
+def with_etcd() -> list[type[Cluster]]:
+    """Who is measured: etcd too, where it is installed."""
+    if shutil.which("etcd") and shutil.which("etcdctl"):
+        return [Etcd, Quorate]
+    print("skipped: etcd is not installed: apt-get install etcd-server etcd-client")
+    return [Quorate]
+
+
+def build() -> None:
     command = ["cargo", "build", "--release", "--locked", "--bin", "quorate", "--bin", "etcd-load"]
     subprocess.run(command, cwd=ROOT, check=True)
-    Quorate.binary, Etcd.loader = str(target / "release/quorate"), str(target / "release/etcd-load")
+    Quorate.binary, Etcd.loader = str(TARGET / "release/quorate"), str(TARGET / "release/etcd-load")
+
+
+def show(who: str, what: str, values: list[float]) -> None:
+    """Prints the median of a measurement, and each of its repetitions."""
+    each = " ".join(f"{value:.2f}" for value in values)
+    print(f"{who:8} {what:48} {statistics.median(values):10.2f}   ({each})", flush=True)

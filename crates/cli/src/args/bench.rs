@@ -41,6 +41,9 @@ pub(crate) struct BenchLoad {
     /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) keys: u32,
+    /// Use the keys below bench/NAME/, as an earlier run with --keep did [default: a new name]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) key_set: Option<quorate_core::Name>,
     /// Do not delete the written keys at the end
     #[arg(long)]
     pub(crate) keep: bool,

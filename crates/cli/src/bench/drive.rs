@@ -177,6 +177,7 @@ mod tests {
 
     fn load(total: u64, warmup: u64) -> BenchLoad {
         BenchLoad {
+            key_set: None,
             clients: 4,
             total,
             warmup: Some(warmup),

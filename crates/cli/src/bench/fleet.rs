@@ -30,7 +30,7 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    /// Connections for this load, and keys that no other measurement uses.
+    /// Connections for this load, and its keys: new ones, unless it names a set.
     ///
     /// # Errors
     /// When the cluster does not answer.
@@ -45,7 +45,8 @@ impl Fleet {
             .collect::<Result<Vec<_>, Error>>()
             .map_err(|error| context.explain(&error))?;
         let run = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-        let prefix = format!("bench/{run:x}/");
+        let name = load.key_set.as_ref().map_or_else(|| format!("{run:x}"), ToString::to_string);
+        let prefix = format!("bench/{name}/");
         let keys = (0..load.keys).map(|index| Key::entry(format!("{prefix}{index:07}"))).collect();
         let fleet = Self { clients, keys, prefix: prefix.into() };
         fleet.revision(context).await?;

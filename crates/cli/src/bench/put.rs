@@ -80,11 +80,11 @@ impl Work for Writer {
     }
 }
 
-/// Which key a request uses: all of them, in a scattered order.
+/// Which key a request uses: each once before any comes again, in a scattered order.
 pub(super) fn spread(sequence: u64, keys: usize) -> usize {
-    // Fibonacci hashing (Knuth, volume 3, section 6.4), reduced to the number of keys.
-    let hash = u128::from(sequence.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    usize::try_from((hash * keys as u128) >> 64).unwrap_or(0)
+    // A prime that is larger than any number of keys, so that the two have no common factor.
+    const STEP: u128 = 2_654_435_761;
+    usize::try_from(u128::from(sequence) * STEP % keys as u128).unwrap_or(0)
 }
 
 /// What a drive means.
@@ -130,7 +130,7 @@ mod tests {
     fn requests_are_spread_over_all_keys() {
         let mut used = [0_u32; 10];
         (0..1_000).for_each(|sequence| used[spread(sequence, 10)] += 1);
-        assert!(used.iter().all(|count| (80..=120).contains(count)), "{used:?}");
+        assert_eq!(used, [100; 10]);
         assert_eq!(spread(u64::MAX, 1), 0);
     }
 

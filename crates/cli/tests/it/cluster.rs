@@ -78,6 +78,11 @@ fn measurements(cluster: &Cluster) {
         );
         assert!(line["ops_per_second"].as_f64().unwrap() > 0.0);
     }
+    let named = [&["bench", "put", "--key-set", "mine"], &load[..]].concat();
+    cluster.json(&[&named[..], &["--keep"]].concat());
+    assert_eq!(cluster.json(&["kv", "list"]).len(), 8);
+    // The same keys, which it deletes this time.
+    cluster.json(&named);
     let watch = [&["bench", "watch", "--watchers", "3"], &load[..]].concat();
     let line = cluster.json(&watch).pop().unwrap();
     assert_eq!(line["errors"], 0);
