@@ -1,4 +1,4 @@
-//! Where blocking work runs, and how long work gives way to writes.
+//! Where blocking work runs. Work in the background gives way to writes.
 
 use std::{io, sync::atomic::Ordering, thread, time::Duration};
 
@@ -68,7 +68,7 @@ pub(crate) async fn run_aside<T: Send + 'static>(
     result.await.map_err(|_| io::Error::other("the thread panicked"))
 }
 
-/// How many times as long as it has computed long work pauses, while the log is written.
+/// While the log is written, the pause after a step is this multiple of the step's processor time.
 const PAUSE_FACTOR: u32 = 4;
 
 /// Spreads the long work of a thread over time. A low priority alone leaves it the disk, the memory bus
@@ -83,7 +83,7 @@ pub(crate) struct Throttle<'a> {
 
 impl<'a> Throttle<'a> {
     pub(crate) fn new(executor: Executor, metrics: &'a Metrics) -> Self {
-        let computed = clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default();
+        let computed = thread_time();
         Self { executor, metrics, entries: metrics.entries.load(Ordering::Relaxed), computed }
     }
 
@@ -94,4 +94,9 @@ impl<'a> Throttle<'a> {
             thread::sleep(self.computed.saturating_sub(last.computed) * PAUSE_FACTOR);
         }
     }
+}
+
+/// The processor time of this thread so far.
+pub(crate) fn thread_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }

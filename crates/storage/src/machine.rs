@@ -73,12 +73,13 @@ impl StateMachine {
         let term = Term(entry.log_id.committed_leader_id().term);
         let batch = self.decode(&entry)?;
         let apply = |view: &mut View| {
-            (view.index, view.term) = (index, term);
             if let EntryPayload::Membership(membership) = entry.payload {
                 view.membership = StoredMembership::new(Some(entry.log_id), membership);
             }
             let outcomes =
                 batch.as_ref().map(|batch| self.apply_batch(&mut view.state, term, batch));
+            // Last: after a panic no reader takes the entry for applied.
+            (view.index, view.term) = (index, term);
             self.published.mark(index, &view.state);
             self.log.know_level(view.state.level());
             outcomes.unwrap_or_default()
@@ -189,6 +190,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.log.fail_unless_closing("installing a checkpoint", error);
         })?;
         self.last = meta.last_log_id;
+        self.log.know_level(state.level());
         self.published.forget_marks();
         self.metrics.installs.fetch_add(1, Ordering::Relaxed);
         let installs = self.published.load().installs + 1;

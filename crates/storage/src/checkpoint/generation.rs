@@ -36,7 +36,6 @@ use crate::{
     disk::Database,
     durability::Pointer,
     error::CheckpointError,
-    executor::Throttle,
     format::{seal, unseal},
     fragment,
     metrics::Metrics,
@@ -180,7 +179,7 @@ impl Generations {
         if !*is_tidy {
             let mut strangers = self.strangers(BLOCK_PREFIX)?;
             strangers.extend(self.strangers(MANIFEST_PREFIX)?);
-            bulk::delete(&*self.db, &strangers)?;
+            self.delete(&strangers, || {})?;
             bulk::separate(&*self.db, SEPARATOR)?;
             *is_tidy = true;
         }
@@ -289,8 +288,8 @@ impl Generations {
         }
     }
 
-    /// Removes what nobody refers to any more.
-    pub(crate) fn collect(&self, throttle: &mut Throttle<'_>) -> io::Result<()> {
+    /// Removes what nobody refers to any more. Calls `step` after each part of that.
+    pub(crate) fn collect(&self, step: impl FnMut()) -> io::Result<()> {
         let mut gone = Vec::new();
         {
             let mut inner = self.inner.lock();
@@ -316,9 +315,13 @@ impl Generations {
             gone.extend(garbage.into_iter().map(|(id, n)| (key(BLOCK_PREFIX, id).to_vec(), n)));
         }
         gone.sort_unstable();
+        self.delete(&gone, step)
+    }
+
+    fn delete(&self, gone: &[Extent], mut step: impl FnMut()) -> io::Result<()> {
         for some in gone.chunks(DELETES_PER_STEP) {
             bulk::delete(&*self.db, some)?;
-            throttle.step();
+            step();
         }
         Ok(())
     }

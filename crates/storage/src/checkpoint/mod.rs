@@ -197,6 +197,12 @@ impl Checkpoints {
         let this = self.clone();
         let generation = run_aside(self.executor, move || this.write(frozen)).await??;
         self.adopt(generation).await?;
+        let this = self.clone();
+        let collect = move || {
+            let mut throttle = Throttle::new(this.executor, &this.metrics);
+            this.generations.collect(|| throttle.step())
+        };
+        run_aside(self.executor, collect).await??;
         self.metrics.checkpoint.observe(began.elapsed());
         self.current()?.ok_or_else(|| block::damaged("there is no current checkpoint".into()))
     }
@@ -205,7 +211,7 @@ impl Checkpoints {
     /// what was written after its next start.
     fn write(&self, frozen: Frozen) -> io::Result<Arc<Generation>> {
         let mut throttle = Throttle::new(self.executor, &self.metrics);
-        self.generations.collect(&mut throttle)?;
+        self.generations.collect(|| throttle.step())?;
         let last = frozen.last.map(Position::from);
         // A state that did not come from the base shares nothing with it.
         let base = frozen.base.as_deref().filter(|base| base.manifest.last <= last);
@@ -246,15 +252,11 @@ impl Checkpoints {
         self.generations.seal(manifest, encoded, ids)
     }
 
-    /// Makes a generation the current one, durably, unless the current one is as new; then removes
-    /// what nobody needs any more.
+    /// Makes a generation the current one, durably, unless the current one is as new.
     async fn adopt(&self, generation: Arc<Generation>) -> io::Result<()> {
         self.log.flip(generation.pointer()).await?;
         self.generations.promote(generation);
-        let this = self.clone();
-        let collect =
-            move || this.generations.collect(&mut Throttle::new(this.executor, &this.metrics));
-        run_aside(self.executor, collect).await?
+        Ok(())
     }
 
     /// Takes a received checkpoint as the current one. Returns its state, checked.
@@ -268,6 +270,9 @@ impl Checkpoints {
         let (this, whole) = (self.clone(), generation.clone());
         let state = run(self.executor, move || this.generations.take(&whole)).await??;
         self.adopt(generation).await?;
+        // Without pauses: nothing is applied meanwhile.
+        let this = self.clone();
+        run(self.executor, move || this.generations.collect(|| {})).await??;
         Ok(state)
     }
 

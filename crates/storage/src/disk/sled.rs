@@ -6,6 +6,10 @@
 //! believes to be on disk, so a barrier is also made whenever [`UNSYNCED_BYTES_MAX`] were written,
 //! long before a segment of [`SEGMENT_BYTES`] is full.
 //!
+//! sled's background thread is off. Once half of the segments that a file ever had are free, that thread
+//! moves the last one again and again, also while nothing is written. Without it, sled moves one node for
+//! each that it splits, merges or writes again, which keeps up with the garbage.
+//!
 //! sled panics when it meets damage: every call is fenced (see `fence`).
 
 use std::{
@@ -13,10 +17,7 @@ use std::{
     io::{self, Write},
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
@@ -35,7 +36,7 @@ use super::{
 };
 use crate::{
     error::OpenError,
-    executor::{Executor, both},
+    executor::{Executor, both, thread_time},
 };
 
 /// Bytes of a segment of sled's file.
@@ -45,10 +46,9 @@ const SEGMENT_BYTES: usize = 8 << 20;
 /// values again after every 10 changes, so that this makes less than 4 MiB in its file.
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
-/// How often sled writes what nobody flushed, collects garbage for half of that time, and then
-/// fsyncs: it does none of these otherwise. Short, so that it moves little between two fsyncs.
-const BACKGROUND_MS: u64 = 100;
-
+/// Processor time spent in changes between two barriers at most. It bounds what cannot be counted: the
+/// nodes that sled moves to collect garbage, at a millisecond or more for a MiB.
+const UNSYNCED_TIME_MAX: Duration = Duration::from_millis(8);
 /// How often each value is looked at again. sled counts a node against its cache only when 64 looks have come
 /// together in one of 256 parts, and values here are read and written once: without this, most of a
 /// database stays in memory.
@@ -113,7 +113,7 @@ impl SledDisk {
             .path(path)
             .segment_size(SEGMENT_BYTES)
             .cache_capacity((self.options.cache_bytes / COUNTED_PART).max(CACHE_BYTES_MIN))
-            .flush_every_ms(Some(BACKGROUND_MS))
+            .flush_every_ms(None)
             .mode(sled::Mode::HighThroughput)
     }
 
@@ -207,11 +207,11 @@ impl Disk for SledDisk {
             trees: RwLock::new(Some(Trees { large: db, small })),
             file,
             blobs,
-            unsynced: AtomicUsize::new(0),
+            unsynced: Mutex::default(),
         }))
     }
 
-    /// Beside each other: sled reads all that was written since it was last opened.
+    /// In parallel: sled reads all that was written since it was last opened.
     fn open_both(&self, [one, other]: [&str; 2]) -> Result<[Arc<dyn Database>; 2], OpenError> {
         let Some(_turn) = self.turn_to_open()? else {
             return Ok([self.open(one)?, self.open(other)?]);
@@ -312,8 +312,29 @@ struct SledDatabase {
     file: File,
     /// Where sled puts what is too large for its file.
     blobs: PathBuf,
-    /// Bytes given to sled since the last barrier, about.
-    unsynced: AtomicUsize,
+    unsynced: Mutex<Unsynced>,
+}
+
+/// What sled was given since the last barrier.
+#[derive(Default)]
+struct Unsynced {
+    bytes: usize,
+    time: Duration,
+    /// Bytes of a value that is not empty, about.
+    typical: usize,
+}
+
+impl Unsynced {
+    /// Counts a change. A value that goes counts too, and a key that goes as much as a typical value:
+    /// their neighbours are written again.
+    fn count(&mut self, (key, value): &Change, before: Option<sled::IVec>) {
+        debug_assert!(length(value.as_deref()) <= VALUE_BYTES_MAX);
+        let bytes = length(value.as_deref()).max(length(before.as_deref()));
+        if bytes > 0 {
+            self.typical = (self.typical * 7 + bytes) / 8;
+        }
+        self.bytes += key.len() + if value.is_none() { bytes.max(self.typical) } else { bytes };
+    }
 }
 
 impl SledDatabase {
@@ -344,14 +365,18 @@ impl Database for SledDatabase {
     fn apply(&self, batch: Batch) -> io::Result<()> {
         let (small, large): (Vec<Change>, Vec<Change>) =
             batch.changes.into_iter().partition(|(key, _)| is_small(key));
-        let bytes = self.with("apply", |trees| {
-            let bytes = apply(&trees.small, &small)? + apply(&trees.large, &large)?;
+        let began = thread_time();
+        self.with("apply", |trees| {
+            apply(&trees.small, &small, &self.unsynced)?;
+            apply(&trees.large, &large, &self.unsynced)?;
             let mut filled = large.iter().filter(|(_, value)| length(value.as_deref()) > 0);
-            filled.try_for_each(|(key, _)| look_again(&trees.large, key))?;
-            Ok(bytes)
+            filled.try_for_each(|(key, _)| look_again(&trees.large, key))
         })?;
-        let unsynced = self.unsynced.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        if unsynced > UNSYNCED_BYTES_MAX { self.sync() } else { Ok(()) }
+        let mut unsynced = self.unsynced.lock();
+        unsynced.time += thread_time().saturating_sub(began);
+        let is_due = unsynced.bytes > UNSYNCED_BYTES_MAX || unsynced.time > UNSYNCED_TIME_MAX;
+        drop(unsynced);
+        if is_due { self.sync() } else { Ok(()) }
     }
 
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
@@ -377,7 +402,9 @@ impl Database for SledDatabase {
 
     fn sync(&self) -> io::Result<()> {
         self.with("flush", |trees| trees.large.flush())?;
-        self.unsynced.store(0, Ordering::Relaxed);
+        let mut unsynced = self.unsynced.lock();
+        (unsynced.bytes, unsynced.time) = (0, Duration::ZERO);
+        drop(unsynced);
         rustix::fs::fdatasync(&self.file)?;
         self.sync_blobs()
     }
@@ -409,32 +436,27 @@ fn look_again(tree: &sled::Tree, key: &[u8]) -> sled::Result<()> {
 /// A change of a batch.
 type Change = (Vec<u8>, Option<Bytes>);
 
-/// Applies changes, all or nothing. Gives the bytes that they count for: a value that goes counts too,
-/// since its neighbours are written again.
-///
-/// sled writes a batch to its file at once, in two parts and with a wake-up of another thread for each;
-/// a single change, which needs no batch, waits for a flush.
-fn apply(tree: &sled::Tree, changes: &[Change]) -> sled::Result<usize> {
-    let counted = |(key, value): &Change, before: Option<sled::IVec>| {
-        debug_assert!(length(value.as_deref()) <= VALUE_BYTES_MAX);
-        key.len() + length(value.as_deref()) + length(before.as_deref())
-    };
+/// Applies changes, all or nothing. sled writes a batch to its file at once, in two parts and with
+/// a wake-up of another thread for each; a single change, which needs no batch, waits for a flush.
+fn apply(tree: &sled::Tree, changes: &[Change], unsynced: &Mutex<Unsynced>) -> sled::Result<()> {
+    let count = |change, before| unsynced.lock().count(change, before);
     match changes {
-        [] => Ok(0),
-        [change @ (key, Some(value))] => Ok(counted(change, tree.insert(key, &**value)?)),
-        [change @ (key, None)] => Ok(counted(change, tree.remove(key)?)),
+        [] => {}
+        [change @ (key, Some(value))] => count(change, tree.insert(key, &**value)?),
+        [change @ (key, None)] => count(change, tree.remove(key)?),
         changes => {
-            let (mut batch, mut bytes) = (sled::Batch::default(), 0);
+            let mut batch = sled::Batch::default();
             for change @ (key, value) in changes {
-                bytes += counted(change, tree.get(key)?);
+                count(change, tree.get(key)?);
                 match value {
                     Some(value) => batch.insert(&**key, &**value),
                     None => batch.remove(&**key),
                 }
             }
-            tree.apply_batch(batch).map(|()| bytes)
+            tree.apply_batch(batch)?;
         }
     }
+    Ok(())
 }
 
 fn length(value: Option<&[u8]>) -> usize {

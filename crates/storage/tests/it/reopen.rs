@@ -271,3 +271,24 @@ async fn a_gap_in_the_log_is_refused() {
     store.append(1, 5..6).await;
     store.expect(&entries(&[(1, 1..6)])).await;
 }
+
+/// Nothing collects garbage in the background, so writes must.
+#[test]
+fn the_space_of_deleted_values_is_used_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let db = sled_disk(dir.path()).open("log").unwrap();
+    let change = |number: u32, value| {
+        let key = [&b"b"[..], &number.to_be_bytes()].concat();
+        db.apply(quorate_storage::disk::Batch { changes: vec![(key, value)] }).unwrap();
+    };
+    // 100 MiB, which sled writes three times. A few values stay, in each segment of the file.
+    for number in 100..3_300 {
+        change(number, Some(vec![1; 32 << 10].into()));
+        if number % 50 != 0 {
+            change(number - 100, None);
+        }
+    }
+    db.sync().unwrap();
+    let bytes = std::fs::metadata(dir.path().join("log/db")).unwrap().len();
+    assert!(bytes < 80 << 20, "{bytes} bytes for 5 MiB of values");
+}
