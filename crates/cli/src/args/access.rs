@@ -91,7 +91,8 @@ Each right includes those before it. Open streams end when their account may no 
 Examples:
   quorate role set orders --allow 'write keys:orders/*' --allow 'read keys:prices/*'
   quorate role set operator --allow 'admin all'
-  quorate role set runner --allow 'write workers:w*' --allow 'write networks:clicks' --allow 'read workers'";
+  quorate role set runner --allow 'write workers:w*' --allow 'write networks:clicks' \\
+    --allow 'read workers'";
 
 const ROLE_DELETE_EXAMPLES: &str = "\
 Examples:

@@ -41,7 +41,8 @@ pub(crate) struct BenchLoad {
     /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) keys: u32,
-    /// Use the keys below bench/NAME/, as an earlier run with --keep did [default: a new name]
+    /// Use the keys below bench/NAME/, also if they exist; without --keep they are deleted at the
+    /// end [default: a new name]
     #[arg(long, value_name = "NAME")]
     pub(crate) key_set: Option<quorate_core::Name>,
     /// Do not delete the written keys at the end
@@ -127,7 +128,7 @@ pub(crate) struct BenchMessages {
     /// Size of each message, in bytes
     #[arg(long, value_name = "B", default_value_t = 256, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
     pub(crate) value_size: u32,
-    /// How many may be unfinished
+    /// Maximum number of unfinished messages
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) window: u32,
     /// Number of processes that send
@@ -138,7 +139,7 @@ pub(crate) struct BenchMessages {
     pub(crate) rate: Option<u32>,
     /// Measure instead for how long nothing arrives: while the receiving partition moves, or after
     /// its worker was killed, with a TTL of 2 s
-    #[arg(long, value_name = "BY")]
+    #[arg(long, value_name = "CAUSE")]
     pub(crate) pauses: Option<Pauses>,
 }
 

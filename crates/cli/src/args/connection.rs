@@ -13,14 +13,14 @@ pub(crate) enum ConnectionCommand {
     /// Show one connection: its state, its edges, its limits and timeouts
     #[command(after_help = SHOW_EXAMPLES)]
     Show {
-        /// The connection, such as net/0->net/1
+        /// The connection, such as 'net/0->net/1'
         #[arg(value_name = "ID", value_parser = values::connection)]
         id: ConnectionId,
     },
     /// Reconnect a broken or failed connection now, and reset its retry count
     #[command(after_help = RETRY_EXAMPLES)]
     Retry {
-        /// The connection, such as net/0->net/1
+        /// The connection, such as 'net/0->net/1'
         #[arg(value_name = "ID", value_parser = values::connection)]
         id: ConnectionId,
     },
@@ -76,7 +76,7 @@ impl From<State> for Option<ConnectionState> {
     override_usage = "quorate connection report [OPTIONS] <ID> <--up|--broken <TEXT>> --session <ID>"
 )]
 pub(crate) struct ConnectionReport {
-    /// The connection, such as net/0->net/1
+    /// The connection, such as 'net/0->net/1'
     #[arg(value_name = "ID", value_parser = values::connection)]
     pub(crate) id: ConnectionId,
     /// Report that it carries messages

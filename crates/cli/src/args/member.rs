@@ -38,7 +38,7 @@ pub(crate) enum MemberCommand {
         /// Id of the learner
         #[arg(value_name = "ID", value_parser = member_id())]
         id: u64,
-        /// Wait until it has caught up, at most for --timeout [default: 10m]
+        /// Wait until it has caught up, for 10 minutes unless --timeout is given
         #[arg(long)]
         wait: bool,
     },

@@ -42,7 +42,12 @@ pub(crate) struct NetworkRequest {
     #[arg(value_name = "DATA")]
     pub(crate) data: String,
     /// Key of the message
-    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    #[arg(
+        long = "message-key",
+        value_name = "TEXT",
+        default_value = "",
+        hide_default_value = true
+    )]
     pub(crate) key: String,
 }
 

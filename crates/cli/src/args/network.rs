@@ -166,8 +166,9 @@ Examples:
 const TOP_EXAMPLES: &str = "\
 BUSY is the share of its time that a process works, of all its instances. WAITING are messages
 that have come and not begun; UNFINISHED are those it sent, OLDEST is the age of the oldest. WINDOW
-is how much is taken of what may be unfinished to another partition. A process that WAITS FOR another begins nothing
-until that one takes more: look at the last in such a row, or where BUSY is near 100%.
+is the used share of the limit on unfinished messages to another partition. A process that WAITS
+FOR another starts no message until that one takes more. The bottleneck is at the end of such a
+chain, or where BUSY is near 100%.
 
 Examples:
   quorate network top orders

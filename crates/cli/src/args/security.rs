@@ -64,7 +64,7 @@ pub(crate) enum CertificateCommand {
         after_help = MEMBER_EXAMPLES
     )]
     Member(ServingCertificate),
-    /// Make the certificate of a worker, which connects and is connected to
+    /// Make the certificate of a worker, for its connections to coordinators and other workers
     #[command(
         override_usage = "quorate certificate worker [OPTIONS] <NAME> --address <HOST,...>",
         after_help = WORKER_EXAMPLES
@@ -85,7 +85,7 @@ pub(crate) enum CertificateCommand {
     /// Make new certificates with the names of old ones, and new keys
     #[command(after_help = RENEW_EXAMPLES)]
     Renew {
-        /// Names of the certificates; all of the directory without this
+        /// Names of the certificates [default: all in the directory]
         names: Vec<String>,
         /// Where its files are
         #[command(flatten)]
@@ -99,7 +99,7 @@ pub(crate) enum CertificateCommand {
 /// The certificate of somebody to whom others connect.
 #[derive(Debug, Args)]
 pub(crate) struct ServingCertificate {
-    /// Its name: what coordinators know it by. Those of coordinators are in security.members of all configuration files
+    /// Its name: what coordinators know it by. A coordinator's name must also be in security.members
     pub(crate) name: String,
     /// Host names and IP addresses at which others reach it
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', required = true)]
@@ -146,7 +146,7 @@ Examples:
   quorate certificate worker w1 --address 10.0.0.7";
 
 const CLIENT_EXAMPLES: &str = "\
-Writes NAME.pem and NAME.key. Who connects needs both, and ca.pem. NAME.toml is a profile: it tells
+Writes NAME.pem and NAME.key. A client needs both, and ca.pem. NAME.toml is a profile: it tells
 commands where these files are, and --endpoints.
 
 Examples:

@@ -135,7 +135,7 @@ fn run_help() -> String {
 }
 
 const RUN_EXAMPLES: &str = "\
-The file names a command, a source or a sink for each component of your networks:
+The file of --components names a command, a source or a sink for each component:
 
   [score]                                 # one JSON object per line in, one per line out
   command = [\"python3\", \"score.py\"]

@@ -92,6 +92,9 @@ async fn save_to(context: &Context, part: &Path, download: SnapshotDownload) -> 
     })
 }
 
+/// A backup is synced as it comes. All of it at the end would stall a coordinator on the same disk.
+const UNSYNCED_BYTES_MAX: usize = 2 << 20;
+
 async fn receive(
     context: &Context,
     file: File,
@@ -100,9 +103,14 @@ async fn receive(
     done: &AtomicU64,
 ) -> Result<()> {
     let cannot = || format!("cannot write {}", part.display());
-    let mut writer = BufWriter::with_capacity(1 << 20, file);
+    let (mut writer, mut unsynced) = (BufWriter::with_capacity(1 << 20, file), 0);
     while let Some(next) = download.next().await.map_err(|error| context.explain(&error))? {
         writer.write_all(&next.bytes).with_context(cannot)?;
+        unsynced += next.bytes.len();
+        if unsynced >= UNSYNCED_BYTES_MAX {
+            writer.get_ref().sync_data().with_context(cannot)?;
+            unsynced = 0;
+        }
         done.store(next.records, Ordering::Relaxed);
     }
     let file = writer.into_inner().map_err(std::io::IntoInnerError::into_error);

@@ -75,7 +75,7 @@ fn commands_get_what_their_processes_need() {
     drop(killed);
     let mut worker = start();
     worker.json_where(|line| line["event"] == "started");
-    let answer = cluster.run(&["network", "request", "net", "limits", "?"]);
+    let answer = cluster.run(&["network", "request", "net", "limits", "?", "--message-key", "k"]);
     let expected = format!("150000 100000 {}", 3 * (256 << 20));
     assert!(answer.text(0).contains(&expected), "{answer:?}");
     assert!(worker.stop().success());

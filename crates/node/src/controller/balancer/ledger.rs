@@ -24,7 +24,7 @@ pub(super) struct Ledger {
 }
 
 /// Partitions that were granted at one revision, or got or lost processes: both begin an epoch, and after
-/// both their load is yet to be seen. They begin and end to rest together.
+/// both their load is yet to be seen. Their cooldown ends at the same time.
 #[derive(Debug, Default)]
 struct Cohort {
     partitions: BTreeSet<PartitionId>,
