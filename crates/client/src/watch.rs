@@ -283,7 +283,7 @@ impl Watch {
     fn stand_at(&mut self, token: Option<ResumeToken>) {
         self.delivered = token;
         if let Some(token) = token {
-            // Waking nobody costs as much as decoding an event.
+            // A notification costs as much as decoding an event, also when nobody waits for it.
             let is_awaited = self.position.receiver_count() > 0;
             self.position.send_if_modified(|position| {
                 *position = token.revision;

@@ -155,8 +155,8 @@ impl State {
         }
     }
 
-    /// The records from one key on and before another, in key order, of internal kinds too. Only those are
-    /// made for the caller; the others are borrowed.
+    /// The records from one key on and before another, in key order, of internal kinds too. Internal records
+    /// are built on demand; the others are borrowed.
     pub fn records_between<'a>(
         &'a self,
         from: &'a Key,

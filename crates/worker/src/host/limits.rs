@@ -56,7 +56,7 @@ macro_rules! define_limits {
 }
 
 define_limits! {
-    /// Unfinished messages take so much memory; then sources and callers wait.
+    /// Maximum memory of unfinished messages; then sources and callers wait.
     memory_bytes_max: u64 = 256 << 20, "256MiB", Bytes, 1048576..=1099511627776, as_is;
     /// The largest message.
     message_bytes_max: usize = 1 << 20, "1MiB", Bytes, 1024..=1073741824, to_usize;
@@ -64,7 +64,7 @@ define_limits! {
     hops_max: u32 = 1_000, "1000", Number, 1..=1000000000, to_u32;
     /// Messages that one caller may leave unfinished.
     caller_messages_max: u64 = 1_000, "1000", Number, 1..=1000000000, as_is;
-    /// How often a message is tried that makes its process crash.
+    /// Number of attempts for a message that makes its process crash.
     attempts_max: u32 = 3, "3", Number, 1..=1000, to_u32;
     /// How many failed messages of a process are kept.
     failed_messages_max: u64 = 1_000, "1000", Number, 0..=1000000000, as_is;
