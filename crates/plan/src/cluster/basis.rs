@@ -33,17 +33,14 @@ pub(super) fn basis(view: &ClusterView, moves: &[Step]) -> Basis {
 
 /// What workers have before anything is moved.
 fn occupancies(view: &ClusterView, workers: &BTreeSet<u32>) -> Vec<Occupancy> {
-    let mut has: BTreeMap<u32, (u32, Revision)> =
-        workers.iter().map(|worker| (*worker, (0, Revision(0)))).collect();
-    for (partition, home) in view.partitions.iter().zip(&view.home) {
-        if let Some((count, newest)) = home.and_then(|home| has.get_mut(&home)) {
-            *count += 1;
-            *newest = (*newest).max(partition.version);
+    let occupancy = |worker: &u32| {
+        let members = &view.sums.holdings.members[*worker as usize];
+        let newest = members.iter().map(|it| view.partitions[*it as usize].version).max();
+        Occupancy {
+            worker: view.workers[*worker as usize].name.clone(),
+            partitions: u32::try_from(members.len()).unwrap_or(u32::MAX),
+            newest: newest.unwrap_or(Revision(0)),
         }
-    }
-    let occupancy = |(worker, (partitions, newest)): (u32, (u32, Revision))| {
-        let worker = view.workers[worker as usize].name.clone();
-        Occupancy { worker, partitions, newest }
     };
-    has.into_iter().map(occupancy).collect()
+    workers.iter().map(occupancy).collect()
 }

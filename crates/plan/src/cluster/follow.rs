@@ -40,8 +40,10 @@ impl ClusterView {
         let Some(LoadId::Partition(id)) = key.id::<Load>() else { return true };
         let Some(partition) = self.partition(&id) else { return true };
         let observed = observed(state, &id);
-        self.partitions[partition as usize].observed_ppm = observed;
-        self.observe(partition);
+        self.change(partition, |view| {
+            view.partitions[partition as usize].observed_ppm = observed;
+            view.observe(partition);
+        });
         // The last one that was seen may be gone.
         observed.is_some()
     }
@@ -76,14 +78,16 @@ impl ClusterView {
             (None, None) => return true,
             _ => return false,
         };
-        let known = &mut self.partitions[number as usize];
+        let known = &self.partitions[number as usize];
         if known.demand != spec.demand || known.apart != spec.apart {
             return false;
         }
-        *known = spec;
-        let worker = known.worker.clone();
-        self.home[number as usize] = worker.and_then(|worker| self.worker(&worker));
-        self.observe(number);
+        self.change(number, |view| {
+            view.home[number as usize] =
+                spec.worker.as_ref().and_then(|worker| view.worker(worker));
+            view.partitions[number as usize] = spec;
+            view.observe(number);
+        });
         true
     }
 

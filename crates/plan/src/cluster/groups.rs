@@ -53,6 +53,12 @@ impl Groups {
         &self.of[self.starts[at]..self.starts[at + 1]]
     }
 
+    /// The partitions that are in any group, by number.
+    pub(super) fn members(&self) -> Vec<u32> {
+        let all = (0..).zip(self.starts.windows(2));
+        all.filter(|(_, its)| its[0] < its[1]).map(|(partition, _)| partition).collect()
+    }
+
     /// What a group is called.
     pub(super) fn name(&self, group: u32) -> &Name {
         &self.names[group as usize]

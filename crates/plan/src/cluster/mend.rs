@@ -6,13 +6,13 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 
 use quorate_core::plan::MoveReason;
 
-use super::{rebalance::Draft, usage::FEW};
+use super::{rebalance::Draft, sums::FEW};
 
 impl Draft<'_> {
     /// Partitions whose worker lacks a label that they require.
     pub(super) fn mend_labels(&mut self) {
         let view = self.usage.view;
-        for partition in view.partition_numbers() {
+        for &partition in &view.sums.mislabelled {
             let Some(worker) = self.settled_on(partition) else { continue };
             let Some((name, value)) = view.lacks(partition, worker) else { continue };
             self.give(partition, MoveReason::Label { label: format!("{name}={value}") });
@@ -23,7 +23,7 @@ impl Draft<'_> {
     /// left.
     pub(super) fn mend_groups(&mut self) {
         let view = self.usage.view;
-        for partition in view.partition_numbers().rev() {
+        for partition in view.groups.members().into_iter().rev() {
             if !self.is_waiting(partition)
                 && let Some(group) = self.shares(partition)
             {

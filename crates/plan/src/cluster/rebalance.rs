@@ -231,7 +231,10 @@ impl<'a> Draft<'a> {
     /// Nobody's partitions, and those whose worker must give them away: the largest first.
     pub(super) fn give_homes(&mut self) {
         let view = self.usage.view;
-        let homeless = view.partition_numbers().filter_map(|it| Some((it, self.homeless(it)?)));
+        let closed = view.worker_numbers().filter(|worker| !view.takes(*worker));
+        let unsure =
+            closed.flat_map(|worker| self.usage.members(worker)).chain(&view.sums.homeless);
+        let homeless = unsure.copied().filter_map(|it| Some((it, self.homeless(it)?)));
         let grants = self.policy.moves == MoveScope::Grants;
         let homeless = homeless.filter(|(_, why)| !grants || *why == MoveReason::Place);
         let sized = homeless.map(|(it, why)| (self.usage.size(it, &self.totals), it, why));

@@ -23,7 +23,7 @@ use quorate_core::plan::MoveReason;
 use super::{
     balance::{Budget, is_balanced},
     rebalance::{Draft, part},
-    usage::FEW,
+    sums::FEW,
 };
 
 /// Lambda, in quarters.
@@ -87,7 +87,13 @@ impl Search {
             stale: BTreeMap::new(),
             last_looks: LAST_LOOKS,
         };
-        draft.usage.view.partition_numbers().for_each(|it| search.look(draft, it));
+        // Nobody gains more than its traffic costs, which is known as long as all are at home.
+        let gain_min = u128::from(search.prices.gain_min.unsigned_abs());
+        for (partition, cost) in (0..).zip(&draft.usage.view.sums.costs) {
+            if *cost >= gain_min || !draft.moves.is_empty() {
+                search.look(draft, partition);
+            }
+        }
         search
     }
 
@@ -154,17 +160,10 @@ struct Prices {
 impl Prices {
     fn new(draft: &Draft<'_>, lambda: i64, all: u64) -> Self {
         let view = draft.usage.view;
-        let (mut rates, mut edges) = (0_i128, 0_i128);
-        for partition in view.partition_numbers() {
-            for (_, rate) in view.neighbors(partition) {
-                rates += i128::from(*rate);
-                edges += 1;
-            }
-        }
         let below = u64::from(draft.policy.tolerance.below_ppm).min(1_000_000);
         Self {
             lambda,
-            mean_rate: i64::try_from(rates / edges.max(1)).unwrap_or(i64::MAX),
+            mean_rate: i64::try_from(view.sums.rates / view.sums.edges.max(1)).unwrap_or(i64::MAX),
             mean_size: (1_000_000 / view.partitions.len().max(1) as u64).max(1),
             gain_min: i64::try_from(part(all, draft.policy.gain_ppm_min.into()).max(1))
                 .unwrap_or(i64::MAX),

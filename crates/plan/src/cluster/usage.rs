@@ -12,13 +12,12 @@ use quorate_core::plan::{Standing, WorkerStanding};
 
 use super::{
     groups::GroupPlaces,
+    holdings::Holdings,
     nearness::Pull,
+    sums::FEW,
     view::{ClusterView, UNLIMITED},
 };
 use crate::facts::imbalance_ppm;
-
-/// What pulls a partition that has more neighbors is kept as it changes, rather than added up anew.
-pub(super) const FEW: usize = 32;
 
 /// Partitions on workers. Where nobody has many neighbors, or a group, nothing is kept of that.
 #[derive(Debug, Clone)]
@@ -26,14 +25,7 @@ pub(super) struct Usage<'a> {
     pub(super) view: &'a ClusterView,
     /// Where each partition is.
     of: Vec<Option<u32>>,
-    /// By worker.
-    members: Vec<Vec<u32>>,
-    /// Where each partition is among the members of its worker.
-    place: Vec<usize>,
-    /// What is needed: by worker, then by resource.
-    used: Vec<u128>,
-    /// What is used, as far as it was seen: by worker, then by resource. Empty: what is needed.
-    busy: Vec<u128>,
+    holdings: Holdings,
     /// What counts as what a worker gives: by worker, then by resource. Never 0.
     weight: Vec<u128>,
     spread: GroupPlaces,
@@ -48,34 +40,38 @@ const PPM: u128 = 1_000_000;
 impl<'a> Usage<'a> {
     /// Everybody at home.
     pub(super) fn new(view: &'a ClusterView) -> Self {
-        let many = view.partition_numbers().filter(|it| view.neighbors(*it).len() > FEW);
-        Self::at_home(view, many.map(|it| (it, Pull::default())).collect())
+        let pull = |hub: u32| {
+            let mut pull = Pull::default();
+            for (neighbor, rate) in view.neighbors(hub) {
+                if let Some(worker) = view.home[*neighbor as usize] {
+                    pull.add(&view.nearness, worker, *rate);
+                }
+            }
+            (hub, pull)
+        };
+        Self {
+            pulls: view.sums.hubs.iter().copied().map(pull).collect(),
+            ..Self::without_traffic(view)
+        }
     }
 
     /// Everybody at home, for those who do not ask about traffic.
     pub(super) fn without_traffic(view: &'a ClusterView) -> Self {
-        Self::at_home(view, BTreeMap::new())
-    }
-
-    fn at_home(view: &'a ClusterView, pulls: BTreeMap<u32, Pull>) -> Self {
-        let workers = view.workers.len();
-        let placed = || (0..).zip(&view.home).filter_map(|(it, home)| Some((it, (*home)?)));
-        let mut counts = vec![0; workers];
-        placed().for_each(|(_, worker)| counts[worker as usize] += 1);
-        let mut usage = Self {
+        let mut spread = GroupPlaces::default();
+        for partition in view.groups.members() {
+            if let Some(worker) = view.home[partition as usize] {
+                spread.put(&view.groups, partition, worker);
+            }
+        }
+        Self {
             view,
             of: view.home.clone(),
-            members: counts.into_iter().map(Vec::with_capacity).collect(),
-            place: vec![0; view.partitions.len()],
-            used: by_home(view, &view.needs),
-            busy: view.busy.as_ref().map_or_else(Vec::new, |busy| by_home(view, busy)),
+            holdings: view.sums.holdings.clone(),
             weight: weights(view),
-            spread: GroupPlaces::default(),
-            pulls,
-            bytes: view.bytes.as_ref().map_or_else(Vec::new, |_| vec![0; workers]),
-        };
-        placed().for_each(|(partition, worker)| usage.list(partition, worker));
-        usage
+            spread,
+            pulls: BTreeMap::new(),
+            bytes: view.bytes.as_ref().map_or_else(Vec::new, |_| vec![0; view.workers.len()]),
+        }
     }
 
     /// Where a partition is.
@@ -85,23 +81,14 @@ impl<'a> Usage<'a> {
 
     /// The partitions of a worker, in no order that means anything.
     pub(super) fn members(&self, worker: u32) -> &[u32] {
-        &self.members[worker as usize]
+        &self.holdings.members[worker as usize]
     }
 
     /// Moves a partition.
     pub(super) fn shift(&mut self, partition: u32, to: u32) {
         if let Some(from) = self.of[partition as usize] {
-            let (members, place) =
-                (&mut self.members[from as usize], self.place[partition as usize]);
-            members.swap_remove(place);
-            if let Some(last) = members.get(place) {
-                self.place[*last as usize] = place;
-            }
-            let (view, start) = (self.view, from as usize * self.view.resources.len());
-            subtract(&mut self.used[start..], view.needs(partition));
-            if view.is_observed() {
-                subtract(&mut self.busy[start..], view.busy(partition));
-            }
+            let view = self.view;
+            self.holdings.remove(view, partition, from);
             self.spread.take(&view.groups, partition, from);
             self.pulled(partition, |pull, rate| pull.remove(&view.nearness, from, rate));
         }
@@ -114,23 +101,9 @@ impl<'a> Usage<'a> {
 
     fn put(&mut self, partition: u32, to: u32) {
         self.of[partition as usize] = Some(to);
-        let (view, start) = (self.view, to as usize * self.view.resources.len());
-        add(&mut self.used[start..], view.needs(partition));
-        if view.is_observed() {
-            add(&mut self.busy[start..], view.busy(partition));
-        }
-        self.list(partition, to);
-    }
-
-    /// Makes a partition a member of a worker, without counting what it needs.
-    #[inline]
-    fn list(&mut self, partition: u32, to: u32) {
         let view = self.view;
-        self.place[partition as usize] = self.members[to as usize].len();
-        self.members[to as usize].push(partition);
-        if !view.groups.of(partition).is_empty() {
-            self.spread.put(&view.groups, partition, to);
-        }
+        self.holdings.add(view, partition, to);
+        self.spread.put(&view.groups, partition, to);
         self.pulled(partition, |pull, rate| pull.add(&view.nearness, to, rate));
     }
 
@@ -178,7 +151,7 @@ impl<'a> Usage<'a> {
 
     pub(super) fn used(&self, worker: u32) -> &[u128] {
         let count = self.view.resources.len();
-        &self.used[worker as usize * count..(worker as usize + 1) * count]
+        &self.holdings.used[worker as usize * count..(worker as usize + 1) * count]
     }
 
     fn weight(&self, worker: u32) -> &[u128] {
@@ -195,8 +168,7 @@ impl<'a> Usage<'a> {
     /// What a worker's partitions use, by resource.
     fn busy(&self, worker: u32) -> &[u128] {
         let count = self.view.resources.len();
-        let of = if self.view.is_observed() { &self.busy } else { &self.used };
-        &of[worker as usize * count..(worker as usize + 1) * count]
+        &self.holdings.busy[worker as usize * count..(worker as usize + 1) * count]
     }
 
     /// A worker's load.
@@ -222,13 +194,10 @@ impl<'a> Usage<'a> {
     /// partitions need of what the workers that take any give.
     pub(super) fn fair(&self) -> u64 {
         let count = self.view.resources.len();
-        let sum_of = |of: &mut dyn Iterator<Item = u128>| of.fold(0, u128::saturating_add);
         let shares = (0..count).map(|resource| {
-            let mut uses = self.view.all_busy()[resource..].iter().step_by(count);
-            let mut uses = uses.by_ref().map(|it| u128::from(*it));
             let takers = self.view.worker_numbers().filter(|worker| self.view.takes(*worker));
-            let mut gives = takers.map(|worker| self.weight(worker)[resource]);
-            (sum_of(&mut uses), sum_of(&mut gives).max(1))
+            let gives = takers.map(|worker| self.weight(worker)[resource]);
+            (self.view.sums.busy[resource], gives.fold(0, u128::saturating_add).max(1))
         });
         let shares: Vec<(u128, u128)> = shares.collect();
         share(shares.iter().map(|(need, gives)| (*need, gives)))
@@ -266,6 +235,9 @@ impl<'a> Usage<'a> {
 
     /// What all traffic costs; each pair counts once.
     pub(super) fn all_traffic(&self) -> u64 {
+        if self.of == self.view.home {
+            return u64::try_from(self.view.sums.traffic).unwrap_or(u64::MAX);
+        }
         let placed = self.view.partition_numbers().filter_map(|it| Some((it, self.of(it)?)));
         let sum: u128 =
             placed.map(|(it, worker)| u128::from(self.traffic(it, worker).unsigned_abs())).sum();
@@ -280,12 +252,7 @@ impl<'a> Usage<'a> {
 
     /// What all partitions use, by resource; at least 1.
     pub(super) fn totals(&self) -> Vec<u128> {
-        let count = self.view.resources.len();
-        let total = |resource: usize| {
-            let uses = self.view.all_busy()[resource..].iter().step_by(count);
-            uses.map(|it| u128::from(*it)).sum::<u128>().max(1)
-        };
-        (0..count).map(total).collect()
+        self.view.sums.busy.iter().map(|total| (*total).max(1)).collect()
     }
 
     pub(super) fn standing(&self) -> Standing {
@@ -301,26 +268,6 @@ impl<'a> Usage<'a> {
         let deviation_ppm = imbalance_ppm(&loads);
         Standing { workers, deviation_ppm, traffic: self.all_traffic() }
     }
-}
-
-/// Sums amounts by partition and resource up by worker and resource.
-fn by_home(view: &ClusterView, amounts: &[u64]) -> Vec<u128> {
-    let resources = view.resources.len();
-    let mut sums = vec![0; view.workers.len() * resources];
-    for (home, amounts) in view.home.iter().zip(amounts.chunks_exact(resources)) {
-        if let Some(worker) = home {
-            add(&mut sums[*worker as usize * resources..], amounts);
-        }
-    }
-    sums
-}
-
-fn add(sums: &mut [u128], parts: &[u64]) {
-    sums.iter_mut().zip(parts).for_each(|(sum, part)| *sum += u128::from(*part));
-}
-
-fn subtract(sums: &mut [u128], parts: &[u64]) {
-    sums.iter_mut().zip(parts).for_each(|(sum, part)| *sum -= u128::from(*part));
 }
 
 /// The largest of some parts of their wholes, parts per million.
@@ -340,10 +287,7 @@ fn weights(view: &ClusterView) -> Vec<u128> {
     let any = limits.iter().any(|limits| !limits.is_empty());
     let usual = |resource: usize| match limits[resource].as_slice() {
         [] if any => UNLIMITED,
-        [] => {
-            let uses = view.all_busy()[resource..].iter().step_by(count);
-            uses.map(|it| u128::from(*it)).sum::<u128>() / (takers.len().max(1) as u128)
-        }
+        [] => view.sums.busy[resource] / (takers.len().max(1) as u128),
         limits => limits.iter().sum::<u128>() / (limits.len() as u128),
     };
     let usual: Vec<u128> = (0..count).map(usual).collect();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Key, Name, PartitionId, Resources, Revision, WorkerState};
 
-use super::{groups::Groups, nearness::Nearness};
+use super::{groups::Groups, nearness::Nearness, sums::Sums};
 
 /// A worker, as it was reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -155,6 +155,8 @@ pub struct ClusterView {
     pub(super) nearness: Nearness,
     /// The groups of partitions that must be on different workers.
     pub(super) groups: Groups,
+    /// What all partitions add up to.
+    pub(super) sums: Sums,
     /// What records may take. None: as much as they need.
     pub(super) bytes: Option<Bytes>,
     /// The revisions that changed the networks last, as far as they are known.
@@ -225,7 +227,7 @@ impl ClusterView {
         let home = partitions.iter().map(home).collect();
         let nearness = Nearness::new(&workers, &DISTANCE_LABELS.map(str::to_owned));
         let groups = Groups::new(&partitions);
-        Ok(Self {
+        let view = Self {
             counted: CountedAt::Target,
             workers,
             partitions,
@@ -238,16 +240,19 @@ impl ClusterView {
             starts,
             nearness,
             groups,
+            sums: Sums::default(),
             bytes: None,
             networks: BTreeMap::new(),
             settings: Vec::new(),
-        })
+        };
+        Ok(Self { sums: Sums::of(&view), ..view })
     }
 
     /// With other labels that say how near workers are, from the furthest to the nearest.
     #[must_use]
     pub fn with_distance(self, labels: Vec<String>) -> Self {
-        Self { nearness: Nearness::new(&self.workers, &labels), ..self }
+        let view = Self { nearness: Nearness::new(&self.workers, &labels), ..self };
+        Self { sums: Sums::of(&view), ..view }
     }
 
     /// With some partitions that stay where they are unless they must leave, beside those that do already.
@@ -310,31 +315,20 @@ impl ClusterView {
         rates: impl Iterator<Item = u64>,
     ) -> bool {
         let now = rates.map(bounded).fold(0, i64::saturating_add);
-        [(a, b), (b, a)].into_iter().all(|(one, other)| {
-            let range = self.starts[one as usize]..self.starts[one as usize + 1];
-            let its = &mut self.neighbors[range];
-            let found = its.binary_search_by_key(&other, |(neighbor, _)| *neighbor);
-            found.is_ok_and(|at| {
-                its[at].1 = now;
-                true
-            })
-        })
+        let find = |one: u32, other: u32| {
+            let found = self.neighbors(one).binary_search_by_key(&other, |(neighbor, _)| *neighbor);
+            found.ok().map(|at| self.starts[one as usize] + at)
+        };
+        let Some((there, back)) = find(a, b).zip(find(b, a)) else { return false };
+        self.recount((a, b), self.neighbors[there].1, now);
+        (self.neighbors[there].1, self.neighbors[back].1) = (now, now);
+        true
     }
 
     /// What a partition uses, by resource, as far as it was seen.
     pub(super) fn busy(&self, partition: u32) -> &[u64] {
         let (at, count) = (partition as usize, self.resources.len());
-        &self.all_busy()[at * count..(at + 1) * count]
-    }
-
-    /// What all partitions use: by partition, then by resource.
-    pub(super) fn all_busy(&self) -> &[u64] {
-        self.busy.as_ref().unwrap_or(&self.needs)
-    }
-
-    /// Whether anybody was seen to use something else than what it needs.
-    pub(super) fn is_observed(&self) -> bool {
-        self.busy.is_some()
+        &self.busy.as_ref().unwrap_or(&self.needs)[at * count..(at + 1) * count]
     }
 
     /// What a partition needs, by resource.

@@ -1,0 +1,68 @@
+//! What each worker has: its partitions, and the sums of what they need and use.
+
+use std::{collections::BTreeSet, fmt};
+
+use super::view::ClusterView;
+
+/// Partitions on workers. Adding and removing one takes constant time.
+#[derive(Clone, Default)]
+pub(super) struct Holdings {
+    /// By worker, in no order that means anything.
+    pub(super) members: Vec<Vec<u32>>,
+    /// Where each partition is among the members of its worker.
+    place: Vec<u32>,
+    /// What is needed: by worker, then by resource.
+    pub(super) used: Vec<u128>,
+    /// What is used, as far as it was seen: by worker, then by resource.
+    pub(super) busy: Vec<u128>,
+}
+
+impl Holdings {
+    /// Nobody has anything.
+    pub(super) fn empty(view: &ClusterView) -> Self {
+        let nothing = vec![0; view.workers.len() * view.resources.len()];
+        Self {
+            members: vec![Vec::new(); view.workers.len()],
+            place: vec![0; view.partitions.len()],
+            used: nothing.clone(),
+            busy: nothing,
+        }
+    }
+
+    pub(super) fn add(&mut self, view: &ClusterView, partition: u32, worker: u32) {
+        let members = &mut self.members[worker as usize];
+        self.place[partition as usize] = u32::try_from(members.len()).unwrap_or(u32::MAX);
+        members.push(partition);
+        let start = worker as usize * view.resources.len();
+        add(&mut self.used[start..], view.needs(partition));
+        add(&mut self.busy[start..], view.busy(partition));
+    }
+
+    /// Takes a partition from the worker that it was added to last.
+    pub(super) fn remove(&mut self, view: &ClusterView, partition: u32, worker: u32) {
+        let (members, place) = (&mut self.members[worker as usize], self.place[partition as usize]);
+        members.swap_remove(place as usize);
+        if let Some(last) = members.get(place as usize) {
+            self.place[*last as usize] = place;
+        }
+        let start = worker as usize * view.resources.len();
+        subtract(&mut self.used[start..], view.needs(partition));
+        subtract(&mut self.busy[start..], view.busy(partition));
+    }
+}
+
+/// The same for equal holdings, in whatever order they came about.
+impl fmt::Debug for Holdings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let members: Vec<_> = self.members.iter().map(BTreeSet::from_iter).collect();
+        f.debug_tuple("Holdings").field(&members).field(&self.used).field(&self.busy).finish()
+    }
+}
+
+pub(super) fn add(sums: &mut [u128], parts: &[u64]) {
+    sums.iter_mut().zip(parts).for_each(|(sum, part)| *sum += u128::from(*part));
+}
+
+pub(super) fn subtract(sums: &mut [u128], parts: &[u64]) {
+    sums.iter_mut().zip(parts).for_each(|(sum, part)| *sum -= u128::from(*part));
+}

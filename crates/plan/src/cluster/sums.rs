@@ -1,0 +1,174 @@
+//! What every plan begins with, kept with its view so that no plan adds up all partitions again.
+//!
+//! Invariant: they are those of the view as it is. A partition or an edge is taken out of them before it
+//! changes, and put in again after.
+
+use std::collections::BTreeSet;
+
+use super::{
+    holdings::{Holdings, add, subtract},
+    view::ClusterView,
+};
+
+/// What pulls a partition that has more neighbors is kept as it changes, rather than added up anew.
+pub(super) const FEW: usize = 32;
+
+/// Sums over all partitions, each at home.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Sums {
+    pub(super) holdings: Holdings,
+    /// What all use, with or without a worker: by resource.
+    pub(super) busy: Vec<u128>,
+    /// Those without a worker that is known.
+    pub(super) homeless: BTreeSet<u32>,
+    /// Those whose worker lacks a label that they require.
+    pub(super) mislabelled: BTreeSet<u32>,
+    /// Those with more than a [`FEW`] neighbors.
+    pub(super) hubs: Vec<u32>,
+    /// Pairs of partitions that exchange something,
+    pub(super) edges: u128,
+    /// how much that is,
+    pub(super) rates: u128,
+    /// and what it costs: rates times distances.
+    pub(super) traffic: u128,
+    /// By partition: what its own edges cost.
+    pub(super) costs: Vec<u128>,
+}
+
+impl Sums {
+    pub(super) fn of(view: &ClusterView) -> Self {
+        let mut sums = Self {
+            holdings: Holdings::empty(view),
+            busy: vec![0; view.resources.len()],
+            hubs: view.partition_numbers().filter(|it| view.neighbors(*it).len() > FEW).collect(),
+            costs: vec![0; view.partitions.len()],
+            ..Self::default()
+        };
+        for partition in view.partition_numbers() {
+            sums.add(view, partition);
+            let higher = view.neighbors(partition).iter().filter(|(other, _)| *other > partition);
+            higher.for_each(|edge| sums.add_edge(view, partition, *edge));
+        }
+        sums
+    }
+
+    fn add(&mut self, view: &ClusterView, partition: u32) {
+        add(&mut self.busy, view.busy(partition));
+        let Some(worker) = view.home[partition as usize] else {
+            self.homeless.insert(partition);
+            return;
+        };
+        self.holdings.add(view, partition, worker);
+        if view.lacks(partition, worker).is_some() {
+            self.mislabelled.insert(partition);
+        }
+    }
+
+    fn remove(&mut self, view: &ClusterView, partition: u32) {
+        subtract(&mut self.busy, view.busy(partition));
+        self.homeless.remove(&partition);
+        self.mislabelled.remove(&partition);
+        if let Some(worker) = view.home[partition as usize] {
+            self.holdings.remove(view, partition, worker);
+        }
+    }
+
+    fn add_edge(&mut self, view: &ClusterView, one: u32, (other, rate): (u32, i64)) {
+        let rate = u128::from(rate.unsigned_abs());
+        self.edges += 1;
+        self.rates += rate;
+        let cost = rate * distance(view, one, other);
+        self.traffic += cost;
+        self.costs[one as usize] += cost;
+        self.costs[other as usize] += cost;
+    }
+
+    fn remove_edge(&mut self, view: &ClusterView, one: u32, (other, rate): (u32, i64)) {
+        let rate = u128::from(rate.unsigned_abs());
+        self.edges -= 1;
+        self.rates -= rate;
+        let cost = rate * distance(view, one, other);
+        self.traffic -= cost;
+        self.costs[one as usize] -= cost;
+        self.costs[other as usize] -= cost;
+    }
+}
+
+/// How far apart the workers of two partitions are; 0 when one has none.
+fn distance(view: &ClusterView, one: u32, other: u32) -> u128 {
+    let homes = view.home[one as usize].zip(view.home[other as usize]);
+    homes.map_or(0, |(one, other)| view.distance(one, other).into())
+}
+
+impl ClusterView {
+    /// Changes where one partition is, or what it requires or uses.
+    pub(super) fn change(&mut self, partition: u32, change: impl FnOnce(&mut Self)) {
+        let mut sums = std::mem::take(&mut self.sums);
+        sums.remove(self, partition);
+        self.neighbors(partition).iter().for_each(|edge| sums.remove_edge(self, partition, *edge));
+        change(self);
+        sums.add(self, partition);
+        self.neighbors(partition).iter().for_each(|edge| sums.add_edge(self, partition, *edge));
+        self.sums = sums;
+    }
+
+    /// Counts another rate for an edge.
+    pub(super) fn recount(&mut self, (one, other): (u32, u32), before: i64, now: i64) {
+        let mut sums = std::mem::take(&mut self.sums);
+        sums.remove_edge(self, one, (other, before));
+        sums.add_edge(self, one, (other, now));
+        self.sums = sums;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use quorate_core::{
+        Resources, Revision, WorkerState,
+        fixtures::{name, partition},
+    };
+
+    use super::*;
+    use crate::cluster::{PartitionSpec, Traffic, WorkerSpec, usage::Usage};
+
+    /// Three workers in two zones, and a ring of six partitions that each want one of the zones.
+    fn ring() -> ClusterView {
+        let zone = |number: u32| [("zone".to_owned(), (number % 2).to_string())].into();
+        let id = |number: u32| partition(&format!("n/{}", number % 6));
+        let worker = |number| WorkerSpec {
+            name: name(&format!("w{number}")),
+            version: Revision(1),
+            capacity: Resources::default(),
+            labels: zone(number),
+            partitions_max: 6,
+            state: WorkerState::Active,
+        };
+        let spec = |number| PartitionSpec {
+            requires: zone(number),
+            ..PartitionSpec::new(id(number), Revision(1), Resources::default())
+        };
+        let traffic: Vec<_> =
+            (0..6).map(|it| Traffic { from: id(it), to: id(it + 1), rate: 7 }).collect();
+        ClusterView::new((0..3).map(worker).collect(), (0..6).map(spec).collect(), &traffic)
+            .unwrap()
+    }
+
+    proptest! {
+        #[test]
+        fn sums_that_are_kept_up_are_those_that_are_added_anew(
+            steps in prop::collection::vec((0..6_u32, prop::option::of(0..3_u32), 0..99_u64), 1..30),
+        ) {
+            let mut view = ring();
+            for (moved, home, rate) in steps {
+                view.change(moved, |view| view.home[moved as usize] = home);
+                prop_assert!(view.exchange((moved, (moved + 1) % 6), [rate].into_iter()));
+                prop_assert_eq!(format!("{:?}", view.sums), format!("{:?}", Sums::of(&view)));
+                let usage = Usage::new(&view);
+                let cost = |it| usage.of(it).map_or(0, |home| usage.traffic(it, home).unsigned_abs());
+                prop_assert_eq!(u128::from(cost(moved)), view.sums.costs[moved as usize]);
+                prop_assert_eq!((0..6).map(cost).sum::<u64>(), 2 * usage.all_traffic());
+            }
+        }
+    }
+}
