@@ -1,10 +1,13 @@
 //! The crash programme, short enough for every run. `leader_kills` runs all of it.
 
-use anyhow::Result;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
 use quorate_tests::{
-    cluster::Cluster,
+    cluster::{Cluster, HEALTHY_WITHIN, POLL},
     crash::{Settings, leader_kills, outage},
 };
+use rustix::process::Signal;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_acknowledged_write_is_lost_when_leaders_are_killed() -> Result<()> {
@@ -32,5 +35,22 @@ async fn everything_is_there_after_all_members_were_killed() -> Result<()> {
 #[tokio::test]
 async fn wiped_members_do_not_form_a_second_cluster() -> Result<()> {
     println!("{}", outage::disks_gone(&mut Cluster::start(3).await?).await?);
+    Ok(())
+}
+
+/// The election timeouts alone would take four minutes, which nobody waits for here.
+#[tokio::test]
+async fn a_frozen_leader_is_replaced_after_the_configured_silence() -> Result<()> {
+    let raft =
+        "[raft]\nsilence_ms_max = 1000\nelection_ms_min = 119000\nelection_ms_max = 120000\n";
+    let cluster = Cluster::start_with(3, raft).await?;
+    let frozen = cluster.wait_healthy().await?;
+    cluster.signal(frozen, Signal::STOP)?;
+    let other = cluster.running().into_iter().find(|it| it.id != frozen).context("a follower")?;
+    let until = Instant::now() + HEALTHY_WITHIN;
+    while other.status().await?.leader.is_none_or(|leader| leader == frozen) {
+        assert!(Instant::now() < until, "member {frozen} still leads\n{}", cluster.logs());
+        tokio::time::sleep(POLL).await;
+    }
     Ok(())
 }

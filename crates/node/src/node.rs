@@ -28,7 +28,7 @@ use tonic::transport::{Server, server::TcpIncoming};
 
 use crate::{
     clock::SystemClock,
-    config::{Config, Http, Listeners, ServerConfig},
+    config::{Config, Listeners, ServerConfig},
     coordinator::{Coordinator, Role},
     health::Checks,
     rejoin,
@@ -123,19 +123,19 @@ impl Node {
         change: impl FnOnce(Environment) -> Environment,
     ) -> Result<Self, StartError> {
         server.validate().map_err(|error| StartError::Config(error.to_string()))?;
-        let config = followed(server.config)?;
-        let told = config.clone();
+        let server = ServerConfig { config: followed(server.config)?, ..server };
+        let told = server.clone();
         let (security, environment) = blocking(move || {
             let security =
-                Security::open(&server.security, &told.listen).map_err(security_error)?;
+                Security::open(&told.security, &told.config.listen).map_err(security_error)?;
             if let Some(exposure) = security.exposure() {
                 tracing::warn!("{exposure}");
             }
-            let environment = Environment::of_secured(&told, &security)?;
+            let environment = Environment::of_secured(&told.config, &security)?;
             Ok((security, environment))
         })
         .await?;
-        Self::start_followed((config, server.http), security, listeners, change(environment)).await
+        Self::start_followed(server, security, listeners, change(environment)).await
     }
 
     /// Like [`Node::start_on`], with strategies or health checks of one's own, or, for tests that make faults, with a disk,
@@ -148,12 +148,12 @@ impl Node {
         listeners: Listeners,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        let (security, http) = (Security::default(), Http::default());
-        Self::start_followed((followed(config)?, http), security, listeners, environment).await
+        Self::start_followed(followed(config)?.into(), Security::default(), listeners, environment)
+            .await
     }
 
     async fn start_followed(
-        (config, http): (Config, Http),
+        ServerConfig { config, http, silence_ms_max, .. }: ServerConfig,
         security: Security,
         listeners: Listeners,
         environment: Environment,
@@ -166,7 +166,8 @@ impl Node {
         let (stop_clients, stop_peers) = (CancellationToken::new(), CancellationToken::new());
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];
 
-        let replica = Arc::new(open(config.clone(), environment).await?);
+        let replica =
+            Arc::new(open(config.clone(), environment).await?.with_silence(silence_ms_max));
         let peers = security.of_peers().map_err(security_error)?;
         let peers = serve_peers(&replica, listeners.peer, peers, stop_peers.clone());
         let (storage, tasks) = (replica.storage_metrics(), replica.tasks().clone());

@@ -111,6 +111,8 @@ pub struct Replica {
     /// By which it stamps and counts while it leads.
     clock: Arc<LeaderClock>,
     heard: Arc<LeaderHeard>,
+    /// How long its leader may be silent.
+    silence_max: Duration,
     fatal: watch::Sender<Option<Fatal>>,
 }
 
@@ -165,6 +167,7 @@ impl Replica {
             (environment.transport.clone(), Arc::new(Directory::default()));
         environment.transport = Arc::new(Located::new(transport.clone(), directory.clone()));
         Ok(Self {
+            silence_max: config.raft.silence_max(),
             config,
             environment,
             transport,
@@ -180,6 +183,12 @@ impl Replica {
             heard: Arc::new(LeaderHeard::new()),
             fatal,
         })
+    }
+
+    /// With `raft.silence_ms_max`, where that is set.
+    pub(crate) fn with_silence(mut self, silence_ms_max: Option<u64>) -> Self {
+        self.silence_max = silence_ms_max.map_or(self.silence_max, Duration::from_millis);
+        self
     }
 
     /// What its peers call. Serve it before [`Replica::join`].

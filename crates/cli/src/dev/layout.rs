@@ -46,6 +46,7 @@ pub(super) struct Member {
     pub(super) config: Config,
     /// How its connections are secured.
     security: Security,
+    silence_ms_max: Option<u64>,
     /// The file that holds it.
     pub(super) file: PathBuf,
 }
@@ -135,20 +136,21 @@ impl Member {
         let text =
             fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
         let read = ServerConfig::from_toml_with(&text, []);
-        let ServerConfig { mut config, mut security, .. } =
+        let ServerConfig { mut config, mut security, silence_ms_max, .. } =
             read.with_context(|| file.display().to_string())?;
         // The directory may have been moved since the file was written.
         config.node.data_dir = dir.join(format!("node{id}"));
         if security.files().is_some() {
             security = Secured::of(dir).server(id, MEMBERS);
         }
-        Ok(Self { config, security, file })
+        Ok(Self { config, security, silence_ms_max, file })
     }
 
     /// All of its configuration.
     pub(super) fn server(&self) -> ServerConfig {
         let mut server = ServerConfig::from(self.config.clone());
         server.security = self.security.clone();
+        server.silence_ms_max = self.silence_ms_max;
         server
     }
 

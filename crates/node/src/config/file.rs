@@ -27,7 +27,7 @@ pub(super) struct File {
     #[serde(default)]
     cluster: Cluster,
     #[serde(default)]
-    raft: Raft,
+    pub(super) raft: FileRaft,
     #[serde(default)]
     limits: Limits,
     #[serde(default)]
@@ -76,6 +76,37 @@ fn address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SocketAddr>, D::
     text.parse().map(Some).map_err(|_| D::Error::custom(rule()))
 }
 
+/// Defines `[raft]` as a file has it: the fields of [`Raft`], and one that came after its release.
+macro_rules! file_raft {
+    (millis: $($millis:ident),*; numbers: $($number:ident: $type:ty),*) => {
+        #[derive(Debug, Default, Deserialize)]
+        #[serde(deny_unknown_fields, default)]
+        pub(super) struct FileRaft {
+            $(#[serde(deserialize_with = "some_millis")] $millis: Option<u64>,)*
+            #[serde(deserialize_with = "some_millis")]
+            pub(super) silence_ms_max: Option<u64>,
+            $($number: Option<$type>,)*
+        }
+
+        impl From<FileRaft> for Raft {
+            fn from(file: FileRaft) -> Self {
+                let default = Self::default();
+                Self {
+                    $($millis: file.$millis.unwrap_or(default.$millis),)*
+                    $($number: file.$number.unwrap_or(default.$number),)*
+                }
+            }
+        }
+    };
+}
+
+file_raft! {
+    millis: heartbeat_ms, election_ms_min, election_ms_max, install_idle_ms_max;
+    numbers: payload_entries_max: u64, payload_bytes_max: u64, batch_commands_max: usize,
+        batch_bytes_max: usize, checkpoint_entries: u64, checkpoint_bytes: u64, kept_entries: u64,
+        purge_entries: u64
+}
+
 /// Fields of this coordinator's own beside settings of the cluster.
 #[derive(Debug, Default, Deserialize)]
 struct FileHealth {
@@ -112,7 +143,7 @@ impl From<File> for Config {
             },
             advertise: file.advertise,
             cluster: file.cluster,
-            raft: file.raft,
+            raft: file.raft.into(),
             limits: file.limits,
             storage: file.storage,
             log: file.log,

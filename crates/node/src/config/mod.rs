@@ -153,7 +153,7 @@ impl Config {
         text: &str,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
-        Self::without_security(ServerConfig::from_toml_with(text, variables)?)
+        Self::alone(ServerConfig::from_toml_with(text, variables)?)
     }
 
     /// Reads a file, lays this process's environment over it, and checks the result.
@@ -161,19 +161,35 @@ impl Config {
     /// # Errors
     /// [`ConfigError`]
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        Self::without_security(ServerConfig::load(path)?)
+        Self::alone(ServerConfig::load(path)?)
     }
 
-    /// Who starts a coordinator with this alone starts it without security: not where a file asks for it.
-    fn without_security(read: ServerConfig) -> Result<Self, ConfigError> {
-        match read.security.mode {
-            None | Some(SecurityMode::Plain) => Ok(read.config),
-            Some(mode) => Err(ConfigError::Invalid(vec![Problem {
-                field: "security.mode".into(),
-                rule: "plain for a program that knows no security: it should read a ServerConfig"
-                    .into(),
-                value: format!("{mode:?}").to_lowercase(),
-            }])),
+    /// Refuses a file that asks for what only a [`ServerConfig`] holds: security, or a shorter silence.
+    fn alone(read: ServerConfig) -> Result<Self, ConfigError> {
+        let mut check = validate::Check::default();
+        if let Some(mode) = read.security.mode {
+            let rule = "plain for a program that knows no security: it should read a ServerConfig";
+            check.require(
+                mode == SecurityMode::Plain,
+                "security.mode",
+                rule,
+                format!("{mode:?}").to_lowercase(),
+            );
+        }
+        if let Some(silence_ms) = read.silence_ms_max {
+            let rule =
+                "left out for a program that does not know it: it should read a ServerConfig";
+            check.require(
+                silence_ms == read.config.raft.election_ms_min,
+                "raft.silence_ms_max",
+                rule,
+                silence_ms,
+            );
+        }
+        if check.problems.is_empty() {
+            Ok(read.config)
+        } else {
+            Err(ConfigError::Invalid(check.problems))
         }
     }
 

@@ -121,8 +121,8 @@ pub struct Raft {
     /// How often a leader tells that it leads, milliseconds.
     #[serde(deserialize_with = "millis")]
     pub heartbeat_ms: u64,
-    /// How long a leader may be silent before its followers ask for votes, and the shortest election timeout,
-    /// milliseconds. At least three heartbeats.
+    /// The shortest election timeout, milliseconds, and the default of
+    /// [`silence_ms_max`](super::ServerConfig::silence_ms_max). At least three heartbeats.
     #[serde(deserialize_with = "millis")]
     pub election_ms_min: u64,
     /// The longest election timeout, milliseconds. Each timeout is drawn anew between the two.

@@ -22,11 +22,14 @@ pub struct ServerConfig {
     pub security: Security,
     /// Who may use the page and calls over HTTP.
     pub http: Http,
+    /// `raft.silence_ms_max`: how long a leader may be silent before its followers ask for votes, milliseconds.
+    /// From three heartbeats to `raft.election_ms_min`, which it is when None.
+    pub silence_ms_max: Option<u64>,
 }
 
 impl From<Config> for ServerConfig {
     fn from(config: Config) -> Self {
-        Self { config, security: Security::default(), http: Http::default() }
+        Self { config, security: Security::default(), http: Http::default(), silence_ms_max: None }
     }
 }
 
@@ -43,11 +46,11 @@ impl ServerConfig {
         let home = variables.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.clone());
         let mut file = environment::overlay(file::parse(text)?, text, variables)?;
         let security = std::mem::take(&mut file.security).at_home(home.as_deref())?;
-        let http = file.http();
+        let (http, silence_ms_max) = (file.http(), file.raft.silence_ms_max);
         let mut config = Config::from(file);
         config.node.data_dir =
             home::expand("node.data_dir", &config.node.data_dir, home.as_deref())?;
-        let server = Self { config, security, http };
+        let server = Self { config, security, http, silence_ms_max };
         server.validate()?;
         Ok(server)
     }
@@ -67,6 +70,9 @@ impl ServerConfig {
     pub fn validate(&self) -> Result<(), ConfigError> {
         let mut problems = validate::problems(&self.config);
         let mut check = validate::Check::default();
+        if let Some(silence_ms) = self.silence_ms_max {
+            validate::silence(&self.config, silence_ms, &mut check);
+        }
         self.security.check(&mut check);
         problems.extend(check.problems);
         if problems.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(problems)) }

@@ -96,6 +96,23 @@ fn commented_examples_are_valid_and_defaults() {
     assert_eq!(config.client_address(), plain.client_address());
 }
 
+#[test]
+fn the_silence_of_a_leader_is_read_and_checked() {
+    let (text, _) = shipped("node1.toml");
+    let set = |value: &str| [("QUORATE_RAFT_SILENCE_MS_MAX".to_owned(), value.to_owned())];
+    let read = |value| ServerConfig::from_toml_with(&text, set(value));
+    assert_eq!(read("450ms").unwrap().silence_ms_max, Some(450));
+    let rule = "from 3 x raft.heartbeat_ms = 450 to raft.election_ms_min = 600";
+    for value in ["449", "601"] {
+        assert_eq!(
+            read(value).unwrap_err().to_string(),
+            format!("raft.silence_ms_max = {value}: must be {rule}")
+        );
+    }
+    let unknown = Config::from_toml_with(&text, set("500")).unwrap_err().to_string();
+    assert!(unknown.ends_with("it should read a ServerConfig"), "{unknown}");
+}
+
 fn is_field(name: &str) -> bool {
     name.chars().all(|c| c.is_ascii_lowercase() || c == '_')
 }

@@ -4,6 +4,9 @@
 //!
 //! heartbeat < its answer < silence of a leader < lost contact < dead connection
 //!
+//! `raft.silence_ms_max` shortens the silence alone. A follower asks a silent leader before it gives it up, so
+//! a heartbeat that hangs deposes nobody.
+//!
 //! Connections have theirs in [`transport::grpc::Timing`](crate::transport::grpc::Timing).
 
 use std::time::Duration;
@@ -29,7 +32,7 @@ impl Raft {
         self.election_ms_min / 2
     }
 
-    /// For a leader to say something, before its followers ask others for votes.
+    /// For a leader to say something, before its followers ask others for votes: unless `raft.silence_ms_max` is set.
     pub(crate) fn silence_max(&self) -> Duration {
         Duration::from_millis(self.election_ms_min)
     }

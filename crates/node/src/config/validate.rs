@@ -162,6 +162,12 @@ fn raft(config: &Config, check: &mut Check) {
     check.within("raft.install_idle_ms_max", raft.install_idle_ms_max, 100..=600_000);
 }
 
+pub(super) fn silence(config: &Config, silence_ms: u64, check: &mut Check) {
+    let (least, most) = (config.raft.heartbeat_ms.saturating_mul(3), config.raft.election_ms_min);
+    let rule = format!("from 3 x raft.heartbeat_ms = {least} to raft.election_ms_min = {most}");
+    check.require((least..=most).contains(&silence_ms), "raft.silence_ms_max", rule, silence_ms);
+}
+
 fn limits(config: &Config, check: &mut Check) {
     let limits = &config.limits;
     let bytes = 1 << 10..=64 << 20;

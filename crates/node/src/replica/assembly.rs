@@ -64,7 +64,7 @@ impl Replica {
         let succession = Succession {
             members: members.clone(),
             heard: heard.clone(),
-            silence_max: self.config.raft.silence_max(),
+            silence_max: self.silence_max,
         };
         tasks.spawn_lasting("succession", succession.run(stop.clone()));
         let sessions = self.start_sessions(&members);
