@@ -100,3 +100,23 @@ impl<'a> Throttle<'a> {
 pub(crate) fn thread_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn long_work_pauses_when_the_log_has_grown() {
+        let (metrics, work) = (Metrics::default(), Duration::from_millis(10));
+        let mut throttle = Throttle::new(Executor::Threads, &metrics);
+        let until = thread_time() + work;
+        while thread_time() < until {
+            metrics.entries.fetch_add(1, Ordering::Relaxed);
+        }
+        let began = Instant::now();
+        throttle.step();
+        assert!(began.elapsed() >= work * PAUSE_FACTOR);
+    }
+}

@@ -47,8 +47,8 @@ const SEGMENT_BYTES: usize = 8 << 20;
 const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
 /// Processor time spent in changes between two barriers at most. It bounds what cannot be counted: the
-/// nodes that sled moves to collect garbage, at a millisecond or more for a MiB.
-const UNSYNCED_TIME_MAX: Duration = Duration::from_millis(8);
+/// nodes that sled moves to collect garbage, at a millisecond or more for a MiB, so half a segment.
+const UNSYNCED_TIME_MAX: Duration = Duration::from_millis(4);
 /// How often each value is looked at again. sled counts a node against its cache only when 64 looks have come
 /// together in one of 256 parts, and values here are read and written once: without this, most of a
 /// database stays in memory.
