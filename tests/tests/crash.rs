@@ -1,6 +1,6 @@
 //! The crash programme, short enough for every run. `leader_kills` runs all of it.
 
-use std::time::Instant;
+use std::{fs, time::Instant};
 
 use anyhow::{Context, Result};
 use quorate_tests::{
@@ -41,9 +41,20 @@ async fn wiped_members_do_not_form_a_second_cluster() -> Result<()> {
 /// The election timeouts alone would take four minutes, which nobody waits for here.
 #[tokio::test]
 async fn a_frozen_leader_is_replaced_after_the_configured_silence() -> Result<()> {
-    let raft =
-        "[raft]\nsilence_ms_max = 1000\nelection_ms_min = 119000\nelection_ms_max = 120000\n";
-    let cluster = Cluster::start_with(3, raft).await?;
+    let raft = "[raft]\nsilence_ms_max = 1000\nelection_ms_min = 119000\nelection_ms_max = 120000";
+    // The first election may need a second try, so the followers get these times after it.
+    let mut cluster = Cluster::start(3).await?;
+    let first = cluster.wait_healthy().await?;
+    for id in cluster.ids().into_iter().filter(|id| *id != first) {
+        let text = fs::read_to_string(cluster.config(id))?;
+        assert!(text.contains("[raft]"), "{text}");
+        fs::write(cluster.config(id), text.replace("[raft]", raft))?;
+        cluster.kill(id)?;
+        cluster.spawn(id)?;
+        // Who has this entry has heard the leader.
+        cluster.coordinator(first).put("restarted", b"").await?;
+        cluster.wait_healthy().await?;
+    }
     let frozen = cluster.wait_healthy().await?;
     cluster.signal(frozen, Signal::STOP)?;
     let other = cluster.running().into_iter().find(|it| it.id != frozen).context("a follower")?;

@@ -177,8 +177,7 @@ impl Config {
             );
         }
         if let Some(silence_ms) = read.silence_ms_max {
-            let rule =
-                "left out for a program that does not know it: it should read a ServerConfig";
+            let rule = "raft.election_ms_min for a program that knows no other: it should read a ServerConfig";
             check.require(
                 silence_ms == read.config.raft.election_ms_min,
                 "raft.silence_ms_max",

@@ -4,8 +4,8 @@
 //!
 //! heartbeat < its answer < silence of a leader < lost contact < dead connection
 //!
-//! `raft.silence_ms_max` shortens the silence alone. A follower asks a silent leader before it gives it up, so
-//! a heartbeat that hangs deposes nobody.
+//! `raft.silence_ms_max` shortens the silence alone, also to less than an answer may take. In its second half a
+//! follower asks the leader over a new connection, which takes up to four round trips.
 //!
 //! Connections have theirs in [`transport::grpc::Timing`](crate::transport::grpc::Timing).
 

@@ -10,7 +10,7 @@ use super::{
     view::ClusterView,
 };
 
-/// What pulls a partition that has more neighbors is kept as it changes, rather than added up anew.
+/// What pulls a partition that has more neighbors than this is kept as it changes, rather than added up anew.
 pub(super) const FEW: usize = 32;
 
 /// Sums over all partitions, each at home.
