@@ -49,7 +49,8 @@ pub(super) async fn run(
     };
     let checks: Vec<_> = checks.iter().map(due).collect();
     if checks.is_empty() {
-        return;
+        // To end before it is asked to would stop the coordinator.
+        return stop.cancelled().await;
     }
     let orphans = Orphans { last: now, evaluator: Evaluator::default() };
     let marks = MemberMarks::new(&coordinator);

@@ -3,11 +3,16 @@
 use std::time::Duration;
 
 use quorate_node::{
-    Fault, Node,
+    Environment, Fault, Node,
     config::{Config, Listeners},
+    coordinator::Freshness,
     core::MemberId,
+    health::Checks,
 };
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, timeout},
+};
 
 /// How long it may take to notice and to stop, on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -51,4 +56,18 @@ async fn a_stop_does_not_wait_for_what_hangs() {
     hanging.plant(Fault::TaskHangs).await;
     timeout(PATIENCE, hanging.shutdown()).await.expect("it stops");
     timeout(PATIENCE, node(&dir).await.shutdown()).await.expect("it stops, too");
+}
+
+/// A task that ends unasked is a failure a second later.
+#[tokio::test]
+async fn a_coordinator_without_health_checks_stays_up() {
+    let (dir, listeners) = (tempfile::tempdir().unwrap(), Listeners::local().await.unwrap());
+    let config = Config::local(MemberId(1), &[listeners.member(MemberId(1)).unwrap()], dir.path());
+    let environment =
+        Environment { checks: Checks::none(), ..Environment::of_machine(&config).unwrap() };
+    let node = Node::start_in(config, listeners, environment).await.unwrap();
+    node.coordinator().read(Freshness::Linearizable, Instant::now() + PATIENCE).await.unwrap();
+    let failed = timeout(Duration::from_secs(2), node.failed()).await;
+    assert!(failed.is_err(), "{failed:?}");
+    node.shutdown().await;
 }
