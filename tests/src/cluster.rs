@@ -185,7 +185,12 @@ impl Cluster {
         for id in self.ids() {
             self.spawn(id)?;
         }
-        self.wait_healthy().await?;
+        // The first revision is the cluster's own, its initial settings: not amid those of a test.
+        let until = Instant::now() + HEALTHY_WITHIN;
+        while self.coordinator(self.wait_healthy().await?).status().await?.revision.get() == 0 {
+            ensure!(Instant::now() < until, "no initial settings are written\n{}", self.logs());
+            tokio::time::sleep(POLL).await;
+        }
         Ok(self)
     }
 
