@@ -1,0 +1,1 @@
+//! The HTTP client behind the HTTP sink and the alert webhook.
