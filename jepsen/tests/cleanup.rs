@@ -1,7 +1,6 @@
 //! Nothing is left of a run, however it ends. Needs namespaces and the `quorate` binary beside this
-//! program; says so and does nothing where they are not there.
+//! program.
 #![expect(clippy::unwrap_used, reason = "a test that cannot set itself up fails")]
-#![expect(clippy::print_stdout, reason = "whoever runs it learns that it was skipped, and why")]
 
 use std::{
     fs,
@@ -30,7 +29,7 @@ fn wait_until(what: &str, within: Duration, mut holds: impl FnMut() -> bool) {
 /// A run in this directory whose clients have been answered; none: it cannot be run here.
 fn running(store: &Path) -> Option<Child> {
     if !Path::new(HARNESS).with_file_name("quorate").is_file() {
-        println!("SKIPPED, there is no quorate binary; cargo build --bin quorate");
+        quorate_skip::dependency("no quorate binary: cargo build --bin quorate");
         return None;
     }
     let mut child = Command::new(HARNESS)
@@ -43,11 +42,20 @@ fn running(store: &Path) -> Option<Child> {
         .unwrap();
     let mut said = BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok);
     let began = Instant::now();
-    let works = said.find(|line| line.starts_with("t=") && !line.contains(" ok=0 "));
+    let mut log = Vec::new();
+    let works = said
+        .by_ref()
+        .inspect(|line| log.push(line.clone()))
+        .find(|line| line.starts_with("t=") && !line.contains(" ok=0 "));
     if works.is_none() {
         let code = child.wait().unwrap().code();
-        assert_eq!(code, Some(3), "the run ended early");
-        println!("SKIPPED, this machine cannot run the harness");
+        let log = log.join("\n");
+        assert_eq!(code, Some(3), "the run ended early: {log}");
+        if log.contains("are not permitted here") {
+            quorate_skip::platform(log);
+        } else {
+            quorate_skip::dependency(log);
+        }
         return None;
     }
     assert!(began.elapsed() < UP_WITHIN);

@@ -4,7 +4,6 @@
 
 use std::{
     collections::BTreeMap,
-    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
@@ -32,12 +31,15 @@ const WRITES_MIN: usize = 100;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_stops_the_coordinator_and_loses_nothing() -> Result<()> {
+    if quorate_skip::missing_programs(&["unshare", "nsenter", "mount"]) {
+        return Ok(());
+    }
     let mut cluster = Cluster::prepare(1)?;
     let id = MemberId(1);
     let volume = match Volume::mount(cluster.data_dir(id), FULL) {
         Ok(volume) => volume,
         Err(why) => {
-            println!("SKIPPED, no small file system: {why:#}");
+            quorate_skip::platform(format!("cannot mount a tmpfs: {why:#}"));
             return Ok(());
         }
     };
@@ -142,8 +144,7 @@ const WRITES: u64 = 150;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_fails_stops_and_the_others_go_on() -> Result<()> {
-    if let Err(why) = Command::new("strace").arg("-V").stdout(Stdio::null()).status() {
-        println!("SKIPPED, strace is not there: {why}");
+    if quorate_skip::missing_programs(&["strace"]) {
         return Ok(());
     }
     let mut cluster = Cluster::start(3).await?;

@@ -46,9 +46,7 @@ async fn the_unit_starts_a_coordinator_and_stops_it() -> Result<()> {
 
 #[test]
 fn systemd_takes_the_unit() -> Result<()> {
-    let found = Command::new("systemd-analyze").arg("--version").output();
-    if !found.is_ok_and(|found| found.status.success()) {
-        println!("skipped: systemd-analyze is not installed: apt-get install systemd");
+    if quorate_skip::missing_programs(&["systemd-analyze"]) {
         return Ok(());
     }
     let folder = tempfile::tempdir()?;

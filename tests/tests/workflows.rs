@@ -43,10 +43,7 @@ struct Graph {
 
 #[tokio::test]
 async fn a_workflow_is_partitioned_completely_and_connected_exactly() -> Result<()> {
-    let (files, skipped) = files();
-    if let Some(absent) = skipped {
-        println!("skipped: the recorded workflows; {} is absent", absent.display());
-    }
+    let files = files();
     let cluster = Cluster::start(3).await?;
     for file in &files {
         let graph = read(file).with_context(|| file.display().to_string())?;
@@ -67,20 +64,17 @@ async fn a_workflow_is_partitioned_completely_and_connected_exactly() -> Result<
     listed_and_deleted(&cluster, &files).await
 }
 
-/// The samples of the format and the recorded workflows; the folder of these, when it is absent.
-fn files() -> (Vec<PathBuf>, Option<PathBuf>) {
+/// The samples of the format and the recorded workflows, if they are configured.
+fn files() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the root is above");
-    let recorded = root.join("../shared/data/workflows");
     let mut files = json_files(&root.join("config/networks"));
     assert!(!files.is_empty(), "config/networks has no WfFormat sample");
-    if recorded.exists() {
+    if let Some(recorded) = quorate_skip::data_dir("QUORATE_WORKFLOWS") {
         let found = json_files(&recorded);
         assert_eq!(found.len(), RECORDED, "{} is not complete: {found:?}", recorded.display());
         files.extend(found);
-        (files, None)
-    } else {
-        (files, Some(recorded))
     }
+    files
 }
 
 fn json_files(folder: &Path) -> Vec<PathBuf> {

@@ -1,10 +1,35 @@
 """What tests share: one cluster, and a client of each kind."""
 
 import asyncio
+import pathlib
+import re
+import subprocess
 
 import pytest
 
 import quorate
+
+SKIP = pathlib.Path(__file__).parents[3] / "tests/skip"
+
+
+def record_skip(report):
+    """Passes a skip to tests/skip. It is a missing dependency unless its reason begins with `platform: ` or `data: `."""
+    if report.skipped and not hasattr(report, "wasxfail"):
+        kind, reason = re.fullmatch(r"(?s)(?:Skipped: )?(?:(platform|data): )?(.*)", report.longrepr[2]).groups()
+        result = subprocess.run([SKIP, kind or "dependency", report.nodeid, reason], capture_output=True, text=True)
+        if result.returncode:
+            report.outcome, report.longrepr = "failed", result.stderr
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport():
+    return record_skip((yield))
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report():
+    return record_skip((yield))
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from test_worker import PATIENCE_S, eventually, saved
 
 ROOT = pathlib.Path(__file__).parents[3]
 EXAMPLES = pathlib.Path(__file__).parents[1] / "examples"
-RECORDED = ROOT.parent / "shared/data/workflows"
+RECORDED = os.environ.get("QUORATE_WORKFLOWS", "")
 
 
 @pytest.fixture
@@ -67,9 +67,9 @@ def test_visits_are_counted_though_a_worker_is_killed(start, client):
 
 def recorded():
     yield ROOT / "config/networks/survey.json"
-    missing = pytest.mark.skip(reason="the recorded workflows are not here")
+    missing = pytest.mark.skip(reason="data: QUORATE_WORKFLOWS is not set")
     name = "srasearch-chameleon-10a-003.json"
-    yield pytest.param(RECORDED / name, marks=[] if (RECORDED / name).exists() else missing)
+    yield pytest.param(pathlib.Path(RECORDED, name), marks=[] if RECORDED else missing)
 
 
 @pytest.mark.parametrize("file", list(recorded()), ids=lambda file: file.stem)

@@ -26,8 +26,7 @@ fn every_invariant_holds_under_faults() {
 #[test]
 fn equal_seeds_take_equal_courses() {
     if !repeats() {
-        println!("skipped: built without --cfg tokio_unstable (see .cargo/config.toml)");
-        return;
+        return quorate_skip::dependency("built without --cfg tokio_unstable (.cargo/config.toml)");
     }
     let first = simulate(7, 3);
     assert_eq!(simulate(7, 3), first);

@@ -127,11 +127,7 @@ fn samples_are_partitioned() {
 
 #[test]
 fn recorded_workflows_are_partitioned() {
-    let folder = root().join("../shared/data/workflows");
-    if !folder.is_dir() {
-        println!("skipped: {} is not there", folder.display());
-        return;
-    }
+    let Some(folder) = quorate_skip::data_dir("QUORATE_WORKFLOWS") else { return };
     let files = files(&folder);
     assert!(!files.is_empty());
     check_all(&files);

@@ -142,8 +142,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_barrier_of_a_running_process_fails_while_attached() {
-        if !tool::is_installed("strace") || !tool::is_installed("python3") {
-            return println!("SKIPPED, strace or python3 is not there");
+        if quorate_skip::missing_programs(&["strace", "python3"]) {
+            return;
         }
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("file");
@@ -159,7 +159,7 @@ mod tests {
         let log = directory.path().join("strace");
         let troubled = match Troubled::attach(pid, Trouble::Fail, &log).await {
             Ok(troubled) => troubled,
-            Err(why) => return println!("SKIPPED, no process can be traced here: {why:#}"),
+            Err(why) => return quorate_skip::platform(format!("strace cannot attach: {why:#}")),
         };
         let ended = timeout(WITHIN, child.wait()).await.unwrap().unwrap();
         assert!(!ended.success(), "{ended}");

@@ -81,7 +81,7 @@ mod tests {
     #[tokio::test]
     async fn a_program_sees_the_clock_and_not_another_monotonic_one() {
         let Some(library) = library() else {
-            return println!("SKIPPED, libfaketime is not there");
+            return quorate_skip::dependency("libfaketime is not installed");
         };
         let directory = tempfile::tempdir().unwrap();
         let clock = WallClock::create(library, directory.path()).unwrap();

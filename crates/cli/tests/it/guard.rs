@@ -153,8 +153,7 @@ fn shown(terminal: &Running, text: &str) {
 
 #[test]
 fn a_command_may_have_the_terminal() {
-    if !Command::new("script").arg("--version").output().is_ok_and(|ran| ran.status.success()) {
-        eprintln!("skipped: a terminal is made with script (apt-get install util-linux)");
+    if quorate_skip::missing_programs(&["script"]) {
         return;
     }
     let cluster = Cluster::start();

@@ -48,10 +48,7 @@ fn folders() -> Option<Vec<std::path::PathBuf>> {
 #[test]
 fn commands_get_what_their_processes_need() {
     let Some(folders) = folders() else {
-        println!(
-            "skipped: control groups cannot be made here; it takes root, or a delegated group"
-        );
-        return;
+        return quorate_skip::platform("creating a cgroup needs root or a delegated group");
     };
     let cluster = Cluster::start();
     let write = |name: &str, text: &str| {

@@ -178,8 +178,8 @@ async fn acknowledged_entries_survive_kill_9() {
 /// full): the child ends by itself, and everything that it told of is there.
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_entries_survive_a_failing_disk() {
-    if let Err(why) = Command::new("strace").arg("-V").stdout(Stdio::null()).status() {
-        return println!("SKIPPED, strace is not there: {why}");
+    if quorate_skip::missing_programs(&["strace"]) {
+        return;
     }
     let mut model = Model::default();
     let dir = tempfile::tempdir().unwrap();
@@ -213,6 +213,9 @@ async fn acknowledged_entries_survive_a_failing_disk() {
 /// ends with the error of the disk, and nothing is printed of that panic.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_syncs_no_more_is_told_as_an_error() {
+    if quorate_skip::missing_programs(&["strace"]) {
+        return;
+    }
     let (dir, beside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let said = beside.path().join("stderr");
     let own = Command::new(std::env::current_exe().unwrap());
@@ -224,13 +227,10 @@ async fn a_disk_that_syncs_no_more_is_told_as_an_error() {
     strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
     strace.args(["-e", "inject=fsync,fdatasync:error=EIO"]);
     strace.args(["-p", &worker.child.id().to_string()]);
-    let mut strace = match strace.stderr(Stdio::null()).spawn() {
-        Ok(strace) => strace,
-        Err(why) => return println!("SKIPPED, strace is not there: {why}"),
-    };
+    let mut strace = strace.stderr(Stdio::null()).spawn().unwrap();
     while !worker.is_traced() && worker.child.try_wait().unwrap().is_none() {
         if let Some(status) = strace.try_wait().unwrap() {
-            return println!("SKIPPED, no process can be traced here: {status}");
+            return quorate_skip::platform(format!("strace cannot attach: {status}"));
         }
         std::thread::sleep(Duration::from_millis(5));
     }

@@ -1,7 +1,7 @@
 //! A power cut on a real file system: ext4 on a loop device, shut down while a process writes.
 //!
-//! Needs root, loop devices, `mkfs.ext4` and `python3` (for the ioctl); says so and does nothing
-//! where it cannot. `QUORATE_POWER_CUTS` sets how many cuts there are.
+//! Needs root, loop devices, `mkfs.ext4` and `python3` (for the ioctl).
+//! `QUORATE_POWER_CUTS` sets how many cuts there are.
 
 use std::{
     io::{Read, Write},
@@ -45,12 +45,12 @@ struct Volume {
 }
 
 impl Volume {
+    /// Fails if the image cannot be mounted. Any other error is a test failure.
     fn create(dir: &Path) -> Result<Self, String> {
         let volume = Self { image: dir.join("image"), mount: dir.join("mount") };
-        std::fs::create_dir(&volume.mount).map_err(|error| error.to_string())?;
-        let file = std::fs::File::create(&volume.image).map_err(|error| error.to_string())?;
-        file.set_len(512 << 20).map_err(|error| error.to_string())?;
-        command("mkfs.ext4", &["-q", "-F", &volume.image.display().to_string()])?;
+        std::fs::create_dir(&volume.mount).unwrap();
+        std::fs::File::create(&volume.image).unwrap().set_len(512 << 20).unwrap();
+        command("mkfs.ext4", &["-q", "-F", &volume.image.display().to_string()]).unwrap();
         volume.mount()?;
         Ok(volume)
     }
@@ -115,10 +115,7 @@ async fn cuts() {
     let dir = tempfile::tempdir().unwrap();
     let volume = match Volume::create(dir.path()) {
         Ok(volume) => volume,
-        Err(why) => {
-            println!("\nSKIPPED, no file system can be mounted here: {why}");
-            return;
-        }
+        Err(why) => return quorate_skip::platform(format!("cannot mount a loop device: {why}")),
     };
     let mut stores = [(SMALL_JOURNAL, Model::default()), (whole_journal(), Model::default())];
     let (mut draw, mut ends) = (Draw(2), Ends::default());
@@ -151,24 +148,24 @@ async fn cuts() {
 
 #[test]
 fn acknowledged_entries_survive_power_cuts_of_a_file_system() {
+    if quorate_skip::missing_programs(&["unshare", "mount", "mkfs.ext4", "python3"]) {
+        return;
+    }
     let cuts = std::env::var(CUTS).unwrap_or_else(|_| "4".into());
-    let run = Command::new("unshare")
+    let output = Command::new("unshare")
         .args(["--mount", "--propagation", "private"])
         .arg(std::env::current_exe().unwrap())
         .args(["--ignored", "--exact", "power::cuts", "--nocapture"])
         .env(CUTS, cuts)
         .stdin(Stdio::null())
-        .output();
-    let output = match run {
-        Ok(output) => output,
-        Err(why) => return println!("SKIPPED, no mount namespace can be had here: {why}"),
-    };
+        .output()
+        .unwrap();
     let (out, err) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     if err.contains("unshare failed") {
-        return println!("SKIPPED, no mount namespace can be had here: {err}");
+        return quorate_skip::platform(format!("cannot create a mount namespace: {err}"));
     }
-    println!("{out}");
+    println!("{out}{err}");
     assert!(output.status.success(), "{out}{err}");
-    assert!(out.contains("SKIPPED") || out.contains("power cuts "), "{out}{err}");
+    assert!(err.contains("skipped (platform)") || out.contains("power cuts "), "{out}{err}");
 }
