@@ -1,0 +1,84 @@
+"""Renders a scenario as a network file and a components file. Pure."""
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from scenario import NETWORK, SOURCE, Node, Scenario
+
+Table = dict[str, Any]
+
+
+def toml(table: Mapping[str, object]) -> str:
+    return "".join(f"{key} = {_value(value)}\n" for key, value in table.items())
+
+
+def program(python: str, name: str, *arguments: str) -> list[str]:
+    """The command for a module in `programs`. `-S -c` halves the startup time compared with `-m`."""
+    return [python, "-S", "-c", f"import programs.{name}", *arguments]
+
+
+def components(python: str, source: Table | None, sinks: Mapping[str, Table]) -> Table:
+    return {
+        "line": {"command": program(python, "lines", "forward")},
+        "line-state": {"command": program(python, "lines", "state"), "state": True},
+        "lookup": {"command": program(python, "lines", "lookup")},
+        "command-batch": {"command": program(python, "batch"), "batch": {"messages": 12, "wait_ms": 30}},
+        **({"cli-source": {"source": source}} if source else {}),
+        **{name: {"sink": sink} for name, sink in sinks.items()},
+    }
+
+
+def network(scenario: Scenario) -> Table:
+    nodes = {it.name: it for it in (*_source_nodes(scenario), *scenario.nodes)}
+    processes = [
+        {
+            "id": process,
+            "component": node.name if node.is_sink else node.component,
+            "parallelism": node.instances,
+            "affinity": f"{node.runtime}{node.group + target % 2}",
+            "config": {"process": process, "assigns_keys": node.assigns_keys},
+        }
+        for node in nodes.values()
+        for target, process in enumerate(node.processes)
+    ]
+    connections = [
+        {"from": sender, "to": receiver, **({"share": "key"} if node.targets else {})}
+        for node in nodes.values()
+        for name in node.inputs
+        if name in nodes
+        for sender in nodes[name].processes
+        for receiver in node.processes
+    ]
+    return {
+        "policy": {"partitions": len({it["affinity"] for it in processes})},
+        "connection": {"messages_in_flight_max": scenario.window},
+        "processes": processes,
+        "connections": connections,
+    }
+
+
+def coordinator(directory: str, client: str, peer: str) -> Table:
+    return {
+        "node": {"id": 1, "data_dir": directory},
+        "listen": {"client": client, "peer": peer, "metrics": "127.0.0.1:0"},
+        "cluster": {"name": NETWORK, "initial_members": [{"id": 1, "client": client, "peer": peer}]},
+    }
+
+
+def _source_nodes(scenario: Scenario) -> list[Node]:
+    match scenario.source.name:
+        case "send":
+            return []
+        case "timer":
+            return [Node("timer1", "cli-source", ()), Node(SOURCE, "lookup", ("timer1",))]
+        case _:
+            return [Node(SOURCE, f"{scenario.source.runtime}-source", ())]
+
+
+def _value(value: object) -> str:
+    if isinstance(value, dict):
+        return "{ " + ", ".join(f"{key} = {_value(it)}" for key, it in value.items()) + " }"
+    if isinstance(value, list):
+        return "[" + ", ".join(map(_value, value)) + "]"
+    return json.dumps(value, ensure_ascii=False)

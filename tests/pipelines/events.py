@@ -1,0 +1,100 @@
+"""Carries out the events of a scenario. To add one, list it in `generate.EVENTS` and handle it in `_begin`."""
+
+import shutil
+import time
+from contextlib import ExitStack
+from dataclasses import replace
+
+import observe
+from cluster import RunError, Worker
+from pipeline import LINGER_S, Pipeline
+from scenario import NETWORK, SOURCE, Event
+
+
+def disturb(pipeline: Pipeline, event: Event) -> None:
+    """Begins an event while its message is held, releases the message, and waits for the event to complete."""
+    pipeline.await_arrival(event.gate, event.held)
+    time.sleep(LINGER_S)
+    pipeline.note(str(event))
+    with ExitStack() as after_release:
+        _begin(pipeline, event, after_release)
+        time.sleep(LINGER_S)
+        pipeline.fault(event.gate, event.held).unlink()
+    pipeline.await_running()
+
+
+def _begin(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
+    match event.kind:
+        case "kill" | "stop" | "move":
+            _evict(pipeline, event, after_release)
+        case "rescale":
+            pipeline.apply(replace(pipeline.nodes[event.node], instances=event.value))
+        case "retarget":
+            pipeline.apply(replace(pipeline.nodes[event.node], targets=event.value))
+        case "reapply":
+            pipeline.apply(replace(pipeline.nodes[event.node], group=(pipeline.nodes[event.node].group + 1) % 3))
+        case "outage" | "stall-outage":
+            pipeline.servers[event.node].outage = event.value
+            after_release.callback(_end_outage, pipeline, event)
+        case "stall-hang" | "stall-retry":
+            _await_alert(pipeline, event)
+        case "rename-output":
+            pipeline.files[event.node].rotate()
+        case "rename-input":
+            pipeline.await_fed()
+            (pipeline.directory / "input").rename(pipeline.directory / f"input.{event.held}")
+        case "truncate-input":
+            after_release.callback(_truncate_input, pipeline, event)
+        case _:
+            raise ValueError(f"unknown event {event.kind}")
+
+
+def _evict(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
+    """Takes a process away from its worker, with a spare worker ready."""
+    node = pipeline.nodes.get(event.node)
+    process = node.processes[0] if node else SOURCE
+    [spare] = pipeline.add_workers(node.runtime if node else pipeline.scenario.source.runtime)
+    host = pipeline.require(f"{process} to run", lambda: pipeline.host(process))
+    if event.kind == "move":
+        if host is not spare:
+            _move(pipeline, host, spare)
+            after_release.callback(pipeline.require, f"{process} to move", lambda: ("stopped", process) in host.history())
+        return
+    if host is spare:
+        pipeline.add_workers(host.runtime)
+    host.is_retired = True
+    if event.kind == "kill":
+        host.process.kill()
+        host.process.wait()
+    else:
+        host.process.terminate()
+        after_release.callback(pipeline.require, f"{host.name} to exit", lambda: host.process.poll() is not None)
+
+
+def _move(pipeline: Pipeline, host: Worker, spare: Worker) -> None:
+    rows = pipeline.cluster.call("partition", "list")
+    if partitions := [it["id"] for it in rows if it.get("owner") == host.name and it["state"] == "assigned"]:
+        pipeline.cluster.call("partition", "move", *partitions, "--to", spare.name)
+
+
+def _end_outage(pipeline: Pipeline, event: Event) -> None:
+    if event.kind == "stall-outage":
+        _await_alert(pipeline, event)
+    else:
+        time.sleep(1)
+    pipeline.servers[event.node].outage = None
+
+
+def _truncate_input(pipeline: Pipeline, event: Event) -> None:
+    """Truncation destroys unread lines whatever the reader does, so it waits until the last one was read."""
+    pipeline.await_arrival(pipeline.scenario.nodes[0].name, max(pipeline.fed))
+    shutil.copy(pipeline.directory / "input", pipeline.directory / f"input.{event.held}")
+    (pipeline.directory / "input").write_bytes(b"")
+
+
+def _await_alert(pipeline: Pipeline, event: Event) -> None:
+    def is_raised() -> bool:
+        return any(NETWORK in it and event.node in it for it in observe.alerts(pipeline.cluster))
+
+    if not pipeline.wait(is_raised, 2) and event.held not in pipeline.uncertain() and not pipeline.has_failed(event.held):
+        raise RunError("silent", f"no alert names {NETWORK} and {event.node}; alerts: {observe.alerts(pipeline.cluster)}")

@@ -1,0 +1,149 @@
+"""Derives a scenario from a seed. Pure."""
+
+import json
+from collections.abc import Callable
+from dataclasses import replace
+from random import Random
+
+from scenario import SOURCE, SOURCES, Event, Message, Node, Poison, Scenario, Source
+
+STATELESS = ("rust", "line", "python")
+STATEFUL = ("rust-state", "line-state", "python-state")
+BATCHES = ("rust-batch", "command-batch", "python-batch")
+# Each node with its inputs.
+TOPOLOGIES = {
+    "chain": {"stage1": SOURCE, "stage2": "stage1", "stage3": "stage2", "sink1": "stage3"},
+    "fan-out": {"stage1": SOURCE, "stage2": "stage1", "stage3": "stage1", "sink1": "stage2", "sink2": "stage3"},
+    "diamond": {"stage1": SOURCE, "stage2": "stage1", "stage3": "stage1", "stage4": "stage2 stage3", "sink1": "stage4"},
+    "keyed": {"stage1": SOURCE, "stage2": "stage1", "shard1": "stage2", "sink1": "shard1"},
+}
+# Relative frequencies, where the event is possible. Stalls are rare because each waits for an alert.
+EVENTS = {
+    "kill": 10,
+    "stop": 5,
+    "move": 5,
+    "rescale": 3,
+    "reapply": 3,
+    "retarget": 25,
+    "outage": 5,
+    "rename-input": 12,
+    "truncate-input": 12,
+    "rename-output": 2,
+    "stall-hang": 0.6,
+    "stall-retry": 0.6,
+    "stall-outage": 1,
+}
+KEYS = ("k0", "k1", "k2", "k3", "a/b c", "ключ", "17")
+PAYLOADS: dict[str, Callable[[bytes, Random], bytes]] = {
+    "plain": lambda label, _: label,
+    "unicode": lambda label, _: label + "é\u2028\u0085\ufeff🙂".encode(),
+    "latin1": lambda label, _: label + b"caf\xe9 \xff",
+    "control": lambda label, _: b" " + label + b'\x00\t\r\x1b"\\ ',
+    "numbers": lambda label, rng: b'["%s",%s]' % (label, json.dumps([2**70 + 1, *(rng.random() for _ in range(30))]).encode()),
+    "nested": lambda label, _: b'["%s",%s]' % (label, b"[" * 200 + b"]" * 200),
+    "not-json": lambda label, _: b'{"label":"%s","value":NaN' % label,
+    "reply": lambda label, _: b'{"done":1,"label":"%s","out":null}' % label,
+    "large": lambda label, _: label + b"x" * 300_000,
+    "long-key": lambda label, _: label,
+    "oversized": lambda label, rng: label + b"x" * rng.choice((1 << 20, 18 << 20)),
+}
+
+
+def generate(seed: int) -> Scenario:
+    """Consecutive seeds cycle through the sources and topologies. The rest is random."""
+    rng = Random(seed)
+    source = list(SOURCES.values())[seed % len(SOURCES)]
+    topology = list(TOPOLOGIES)[(seed % len(SOURCES) + seed // len(SOURCES)) % len(TOPOLOGIES)]
+    has_keys = topology == "keyed" or rng.random() < 0.75
+    assigns_keys = has_keys and not source.has_keys
+    nodes = tuple(
+        _node(rng, name, tuple(inputs.split()), assigns_keys and inputs == SOURCE)
+        for name, inputs in TOPOLOGIES[topology].items()
+    )
+    count = rng.choice((0, 1, 1, 2, 2, 2, 3)) if source.is_live else 1
+    wave_size = rng.randint(60, 100) // (count + 1)
+    events: list[Event] = []
+    for wave in range(count):
+        events.append(_event(rng, source, nodes, events, wave * wave_size + rng.randrange(2, wave_size - 2)))
+    messages = []
+    for number in range(wave_size * (count + 1)):
+        messages.append(_message(rng, number, rng.choice(KEYS) if has_keys else "", "plain", number // wave_size))
+    _add_awkward(rng, source, nodes, events, messages)
+    window, workers = rng.choice((8, 40, 1000)), rng.randint(1, 2)
+    return Scenario(source, topology, nodes, tuple(messages), tuple(events), window, workers, rng.random() < 0.6)
+
+
+def _node(rng: Random, name: str, inputs: tuple[str, ...], assigns_keys: bool) -> Node:
+    if name.startswith("sink"):
+        component = rng.choice(("file-sink", "http-sink"))
+    elif assigns_keys:
+        component = rng.choice((*STATELESS, *STATEFUL, "rust-batch", "python-batch"))
+    else:
+        component = rng.choice((*STATELESS, *STATEFUL, *STATEFUL, *BATCHES, "command-batch", "command-batch"))
+    # Messages have no order until they have keys, except on a single instance.
+    instances = 1 if assigns_keys else rng.choice((1, 1, 2, 4))
+    targets = rng.randint(2, 3) if name.startswith("shard") else 0
+    return Node(name, component, inputs, instances, targets, assigns_keys, rng.randrange(3))
+
+
+def _event(rng: Random, source: Source, nodes: tuple[Node, ...], earlier: list[Event], held: int) -> Event:
+    subjects = {kind: _subjects(kind, source, nodes) for kind in EVENTS}
+    [kind] = rng.choices(list(EVENTS), [weight if subjects[kind] else 0 for kind, weight in EVENTS.items()])
+    name = rng.choice(subjects[kind])
+    # Prefer a late gate: the stages before it have then handled messages that are not yet acknowledged.
+    gates = _programmable(nodes)
+    gate = name if kind.startswith("stall") else rng.choice([*gates, gates[-1]])
+    value = 0
+    if kind in ("rescale", "retarget"):
+        node = next(it for it in nodes if it.name == name)
+        values = [node.instances if kind == "rescale" else node.targets]
+        values += [it.value for it in earlier if (it.kind, it.node) == (kind, name)]
+        value = rng.choice([it for it in (1, 2, 3, 4) if it != values[-1]])
+    elif kind.endswith("outage"):
+        gate, value = name, rng.choice((0, 401, 429, 503))
+    return Event(kind, name, gate, held, value)
+
+
+def _subjects(kind: str, source: Source, nodes: tuple[Node, ...]) -> list[str]:
+    """The nodes that an event can happen to."""
+    match kind:
+        case "kill" | "stop" | "move":
+            return [it.name for it in nodes] + ([] if source.name == "send" else [SOURCE] * 3)
+        case "rename-input" | "truncate-input":
+            return [SOURCE] if source.name == "follow" else []
+        case "rename-output":
+            return [it.name for it in nodes if it.component == "file-sink"]
+        case "outage" | "stall-outage":
+            return [it.name for it in nodes if it.component == "http-sink"]
+        case "retarget":
+            return [it.name for it in nodes if it.targets]
+        case "rescale":
+            return [it.name for it in nodes if not it.assigns_keys and it.component != "file-sink"]
+        case "stall-retry":
+            return [it.name for it in nodes if not it.is_sink and it.component != "command-batch"]
+        case _:
+            return [it.name for it in nodes if not it.is_sink]
+
+
+def _programmable(nodes: tuple[Node, ...]) -> list[str]:
+    """The nodes that can hold or refuse a message."""
+    return [it.name for it in nodes if it.component != "file-sink"]
+
+
+def _message(rng: Random, number: int, key: str, kind: str, wave: int) -> Message:
+    key = "k" * 5000 if kind == "long-key" else key
+    return Message(number, key, PAYLOADS[kind](f"@{number}@{key}@".encode(), rng), kind, wave)
+
+
+def _add_awkward(rng: Random, source: Source, nodes: tuple[Node, ...], events: list[Event], messages: list[Message]) -> None:
+    """Changes a few messages. The runner waits for held messages and for the last of each wave, so those stay plain."""
+    reserved = {it.held for it in events} | set({it.wave: it.number for it in messages}.values())
+    free = [it for it in messages if it.number not in reserved]
+    rng.shuffle(free)
+    possible = {"oversized": source.accepts_oversized, "long-key": bool(messages[0].key)}
+    for kind in rng.sample([it for it in PAYLOADS if possible.get(it, True)], rng.randint(0, 4)):
+        old = free.pop()
+        messages[old.number] = _message(rng, old.number, old.key, kind, old.wave)
+    for old in free[: rng.choice((0, 0, 1, 4))]:
+        poison = Poison(rng.choice(_programmable(nodes)), rng.choice(("refuse", "crash")), rng.random() < 0.5)
+        messages[old.number] = replace(old, poison=poison)

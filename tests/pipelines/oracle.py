@@ -1,0 +1,230 @@
+"""Checks what was observed against the documented guarantees. Pure, and independent of the product's code.
+
+For each message and node, the topology and the dead-letter queue give the least and the most copies that may pass
+(a diamond delivers two). Sinks and saved state are compared with those bounds.
+
+    lost         an accepted message is at every sink, or listed as failed on the way there
+    undercount   saved state contains every message that passed
+    overcount    ... and contains it once
+    duplicate    a sink gets a message again only after a process was restarted
+    id-changed   a redelivered message keeps its Idempotency-Key
+    id-reused    no other message has that Idempotency-Key
+    order        the first deliveries of messages with equal keys are in order
+    key          a message keeps its key
+    payload      a message keeps its data, also in the dead-letter queue
+    collateral   only a message that is at fault fails
+"""
+
+import json
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from scenario import SOURCE, Message, Node, Scenario
+
+# The rules that hold only once the pipeline has drained.
+EVENTUAL = ("lost", "undercount")
+
+
+@dataclass(frozen=True)
+class Violation:
+    rule: str
+    detail: str
+
+
+@dataclass(frozen=True)
+class Delivery:
+    """A line in a file, or a POST with its `Message-Key` and `Idempotency-Key`."""
+
+    data: bytes
+    key: str | None = None
+    id: str | None = None
+    is_accepted: bool = True
+
+
+@dataclass(frozen=True)
+class DeadLetter:
+    node: str
+    data: bytes
+    why: str = ""
+
+
+@dataclass(frozen=True)
+class Saved:
+    """One occurrence of a message in saved state."""
+
+    process: str
+    key: str
+    number: int
+
+
+@dataclass
+class Observed:
+    """Dictionaries are indexed by node, and their lists are in order of arrival."""
+
+    deliveries: dict[str, list[Delivery]] = field(default_factory=dict)
+    saved: dict[str, list[Saved]] = field(default_factory=dict)
+    # Process and message number of every call of a handler.
+    traces: dict[str, list[tuple[str, int]]] = field(default_factory=dict)
+    failed: list[DeadLetter] = field(default_factory=list)
+    # What was listed before `network failed --retry`.
+    retried: list[DeadLetter] = field(default_factory=list)
+    # Messages that the source did not accept, or was allowed to lose.
+    uncertain: set[int] = field(default_factory=set)
+    # Whether any process was stopped or lost.
+    has_restarts: bool = False
+
+
+def number_of(data: bytes) -> int | None:
+    found = re.search(rb"@(\d+)@", data[:64])
+    return int(found[1]) if found else None
+
+
+def check(scenario: Scenario, observed: Observed) -> list[Violation]:
+    found = list(_dead_letters(scenario, observed))
+    arrived: dict[tuple[str, int | None], list[Delivery]] = defaultdict(list)
+    for name, deliveries in observed.deliveries.items():
+        for delivery in deliveries:
+            arrived[name, number_of(delivery.data)].append(delivery)
+    for message in scenario.messages:
+        for node, least, most in _bounds(scenario, observed, message):
+            if node.is_sink:
+                found += _delivered(node, message, arrived[node.name, message.number], least, most, observed.has_restarts)
+            elif node.has_state:
+                found += _counted(observed, node, message, least, most)
+    for node in scenario.nodes:
+        found += _contents(scenario, observed, node)
+        if _receives_keys(scenario, node):
+            found += _keys(scenario, observed, node)
+            found += _order(scenario, observed, node)
+    return found
+
+
+def _bounds(scenario: Scenario, observed: Observed, message: Message) -> Iterator[tuple[Node, int, int]]:
+    """The least and the most distinct copies of a message that each node handles successfully."""
+    failed = [it.node for it in observed.failed if number_of(it.data) == message.number]
+    retried = [it.node for it in observed.retried if number_of(it.data) == message.number]
+    rerouted, poison = _rerouted(scenario), message.poison
+    if poison and poison.is_cured and poison.node in retried and poison.node not in rerouted:
+        failed = [it for it in failed if it != poison.node]
+    least, most = {SOURCE: int(message.number not in observed.uncertain and SOURCE not in failed)}, {SOURCE: 1}
+    for node in scenario.nodes:
+        name = node.name
+        least[name] = max(0, sum(least[it] for it in node.inputs) - failed.count(name))
+        most[name] = sum(most[it] for it in node.inputs)
+        if node.targets and name in rerouted and observed.has_restarts:
+            # State and ids belong to a process, so a redelivery to another target is new there.
+            most[name] *= max(1, len({it for it, number in observed.traces.get(name, []) if number == message.number}))
+        if observed.has_restarts or name in rerouted:
+            # A retry is a new message, and the original may have been redelivered as well.
+            most[name] += retried.count(name)
+        yield node, least[name], most[name]
+
+
+def _rerouted(scenario: Scenario) -> set[str]:
+    """The nodes at either end of an edge that the scenario adds or removes."""
+    changed = {it.node for it in scenario.events if it.kind == "retarget"}
+    edges = [{sender, node.name} for node in scenario.nodes for sender in node.inputs]
+    return {name for edge in edges if edge & changed for name in edge}
+
+
+def _delivered(
+    node: Node, message: Message, copies: list[Delivery], least: int, most: int, has_restarts: bool
+) -> Iterator[Violation]:
+    accepted = [it for it in copies if it.is_accepted]
+    distinct = len({it.id or index for index, it in enumerate(accepted)})
+    what = f"message {message.number} ({message.kind}) at {node.name}"
+    if distinct < least:
+        yield Violation("lost", f"{what}: {distinct} of {least} copies, and not listed as failed")
+    if len(accepted) > most and not has_restarts:
+        yield Violation("duplicate", f"{what}: {len(accepted)} copies instead of {most}, without a restart")
+    if len(ids := {it.id for it in copies}) > most:
+        yield Violation("id-changed", f"{what}: {len(ids)} Idempotency-Keys instead of {most}")
+
+
+def _counted(observed: Observed, node: Node, message: Message, least: int, most: int) -> Iterator[Violation]:
+    processes = [it.process for it in observed.saved.get(node.name, []) if it.number == message.number]
+    what = f"message {message.number} is counted {len(processes)} times at {node.name}"
+    if len(processes) < least:
+        yield Violation("undercount", f"{what} instead of {least}")
+    if len(processes) > most:
+        yield Violation("overcount", f"{what} instead of {most}")
+
+
+def _dead_letters(scenario: Scenario, observed: Observed) -> Iterator[Violation]:
+    for letter in dict.fromkeys(observed.retried + observed.failed):
+        message = _original(scenario, letter.data)
+        if message and message.kind in ("oversized", "long-key"):
+            continue
+        if not message or not _is_same(message.data, letter.data):
+            yield Violation("payload", f"dead letter at {letter.node} was never sent: {letter.data[:60]!r} ({letter.why})")
+        elif letter.node not in _rerouted(scenario) and not (message.poison and message.poison.node == letter.node):
+            yield Violation("collateral", f"message {message.number} ({message.kind}) failed at {letter.node}: {letter.why}")
+
+
+def _contents(scenario: Scenario, observed: Observed, node: Node) -> Iterator[Violation]:
+    deliveries = observed.deliveries.get(node.name, [])
+    owners: dict[str, int] = {}
+    for delivery in deliveries:
+        message = _original(scenario, delivery.data)
+        if message and _is_same(message.data, delivery.data):
+            if delivery.id is not None and (owner := owners.setdefault(delivery.id, message.number)) != message.number:
+                yield Violation("id-reused", f"messages {owner} and {message.number} at {node.name} share {delivery.id!r}")
+            continue
+        # A kill can tear a line. The whole line must then follow.
+        is_torn = any(it.data != delivery.data and it.data.startswith(delivery.data) for it in deliveries)
+        if not (is_torn and node.component == "file-sink" and observed.has_restarts):
+            yield Violation("payload", f"{node.name} got data that was never sent: {delivery.data[:60]!r}")
+
+
+def _original(scenario: Scenario, data: bytes) -> Message | None:
+    number = number_of(data)
+    return scenario.messages[number] if number is not None and number < len(scenario.messages) else None
+
+
+def _is_same(sent: bytes, received: bytes) -> bool:
+    """JSON is compared by value, because line protocol programs parse and print it."""
+    try:
+        return sent == received or bool(json.loads(sent) == json.loads(received))
+    except ValueError:
+        return False
+
+
+def _receives_keys(scenario: Scenario, node: Node) -> bool:
+    """A batch command is only required to preserve keys if a downstream process keeps state or is routed by key."""
+    if SOURCE in node.inputs:
+        return scenario.source.has_keys
+    return all(
+        it.assigns_keys or (_receives_keys(scenario, it) and (it.component != "command-batch" or _needs_keys(scenario, it)))
+        for it in scenario.nodes
+        if it.name in node.inputs
+    )
+
+
+def _needs_keys(scenario: Scenario, node: Node) -> bool:
+    return any(it.has_state or it.targets or _needs_keys(scenario, it) for it in scenario.nodes if node.name in it.inputs)
+
+
+def _keys(scenario: Scenario, observed: Observed, node: Node) -> Iterator[Violation]:
+    seen = [(_original(scenario, it.data), it.key) for it in observed.deliveries.get(node.name, [])]
+    seen += [(scenario.messages[it.number], it.key) for it in observed.saved.get(node.name, [])]
+    for message, key in seen:
+        if message and key is not None and key != message.key:
+            yield Violation("key", f"message {message.number} has key {key[:20]!r} at {node.name}, not {message.key[:20]!r}")
+
+
+def _order(scenario: Scenario, observed: Observed, node: Node) -> Iterator[Violation]:
+    exempt = {number_of(it.data) for it in observed.failed + observed.retried} | observed.uncertain
+    if node.is_sink:
+        numbers = [number_of(it.data) for it in observed.deliveries.get(node.name, []) if it.is_accepted]
+    else:
+        numbers = [number for _, number in observed.traces.get(node.name, [])]
+    keys = {it.number: it.key for it in scenario.messages}
+    newest: dict[str, int] = {}
+    for number in dict.fromkeys(numbers):
+        if number is None or number in exempt or not (key := keys.get(number)):
+            continue
+        newest[key] = max(number, newest.get(key, number))
+        if number < newest[key]:
+            yield Violation("order", f"message {number} reached {node.name} after {newest[key]}, with the same key")

@@ -1,0 +1,1 @@
+"""The components that workers run: `python -m programs.NAME`."""

@@ -1,0 +1,42 @@
+"""Line protocol programs. The argument selects one: `forward`, `state` or `lookup`."""
+
+import base64
+import json
+import os
+import sys
+from typing import Any
+
+from programs.step import label, step
+
+
+def encode(value: object) -> bytes:
+    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+def forward(message: dict[str, Any]) -> dict[str, Any]:
+    data = message["data"]
+    number, key = label(base64.b64decode(data["base64"]) if isinstance(data, dict) and "base64" in data else encode(data))
+    fault = step(os.environ["QUORATE_PROCESS"], number)
+    if fault == "crash":
+        sys.exit(1)
+    if fault:
+        return {"retry" if fault == "retry" else "failed": message["id"], "why": "injected fault"}
+    assigns_keys = json.loads(os.environ["QUORATE_CONFIG"])["assigns_keys"]
+    reply = {"done": message["id"], "out": [{"data": data, "key": key if assigns_keys else message["key"]}]}
+    if sys.argv[1] == "state":
+        reply["save"] = f"{message.get('state', '')}{number} "
+    return reply
+
+
+def lookup(message: dict[str, Any]) -> dict[str, Any]:
+    """Turns tick N of a timer into lines 4N-3 to 4N of the input file, so that one message has several outputs."""
+    end = 4 * int(message["data"])
+    with open("input", "rb") as file:
+        lines = file.readlines()[end - 4 : end]
+    return {"done": message["id"], "out": [{"data": {"base64": base64.b64encode(it[:-1]).decode()}} for it in lines]}
+
+
+handle = lookup if sys.argv[1] == "lookup" else forward
+for line in sys.stdin.buffer:
+    sys.stdout.buffer.write(encode(handle(json.loads(line))) + b"\n")
+    sys.stdout.buffer.flush()

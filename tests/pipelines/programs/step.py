@@ -1,0 +1,34 @@
+"""What every test component does with a message. Paths are relative to the scenario's directory.
+
+A payload contains the label `@NUMBER@KEY@`. A process is named `NODE` or `NODE-TARGET`. For each message it appends
+`PROCESS NUMBER` to `trace/NODE`, obeys the file `faults/NODE.NUMBER` if there is one (`hold`, `retry`, `refuse` or
+`crash`), and forwards the payload unchanged. A stateful component also appends the number to the state of the key.
+
+A batch command starts Python for every batch, so this module keeps its imports minimal.
+"""
+
+import time
+
+POLL_S = 0.05
+
+
+def label(data: bytes) -> tuple[int, str]:
+    """The number and key of a payload."""
+    _, number, key, _ = data.split(b"@", 3)
+    return int(number), key.decode()
+
+
+def step(process: str, number: int, directory: str = ".") -> str | None:
+    """Traces a message, blocks while it is held, and returns the fault to inject."""
+    node = process.split("-")[0]
+    with open(f"{directory}/trace/{node}", "a") as trace:
+        trace.write(f"{process} {number}\n")
+    while True:
+        try:
+            with open(f"{directory}/faults/{node}.{number}") as file:
+                fault = file.read()
+        except FileNotFoundError:
+            return None
+        if fault != "hold":
+            return fault
+        time.sleep(POLL_S)

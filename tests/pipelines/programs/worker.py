@@ -1,0 +1,46 @@
+"""A worker with the Python components. Arguments: its name and its session TTL in seconds."""
+
+import sys
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import quorate
+
+from programs.step import POLL_S, label, step
+
+
+@quorate.source(name="python-source")
+def tail(position: str | None) -> Iterator[quorate.Send]:
+    with open("input", "rb") as file:
+        file.seek(int(position or 0))
+        while True:
+            line = file.readline()
+            while not line.endswith(b"\n"):
+                time.sleep(POLL_S)
+                line += file.readline()
+            yield quorate.Send(line[:-1], key=label(line)[1], position=file.tell())
+
+
+@quorate.process(name="python")
+def forward(message: quorate.Message, config: dict[str, Any]) -> quorate.Send:
+    number, key = label(message.data)
+    if fault := step(config["process"], number):
+        raise {"refuse": quorate.Refuse, "retry": quorate.Retry, "crash": ValueError}[fault]("injected fault")
+    return quorate.Send(message.data, key=key if config["assigns_keys"] else message.key)
+
+
+@quorate.process(name="python-state", state=True)
+def count(message: quorate.Message, config: dict[str, Any]) -> quorate.Send:
+    output = forward(message, config)
+    message.save((message.state or b"") + b"%d " % label(message.data)[0])
+    return output
+
+
+@quorate.process(name="python-batch", batch=7, wait=POLL_S)
+def batch(messages: list[quorate.Message], config: dict[str, Any]) -> Iterator[quorate.Send]:
+    for message in messages:
+        yield forward(message, config)
+
+
+quorate.run(tail, forward, count, batch, name=sys.argv[1], ttl=float(sys.argv[2]))

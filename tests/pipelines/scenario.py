@@ -1,0 +1,124 @@
+"""A scenario: a pipeline, its messages, and the events that disturb it. Plain data."""
+
+from dataclasses import dataclass
+
+NETWORK = "pipeline1"
+SOURCE = "source1"
+
+
+@dataclass(frozen=True)
+class Source:
+    """A kind of source. `sources.py` has its driver."""
+
+    name: str
+    runtime: str = "cli"
+    has_keys: bool = False
+    # False: all input exists before the pipeline starts.
+    is_live: bool = True
+    accepts_oversized: bool = True
+    # When in-flight messages may be lost: "never", at a "crash" of its worker, or at any "restart" of the source.
+    loses: str = "never"
+
+
+SOURCES = {
+    source.name: source
+    for source in (
+        Source("file", is_live=False),
+        Source("follow"),
+        Source("directory"),
+        Source("timer", is_live=False, accepts_oversized=False),
+        Source("command", loses="restart"),
+        Source("http", has_keys=True, loses="crash"),
+        Source("send", has_keys=True, accepts_oversized=False),
+        Source("rust", runtime="rust", has_keys=True),
+        Source("python", runtime="python", has_keys=True),
+    )
+}
+
+
+@dataclass(frozen=True)
+class Node:
+    """A stage or a sink: one process, or `targets` processes that share their input by key."""
+
+    name: str
+    component: str
+    inputs: tuple[str, ...]
+    instances: int = 1
+    targets: int = 0
+    assigns_keys: bool = False
+    # Nodes with the same runtime and group share a partition.
+    group: int = 0
+
+    @property
+    def runtime(self) -> str:
+        language = self.component.split("-")[0]
+        return language if language in ("rust", "python") else "cli"
+
+    @property
+    def is_sink(self) -> bool:
+        return self.component.endswith("-sink")
+
+    @property
+    def has_state(self) -> bool:
+        return self.component.endswith("-state")
+
+    @property
+    def processes(self) -> list[str]:
+        return [f"{self.name}-{target}" for target in range(self.targets)] or [self.name]
+
+
+@dataclass(frozen=True)
+class Poison:
+    """A node refuses a message or crashes on it. If `is_cured`, that ends before `network failed --retry`."""
+
+    node: str
+    fault: str
+    is_cured: bool = False
+
+
+@dataclass(frozen=True)
+class Message:
+    number: int
+    key: str
+    data: bytes
+    kind: str = "plain"
+    wave: int = 0
+    poison: Poison | None = None
+
+
+@dataclass(frozen=True)
+class Event:
+    """Happens to `node` while `gate` holds the message `held`, so that there are always messages in flight."""
+
+    kind: str
+    node: str
+    gate: str
+    held: int
+    # The new number of instances or targets, or the HTTP status of an outage (0: the connection is closed).
+    value: int = 0
+
+
+@dataclass(frozen=True)
+class Scenario:
+    """Nodes are in topological order. Event N happens during wave N of the messages."""
+
+    source: Source
+    topology: str
+    nodes: tuple[Node, ...]
+    messages: tuple[Message, ...]
+    events: tuple[Event, ...] = ()
+    window: int = 1000
+    cli_workers: int = 1
+    retries_failed: bool = False
+
+    def summary(self) -> str:
+        components = " ".join(it.component + (f"*{it.instances}" if it.instances > 1 else "") for it in self.nodes)
+        return f"{self.source.name} > {self.topology}({components}) [{' '.join(it.kind for it in self.events)}]"
+
+    def describe(self) -> list[str]:
+        keys = len({it.key for it in self.messages} - {""})
+        return [
+            f"{len(self.messages)} messages, {keys} keys, window {self.window}, retry of failed: {self.retries_failed}",
+            *map(str, (self.source, *self.nodes, *self.events)),
+            *(f"message {it.number}: {it.poison or it.kind}" for it in self.messages if it.poison or it.kind != "plain"),
+        ]

@@ -1,0 +1,104 @@
+"""Drivers that feed messages to each kind of source. To add one, list it in `DRIVERS` and in `scenario.SOURCES`."""
+
+import http.client
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from contextlib import closing
+
+import config
+from cluster import CALL_TIMEOUT_S, Cluster, RunError
+from scenario import NETWORK, Message
+
+
+class Driver(ABC):
+    def __init__(self, cluster: Cluster, table: config.Table | None = None) -> None:
+        self.cluster = cluster
+        # The `source` table in the components file, for built-in sources.
+        self.table = table
+        # Messages that the source rejected or did not acknowledge.
+        self.unacknowledged: set[int] = set()
+
+    @abstractmethod
+    def feed(self, messages: Sequence[Message]) -> None:
+        """Submits a wave. Runs in a background thread and may block until the cluster is cleaned up."""
+
+
+class File(Driver):
+    """Appends to the file `input`."""
+
+    def __init__(self, cluster: Cluster, table: config.Table | None = None) -> None:
+        super().__init__(cluster, table)
+        (cluster.directory / "input").touch()
+
+    def feed(self, messages: Sequence[Message]) -> None:
+        with (self.cluster.directory / "input").open("ab") as file:
+            file.writelines(it.data + b"\n" for it in messages)
+
+
+class Spool(Driver):
+    """Moves a complete file into the directory `spool`."""
+
+    def __init__(self, cluster: Cluster, table: config.Table) -> None:
+        super().__init__(cluster, table)
+        (cluster.directory / "spool").mkdir()
+
+    def feed(self, messages: Sequence[Message]) -> None:
+        partial = self.cluster.directory / "partial"
+        partial.write_bytes(b"".join(it.data + b"\n" for it in messages))
+        partial.rename(self.cluster.directory / f"spool/{messages[0].number:05}")
+
+
+class Http(Driver):
+    """Posts each message until the source has certainly or possibly taken it."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._address = cluster.reserve_address()
+        super().__init__(cluster, {"http": self._address})
+        self._closed = threading.Event()
+        cluster.cleanup.callback(self._closed.set)
+
+    def feed(self, messages: Sequence[Message]) -> None:
+        for message in messages:
+            while not self._closed.is_set() and not self._post(message):
+                self._closed.wait(0.1)
+
+    def _post(self, message: Message) -> bool:
+        with closing(http.client.HTTPConnection(self._address, timeout=CALL_TIMEOUT_S)) as connection:
+            try:
+                connection.request("POST", "/", message.data, {"Message-Key": message.key.encode()} if message.key else {})
+                status = connection.getresponse().status
+            except ConnectionRefusedError:
+                return False
+            except (OSError, http.client.HTTPException):
+                self.unacknowledged.add(message.number)
+                return True
+        if status // 100 == 4 and message.kind in ("oversized", "long-key"):
+            self.unacknowledged.add(message.number)
+        elif status // 100 != 2 and status != 503:
+            raise RunError("collateral", f"the source responded to message {message.number} with {status}")
+        return status != 503
+
+
+class Send(Driver):
+    """Runs `network send` for each wave."""
+
+    def feed(self, messages: Sequence[Message]) -> None:
+        (self.cluster.directory / "input").write_bytes(b"".join(b"%s\t%s\n" % (it.key.encode(), it.data) for it in messages))
+        code = self.cluster.spawn("send", self.cluster.command("network", "send", NETWORK, "stage1", "input", "--keyed")).wait()
+        # 1: some messages failed, which the oracle judges.
+        if code not in (0, 1):
+            raise RunError("command", f"network send exited with {code}")
+
+
+DRIVERS: dict[str, Callable[[Cluster], Driver]] = {
+    "file": lambda cluster: File(cluster, {"file": "input"}),
+    "follow": lambda cluster: File(cluster, {"follow": "input"}),
+    "timer": lambda cluster: File(cluster, {"every_ms": 100}),
+    "directory": lambda cluster: Spool(cluster, {"directory": "spool"}),
+    "command": lambda cluster: Spool(cluster, {"command": config.program(cluster.programs.python, "spool")}),
+    "http": Http,
+    "send": Send,
+    "rust": File,
+    "python": File,
+}
