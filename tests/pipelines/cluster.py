@@ -62,6 +62,8 @@ class Cluster:
     def __init__(self, programs: Programs, directory: Path, cleanup: ExitStack) -> None:
         self.programs, self.directory, self.cleanup = programs, directory, cleanup
         self.workers: list[Worker] = []
+        # Additional options of `quorate worker run`.
+        self.worker_options: list[str] = []
         client, peer = self.reserve_address(), self.reserve_address()
         inherited = {name: it for name, it in os.environ.items() if not re.search("^QUORATE_|^RUST_LOG$|_PROXY$", name.upper())}
         self.environment = inherited | {
@@ -91,10 +93,9 @@ class Cluster:
 
     def start_worker(self, runtime: str) -> Worker:
         name, ttl = f"{runtime}{len(self.workers)}", str(SESSION_TTL_S)
-        # A source without offsets loses what has not drained within `move_max`, so allow for a loaded machine.
-        options = f"--name {name} --ttl {ttl}s --listen 127.0.0.1:0 --components components.toml --limits move_max=30s"
+        options = f"--name {name} --ttl {ttl}s --listen 127.0.0.1:0 --components components.toml"
         command = {
-            "cli": [self.programs.binary, "worker", "run", *options.split()],
+            "cli": [self.programs.binary, "worker", "run", *options.split(), *self.worker_options],
             "rust": [self.programs.rust_worker, name, ttl],
             "python": [self.programs.python, "-m", "programs.worker", name, ttl],
         }[runtime]

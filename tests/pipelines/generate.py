@@ -146,4 +146,6 @@ def _add_awkward(rng: Random, source: Source, nodes: tuple[Node, ...], events: l
         messages[old.number] = _message(rng, old.number, old.key, kind, old.wave)
     for old in free[: rng.choice((0, 0, 1, 4))]:
         poison = Poison(rng.choice(_programmable(nodes)), rng.choice(("refuse", "crash")), rng.random() < 0.5)
-        messages[old.number] = replace(old, poison=poison)
+        # An alert about dead letters must not pass for the alert about a stall.
+        if not any(it.kind.startswith("stall") and it.node == poison.node for it in events):
+            messages[old.number] = replace(old, poison=poison)
