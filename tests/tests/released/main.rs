@@ -6,8 +6,6 @@
 //! another release, is in `record`.
 
 mod answers;
-#[expect(deprecated, unused_imports, reason = "old paths stay, and are only looked up")]
-mod api;
 mod exceptions;
 mod flags;
 mod interface;
