@@ -5,7 +5,10 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -24,7 +27,8 @@ use crate::{
         DoneNumbers, FlowLimits, Outgoing, OutletWiring, ProcessId, ProcessName, RootEvent, RunId,
         Share, WindowLimits, WindowName, Wiring,
     },
-    host::Peers,
+    host::{LinkHealth, Peers},
+    identity::all_workers_are_current,
     link::Identity,
     message::{Cause, Message, MessageId, Origin},
     shared_flow::SharedFlow,
@@ -97,6 +101,8 @@ pub enum RequestError {
 pub struct Caller {
     requests: mpsc::Sender<Handing>,
     message_bytes_max: usize,
+    links: LinkHealth,
+    oldest: Arc<AtomicU64>,
     _task: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -152,6 +158,8 @@ impl Sending {
 }
 
 struct Handing {
+    /// The id of a dead letter that is retried.
+    retried: Option<MessageId>,
     key: Bytes,
     data: Bytes,
     waiter: Waiter,
@@ -180,6 +188,7 @@ impl Caller {
             let (network, process) = (network.clone(), process.clone());
             return Err(CallerError::NoProcess { network, process });
         }
+        let uses_stable_ids = all_workers_are_current(client).await?;
         let CallerOptions { messages_max, bytes_max, message_bytes_max } = options;
         let caller = WindowLimits { messages_max, bytes_max };
         let limits = FlowLimits { memory_bytes_max: bytes_max, hops_max: u32::MAX, caller };
@@ -198,6 +207,7 @@ impl Caller {
             flow,
             id,
             run,
+            uses_stable_ids,
             to: name,
             limits: caller,
             directory: Directory::default(),
@@ -205,13 +215,29 @@ impl Caller {
             _watches: feeds.iter().map(|feed| follow(client, feed, &tell)).collect(),
             handed,
             last: 0,
+            oldest: Arc::default(),
             waiters: BTreeMap::new(),
             done: DoneNumbers::default(),
         };
         // What is handed in before anybody is known waits there.
         work.wire();
+        let (links, oldest) = (work.peers.health(), work.oldest.clone());
         let task = Arc::new(AbortOnDropHandle::new(tokio::spawn(work.run())));
-        Ok(Self { requests, message_bytes_max, _task: task })
+        Ok(Self { requests, message_bytes_max, links, oldest, _task: task })
+    }
+
+    /// The number of the oldest unfinished message. For the `quorate` command only.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn oldest_unfinished(&self) -> Option<u64> {
+        Some(self.oldest.load(Ordering::Relaxed)).filter(|number| *number > 0)
+    }
+
+    /// Why the worker that runs the process is unreachable, if it is. For the `quorate` command only.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn link_error(&self) -> Option<String> {
+        self.links.broken()
     }
 
     /// Hands in a message, as soon as there is room. Messages with equal keys stay in order.
@@ -228,11 +254,20 @@ impl Caller {
         if bytes > max {
             return Err(RequestError::TooLarge { bytes, max });
         }
+        Ok(self.submit(None, key, data).await)
+    }
+
+    pub(crate) async fn submit(
+        &self,
+        retried: Option<MessageId>,
+        key: Bytes,
+        data: Bytes,
+    ) -> Sending {
         let ((answer, answered), (finish, finished)) = (oneshot::channel(), oneshot::channel());
         let waiter = Waiter { answered: Some(answer), finished: finish };
         // The task runs as long as there is a caller.
-        let _ = self.requests.send(Handing { key, data, waiter }).await;
-        Ok(Sending { answered, finished })
+        let _ = self.requests.send(Handing { retried, key, data, waiter }).await;
+        Sending { answered, finished }
     }
 
     /// Hands in a message and waits for an answer, which any process may give ([`Output::answer`](crate::Output::answer)).
@@ -255,6 +290,7 @@ struct Work {
     flow: SharedFlow,
     id: ProcessId,
     run: RunId,
+    uses_stable_ids: bool,
     to: ProcessName,
     limits: WindowLimits,
     directory: Directory,
@@ -264,6 +300,8 @@ struct Work {
     handed: mpsc::Receiver<Handing>,
     /// The number of the last message.
     last: u64,
+    /// The number of the oldest unfinished message; 0 if there is none.
+    oldest: Arc<AtomicU64>,
     waiters: BTreeMap<u64, Waiter>,
     done: DoneNumbers,
 }
@@ -272,6 +310,8 @@ impl Work {
     async fn run(mut self) {
         let mut next: VecDeque<Handing> = VecDeque::new();
         loop {
+            let oldest = if self.waiters.is_empty() { 0 } else { self.done.low() + 1 };
+            self.oldest.store(oldest, Ordering::Relaxed);
             tokio::select! {
                 Some((feed, event)) = self.heard.recv() => {
                     if self.directory.take_in(&feed, event) {
@@ -311,11 +351,16 @@ impl Work {
     }
 
     fn hand_in(&mut self, handing: Handing) {
-        let Handing { key, data, waiter } = handing;
+        let Handing { retried, key, data, waiter } = handing;
         self.last += 1;
         let number = self.last;
         let origin = Origin::of_caller(self.run.0, number, self.done.low());
-        let message = Message { id: MessageId::of_origin(origin), key, data, origin, hops: 1 };
+        let (id, origin) = match retried {
+            Some(id) => (id, Origin::of_retry(self.run.0, number)),
+            None if self.uses_stable_ids => (MessageId::of_origin(origin).into_stable(), origin),
+            None => (MessageId::of_origin(origin), origin),
+        };
+        let message = Message { id, key, data, origin, hops: 1 };
         self.waiters.insert(number, waiter);
         let outgoing = vec![Outgoing { port: PORT.into(), message }];
         let given = self.flow.with(|flow| flow.hand_in(self.id, outgoing));

@@ -9,6 +9,7 @@
 //!
 //! Must not know the coordinators beyond what the client library says.
 
+mod backoff;
 mod caller;
 mod command;
 mod components;
@@ -18,12 +19,24 @@ mod failed;
 pub mod flow;
 pub mod guard;
 mod host;
+mod identity;
 mod link;
 pub mod message;
 mod metrics;
+mod problems;
 mod process;
 mod shared_flow;
 mod source;
+mod store;
+
+/// For the `quorate` command only. Not part of the released API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        failed::{DeadLetter, Overflow},
+        problems::{ReportedProblem, reported_problems},
+    };
+}
 
 pub use self::{
     caller::{Caller, CallerError, CallerOptions, RequestError, Sending},

@@ -8,7 +8,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::flow::{Flow, FlowLimits, Frame, LinkId, ProcessId, RootEvent, Work};
+use crate::flow::{Flow, FlowLimits, Frame, LinkId, ProcessId, RootEvent, Undeliverable, Work};
 
 /// See the module. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -50,6 +50,11 @@ impl SharedFlow {
             })
         })
         .await
+    }
+
+    /// Waits for outputs of a process that can reach no receiver.
+    pub(crate) async fn undeliverable(&self, process: ProcessId) -> Vec<Undeliverable> {
+        poll_fn(|context| self.with(|flow| flow.poll_undeliverable(process, context.waker()))).await
     }
 
     /// The next frame for a link. None: the link is down.

@@ -61,10 +61,13 @@ pub(crate) struct NetworkFailed {
     /// Only messages that failed at this process
     #[arg(long, value_name = "PROCESS", value_parser = values::name)]
     pub(crate) process: Option<Name>,
-    /// Send them again to the process where they failed, and forget them
+    /// Resend them in order to the process where they failed; those that fail again stay
     #[arg(long, conflicts_with = "drop")]
     pub(crate) retry: bool,
-    /// Forget them
+    /// Resend them to this process instead, such as after a rename
+    #[arg(long, value_name = "PROCESS", value_parser = values::name, requires_all = ["retry", "process"])]
+    pub(crate) to: Option<Name>,
+    /// Delete them
     #[arg(long)]
     pub(crate) drop: bool,
 }

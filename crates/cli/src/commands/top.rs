@@ -1,18 +1,23 @@
 //! `network top`: what the processes of a network do, as it changes.
 
 use std::{
+    collections::BTreeMap,
     io::{IsTerminal as _, stdout},
     time::Duration,
 };
 
 use anyhow::Result;
-use quorate_client::{Start, WatchEvent, WatchOptions};
+use quorate_client::{Client, Error, Start, WatchEvent, WatchOptions};
 use quorate_core::{Filter, Kind, Name};
+use quorate_worker::internal::{Overflow, reported_problems};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Context, follow::Records};
 use crate::{
-    output::{busiest::busiest, text},
+    output::{
+        busiest::{add_problems, busiest},
+        text,
+    },
     signals::until_stopped,
 };
 
@@ -36,8 +41,24 @@ pub(super) async fn run(context: &Context, name: &Name, once: bool) -> Result<()
     }
 }
 
+async fn problems(client: &Client, name: &Name) -> Result<BTreeMap<String, Vec<String>>, Error> {
+    let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for problem in reported_problems(client, name).await? {
+        all.entry(problem.process).or_default().push(problem.cause);
+    }
+    for Overflow { process, discarded, .. } in Overflow::list(client, name).await? {
+        let discarded = text::count(discarded, "failed message");
+        let cause = format!(
+            "{discarded} discarded: the dead-letter queue was full (see dead_letter_overflow)"
+        );
+        all.entry(process.into()).or_default().push(cause);
+    }
+    Ok(all)
+}
+
 async fn show(context: &Context, name: &Name, follows: bool) -> Result<()> {
-    let mut watch = context.client()?.watch(WatchOptions {
+    let client = context.client()?;
+    let mut watch = client.watch(WatchOptions {
         start: Start::Snapshot,
         filter: Filter {
             kinds: vec![Kind::Partition, Kind::Load, Kind::Throughput],
@@ -80,13 +101,24 @@ async fn show(context: &Context, name: &Name, follows: bool) -> Result<()> {
                 if !is_whole {
                     continue;
                 }
-                let rows = busiest(name, &records);
+                let mut rows = busiest(name, &records);
+                let problems = match problems(&client, name).await {
+                    Ok(problems) => add_problems(&mut rows, problems),
+                    Err(error) => format!("\n! cannot read problems: {error}\n"),
+                };
                 if !follows {
-                    return context.output.rows(&rows);
+                    context.output.rows(&rows)?;
+                    return context.output.text(if context.output.is_json() {
+                        ""
+                    } else {
+                        &problems
+                    });
                 }
+                // Problems are not part of the watch.
+                redraw_at = Some(Instant::now() + REDRAW_EVERY * 2);
                 let table = context.output.table(&rows).to_string();
                 let processes = text::count(rows.len() as u64, "process");
-                let lines = format!("network {name}: {processes}\n\n{table}");
+                let lines = format!("network {name}: {processes}\n\n{table}{problems}");
                 let lines: String = lines.lines().flat_map(|line| [line, ERASE_LINE]).collect();
                 context.output.text(&format!("{HOME}{lines}{ERASE_BELOW}"))?;
             }

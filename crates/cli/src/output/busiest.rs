@@ -3,8 +3,8 @@
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use quorate_core::{
-    ConnectionId, Key, LoadId, Name, Partition, PartitionId, PlacedProcess, ProcessThroughput,
-    Record, RecordValue as _, Throughput, Versioned,
+    ConnectionId, Key, LoadId, Name, Partition, PartitionId, PartitionState, PlacedProcess,
+    ProcessThroughput, Record, RecordValue as _, Throughput, Versioned,
 };
 use serde::Serialize;
 
@@ -32,6 +32,21 @@ pub(crate) struct BusyRow {
     window_ppm: Option<u64>,
     /// The processes that take no more from it at the moment.
     waits_for: Vec<String>,
+    /// What is wrong with it.
+    problems: Vec<String>,
+}
+
+/// Adds problems, by process, to the rows. Returns the lines that show all problems below the table.
+pub(crate) fn add_problems(
+    rows: &mut [BusyRow],
+    mut problems: BTreeMap<String, Vec<String>>,
+) -> String {
+    let mut lines = String::new();
+    for row in rows {
+        row.problems.extend(problems.remove(&row.process).unwrap_or_default());
+        lines.extend(row.problems.iter().map(|problem| format!("! {}: {problem}\n", row.process)));
+    }
+    if lines.is_empty() { lines } else { format!("\n{lines}") }
 }
 
 /// The rows of a network, those that hold up others or are busy first.
@@ -79,6 +94,10 @@ fn row(
 ) -> BusyRow {
     let sent = || seen.into_iter().flat_map(|seen| &seen.sent);
     BusyRow {
+        problems: Vec::from_iter(
+            (partition.state == PartitionState::Releasing)
+                .then(|| format!("partition {id} is releasing")),
+        ),
         process: placed.id.to_string(),
         partition: id.to_string(),
         worker: partition.owner.as_ref().map(|owner| owner.worker.to_string()),

@@ -9,6 +9,7 @@
 
 mod cycles;
 mod follow;
+mod placement;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +18,7 @@ use std::{
 
 use quorate_client::{
     FlowOptions,
-    flow_options::{EdgeShare, ProcessOptions, options_key},
+    flow_options::{EdgeShare, options_key},
 };
 use quorate_core::{
     Allocation, AllocationState, Connection, ConnectionId, ConnectionStatus, Epoch, Filter, Holder,
@@ -27,7 +28,10 @@ use quorate_core::{
 use quorate_proto::convert::WatchEvent;
 
 use self::cycles::cyclic_edges;
-pub(crate) use self::follow::{WatchedNews, follow};
+pub(crate) use self::{
+    follow::{WatchedNews, follow},
+    placement::{Placement, Placements, Setup},
+};
 use crate::flow::{
     InletWiring, OutletWiring, PeerId, ProcessName, Share, WindowLimits, WindowName, Wiring,
 };
@@ -49,10 +53,10 @@ pub(crate) struct Directory {
 pub(crate) enum Feed {
     /// All workers.
     Workers,
-    /// A network with its partitions and their connections.
+    /// The partitions of a network and their connections.
     Network(Name),
-    /// What only workers must know of a network.
-    Options(Name),
+    /// The record of a network and its options, as of one revision. Each snapshot is complete.
+    Definition(Name),
     /// What a pool has granted to a network's partitions.
     Grants {
         /// The network.
@@ -68,11 +72,10 @@ impl Feed {
         match self {
             Self::Workers => Filter { kinds: vec![Kind::Worker], ..Filter::default() },
             Self::Network(name) => {
-                let kinds =
-                    vec![Kind::Network, Kind::Partition, Kind::Connection, Kind::ConnectionStatus];
+                let kinds = vec![Kind::Partition, Kind::Connection, Kind::ConnectionStatus];
                 Filter { kinds, network: Some(name.clone()), ..Filter::default() }
             }
-            Self::Options(name) => {
+            Self::Definition(name) => {
                 let key_prefix = options_key(name).into();
                 Filter { kinds: vec![Kind::Entry], key_prefix, ..Filter::default() }
             }
@@ -85,14 +88,14 @@ impl Feed {
 
     /// The feeds that tell what a network is.
     pub(crate) fn of_network(name: &Name) -> [Self; 2] {
-        [Self::Network(name.clone()), Self::Options(name.clone())]
+        [Self::Network(name.clone()), Self::Definition(name.clone())]
     }
 
     /// Whether it tells something of a network.
     pub(crate) fn is_of(&self, name: &Name) -> bool {
         match self {
             Self::Workers => false,
-            Self::Network(network) | Self::Options(network) | Self::Grants { network, .. } => {
+            Self::Network(network) | Self::Definition(network) | Self::Grants { network, .. } => {
                 network == name
             }
         }
@@ -139,6 +142,14 @@ pub(crate) struct Outbound {
 impl Directory {
     /// Takes in an event of a watch. True: something is different, and all that belongs to it was told.
     pub(crate) fn take_in(&mut self, feed: &Feed, event: WatchEvent) -> bool {
+        if let (Feed::Definition(name), WatchEvent::Snapshot { records, .. }) = (feed, &event) {
+            let of_kind =
+                |kind| records.iter().find(|(key, _)| key.kind == kind).map(|(_, it)| &it.value);
+            let view = self.networks.entry(name.clone()).or_default();
+            view.record(&Key::network(name), of_kind(Kind::Network));
+            view.set_options(of_kind(Kind::Entry));
+            return true;
+        }
         let mut keys = self.feeds.remove(feed).unwrap_or_default();
         let is_complete = match event {
             WatchEvent::Snapshot { records, .. } => {
@@ -154,11 +165,6 @@ impl Directory {
                     self.record(feed, gone, None);
                 }
                 keys.known = listed;
-                if let Feed::Options(name) = feed
-                    && keys.known.is_empty()
-                {
-                    self.networks.entry(name.clone()).or_default().set_options(None);
-                }
                 true
             }
             WatchEvent::Changes { changes, .. } => {
@@ -189,13 +195,9 @@ impl Directory {
 
     fn record(&mut self, feed: &Feed, key: &Key, current: Option<&Record>) {
         match feed {
-            Feed::Network(name) => {
+            Feed::Network(name) | Feed::Definition(name) => {
                 self.networks.entry(name.clone()).or_default().record(key, current);
             }
-            Feed::Options(name) if key.bytes == options_key(name) => {
-                self.networks.entry(name.clone()).or_default().set_options(current);
-            }
-            Feed::Options(_) => {}
             Feed::Grants { network, .. } => {
                 self.networks.entry(network.clone()).or_default().grant(network, key, current);
             }
@@ -238,34 +240,24 @@ impl Directory {
             && self.waits_for_grant(id)
     }
 
-    /// What runs as a process, and how it is configured. None: that is not known.
-    pub(crate) fn component(&self, name: &ProcessName) -> Option<(&str, Option<&ProcessOptions>)> {
-        let view = self.networks.get(&name.network)?;
-        let (spec, options) = (&view.network.as_ref()?.spec, view.options.as_ref()?);
-        let at = spec.processes.binary_search_by(|it| it.id.cmp(&name.process)).ok()?;
-        Some((&spec.processes[at].component, options.processes.get(&name.process)))
-    }
-
-    /// The workers that own what a process sends to.
-    pub(crate) fn receivers(&self, name: &ProcessName) -> impl Iterator<Item = PeerId> {
-        let view = self.networks.get(&name.network);
-        view.into_iter().flat_map(|view| {
-            let places =
-                view.leaving(&name.process).iter().filter_map(|it| view.places.get(&it.to));
-            places.filter_map(|at| Some(owner(view.partitions.get(at)?)?.0))
+    /// The processes that a process sends to, with the workers that own them.
+    pub(crate) fn receivers(&self, name: &ProcessName) -> impl Iterator<Item = (&Name, PeerId)> {
+        let (view, process) = (self.networks.get(&name.network), &name.process);
+        view.into_iter().flat_map(move |view| {
+            view.leaving(process).iter().filter_map(|edge| {
+                Some((&edge.to, owner(view.partitions.get(view.places.get(&edge.to)?)?)?.0))
+            })
         })
     }
 
     /// What a process is, and how it is connected. None: the network does not have it, or not there.
     pub(crate) fn process(&self, name: &ProcessName, own: &PeerId) -> Option<ProcessView<'_>> {
-        let (component, options) = self.component(name)?;
         let view = self.networks.get(&name.network)?;
         let place = *view.places.get(&name.process)?;
         let partition = view.partitions.get(&place)?;
         let placed = partition.processes.iter().find(|it| it.id == name.process)?;
         Some(ProcessView {
-            component,
-            options,
+            setup: self.setup(name)?,
             needs: view.needs(&name.process)?,
             instances: placed.parallelism,
             partition: PartitionId { network: name.network.clone(), index: place },
@@ -307,10 +299,7 @@ impl Directory {
 /// What a process is to be on this worker.
 #[derive(Debug)]
 pub(crate) struct ProcessView<'a> {
-    /// What runs.
-    pub(crate) component: &'a str,
-    /// How it is configured. None: as the worker does it.
-    pub(crate) options: Option<&'a ProcessOptions>,
+    pub(crate) setup: Setup,
     /// What an instance needs.
     pub(crate) needs: &'a Resources,
     /// How many there are to be.
@@ -448,8 +437,12 @@ impl NetworkView {
         for edge in self.leaving(process) {
             let to = self.places.get(&edge.to).copied();
             let is_cyclic = self.cyclic.contains(&(edge.from.clone(), edge.to.clone()));
-            let name =
-                place.zip(to).map(|(from, to)| WindowName { network: network.clone(), from, to });
+            // The partition of a new receiver may not be known yet. Its edge needs a window all the same.
+            let name = place.zip(to.or(place)).map(|(from, to)| WindowName {
+                network: network.clone(),
+                from,
+                to,
+            });
             let owner = to.and_then(|to| owner(self.partitions.get(&to)?));
             let options = self.options.as_ref().map(|it| it.edge(&edge.from, &edge.to));
             let options = options.unwrap_or_default();

@@ -28,6 +28,7 @@ mod link;
 mod numbers;
 mod outlet;
 mod process;
+mod routing;
 mod stats;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ use std::{
 use bytes::Bytes;
 use slab::Slab;
 
+pub(crate) use self::routing::{RoutingRules, Undeliverable};
 pub use self::{
     frame::{Accept, Batch, Frame, Handle, Note, Open, Progress, RunId, Sender},
     link::PeerId,
@@ -299,23 +301,6 @@ impl Flow {
         }
     }
 
-    fn send(&mut self, place: usize, ticket: Ticket, output: Outgoing) {
-        let process = &mut self.processes[place];
-        let Outgoing { port, message } = output;
-        if message.hops > self.limits.hops_max {
-            let why = format!("went over more than {} edges", self.limits.hops_max);
-            return fail(process, ticket, &why.into());
-        }
-        for exit in process.exits(&port, &message.key) {
-            if let Some(begun) = process.begun(ticket) {
-                begun.add_part();
-            }
-            self.kept_bytes += message.size();
-            self.outlets[exit].push(message.clone(), ticket, self.now_ms);
-            self.steps.push_back(Step::Send(exit));
-        }
-    }
-
     /// Does what follows, until nothing does.
     fn settle(&mut self) {
         while let Some(step) = self.steps.pop_front() {
@@ -330,7 +315,7 @@ impl Flow {
     /// Gives an outlet room, and sends what has some.
     fn send_waiting(&mut self, place: usize) {
         let Some(outlet) = self.outlets.get_mut(place) else { return };
-        outlet.admit(outlet.window.and_then(|window| self.windows.get_mut(window)));
+        outlet.admit(place, outlet.window.and_then(|window| self.windows.get_mut(window)));
         let is_full = outlet.waits();
         if is_full
             && !outlet.is_in_line
@@ -461,11 +446,13 @@ impl Flow {
             self.steps.extend(parent.map(|parent| Step::PartFinished(from, parent)));
         }
         let window = outlet.window;
-        let bytes = outlet.forget_finished(window.and_then(|window| self.windows.get_mut(window)));
+        let bytes =
+            outlet.forget_finished(place, window.and_then(|window| self.windows.get_mut(window)));
         if bytes > 0 {
             self.steps.push_back(Step::Send(place));
             self.freed(bytes);
             self.share_room(window);
+            self.release_held_outputs(from);
         }
     }
 

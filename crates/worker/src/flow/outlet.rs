@@ -146,11 +146,11 @@ impl Outlet {
     }
 
     /// Gives places to what waits, as far as there are some.
-    pub(super) fn admit(&mut self, mut window: Option<&mut Window>) {
+    pub(super) fn admit(&mut self, place: usize, mut window: Option<&mut Window>) {
         while let Some(next) = self.at(self.admitted) {
             let is_first = self.admitted == self.first;
             let size = self.kept[next].message.size();
-            if window.as_mut().is_some_and(|window| !window.take(is_first, size)) {
+            if !is_first && window.as_mut().is_some_and(|window| !window.take(place, size)) {
                 return;
             }
             self.admitted += 1;
@@ -209,7 +209,7 @@ impl Outlet {
     }
 
     /// Forgets what is finished, up to the first that is not. Gives how many bytes that were.
-    pub(super) fn forget_finished(&mut self, mut window: Option<&mut Window>) -> u64 {
+    pub(super) fn forget_finished(&mut self, place: usize, mut window: Option<&mut Window>) -> u64 {
         let mut bytes = 0;
         while self.kept.front().is_some_and(|kept| kept.is_finished) {
             bytes += self.kept.pop_front().map_or(0, |kept| kept.message.size());
@@ -218,16 +218,19 @@ impl Outlet {
             self.sent = self.sent.max(self.first);
             let next = self.kept.front().filter(|_| self.admitted > self.first);
             let next = next.map(|kept| kept.message.size());
-            if let Some(window) = window.as_mut() {
-                window.leave_first(next);
+            if let Some((window, next)) = window.as_mut().zip(next) {
+                window.release(place, next);
             }
         }
         bytes
     }
 
-    /// Everything that is unfinished, by what it came of.
-    pub(super) fn unfinished(&self) -> impl Iterator<Item = Ticket> {
-        self.kept.iter().filter(|kept| !kept.is_finished).map(|kept| kept.parent)
+    /// Everything that is unfinished, with what it came of.
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = (Ticket, Message)> {
+        self.kept
+            .iter()
+            .filter(|kept| !kept.is_finished)
+            .map(|kept| (kept.parent, kept.message.clone()))
     }
 
     /// The bytes of everything that is kept.

@@ -16,7 +16,10 @@ use quorate_core::{
 use slab::Slab;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::frame::{RunId, Sender};
+use super::{
+    frame::{RunId, Sender},
+    routing::Routing,
+};
 use crate::message::{Cause, Message, MessageId};
 
 /// A process of a network.
@@ -57,6 +60,7 @@ pub(super) struct Process {
     begun: Slab<Begun>,
     pub(super) queue: Queue,
     pub(super) roots: Roots,
+    pub(super) routing: Routing,
 }
 
 /// An edge that leaves a process.
@@ -142,6 +146,7 @@ impl Process {
             begun: Slab::new(),
             queue: Queue::default(),
             roots: Roots::default(),
+            routing: Routing::default(),
         }
     }
 
@@ -198,15 +203,16 @@ impl Process {
         (begun.open == 0).then(|| self.begun.remove(ticket.0))
     }
 
-    /// The places of the outlets over which an output goes.
-    pub(super) fn exits(&self, port: &str, key: &[u8]) -> Vec<usize> {
-        let of_port = || self.outlets.values().filter(|exit| *exit.port == *port);
-        let mut to: Vec<_> =
-            of_port().filter(|it| it.share == Share::Copy).map(|it| it.outlet).collect();
-        let by_key: Vec<_> =
-            of_port().filter(|it| it.share == Share::Key).map(|it| it.outlet).collect();
-        to.extend(by_key.get(instance_of(key, by_key.len())));
-        to
+    /// The places of the outlets of a port that share its outputs in this way.
+    pub(super) fn exits(&self, port: &str, share: Share) -> impl Iterator<Item = usize> {
+        let fits = move |exit: &&Exit| exit.share == share && *exit.port == *port;
+        self.outlets.values().filter(fits).map(|exit| exit.outlet)
+    }
+
+    /// The outlet that gets a key, of those that share a port by key.
+    pub(super) fn keyed_exit(&self, port: &str, key: &[u8]) -> Option<usize> {
+        let count = Some(self.exits(port, Share::Key).count()).filter(|count| *count > 0)?;
+        self.exits(port, Share::Key).nth(instance_of(key, count))
     }
 }
 
@@ -224,6 +230,8 @@ pub(super) struct Queue {
     keyed: Vec<VecDeque<(u64, Waiting)>>,
     shared: VecDeque<(u64, Waiting)>,
     arrivals: u64,
+    /// Whether the empty key belongs to one instance, like any other: it has state.
+    pub(super) pins_keyless: bool,
     /// How many instances there are to be, once nothing is being handled.
     wanted: usize,
     wakers: Vec<Option<Waker>>,
@@ -232,7 +240,7 @@ pub(super) struct Queue {
 impl Default for Queue {
     fn default() -> Self {
         let (keyed, wakers) = (vec![VecDeque::new()], vec![None]);
-        Self { keyed, shared: VecDeque::new(), arrivals: 0, wanted: 1, wakers }
+        Self { keyed, shared: VecDeque::new(), arrivals: 0, pins_keyless: false, wanted: 1, wakers }
     }
 }
 
@@ -268,7 +276,7 @@ impl Queue {
         self.arrivals += 1;
         let entry = (self.arrivals, waiting);
         let key = &entry.1.message.key;
-        if key.is_empty() {
+        if key.is_empty() && !self.pins_keyless {
             self.shared.push_back(entry);
             return self.wakers.iter_mut().find_map(Option::take);
         }

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use quorate_core::{EdgeThroughput, Name};
 
-use super::{Flow, ProcessName, Sender, WindowName, process::Exit};
+use super::{
+    Flow, ProcessId, ProcessName, Sender, WindowName,
+    outlet::{Outlet, Route},
+    process::Exit,
+};
 
 /// A process that runs here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +42,25 @@ impl Flow {
     /// What time it is, by whoever uses the flow: from now on messages are as old as that.
     pub fn set_time(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
+    }
+
+    /// The age of a process's oldest unfinished output, in milliseconds.
+    pub(crate) fn oldest_output_ms(&self, process: ProcessId) -> u64 {
+        let oldest = self.outlets_of(process).filter_map(Outlet::oldest_ms).min();
+        oldest.map_or(0, |at| self.now_ms.saturating_sub(at))
+    }
+
+    /// A receiver for which a process has messages and no open edge.
+    pub(crate) fn unreachable_receiver(&self, process: ProcessId) -> Option<Name> {
+        let is_closed =
+            |outlet: &&Outlet| matches!(outlet.route, Route::Closed | Route::Opening(..));
+        let mut closed = self.outlets_of(process).filter(is_closed);
+        closed.find(|outlet| outlet.unfinished_count() > 0).map(|outlet| outlet.to.clone())
+    }
+
+    fn outlets_of(&self, process: ProcessId) -> impl Iterator<Item = &Outlet> {
+        let found = self.processes.get(process.place).filter(|it| it.run == process.run);
+        found.into_iter().flat_map(|it| it.outlets.values()).map(|exit| &self.outlets[exit.outlet])
     }
 
     /// The processes, without callers.

@@ -1,18 +1,56 @@
 //! How much may be unfinished on a connection.
 //!
-//! Each edge has one place of its own, for a message of any size; the rest is shared by all edges. Without that, a path
-//! that uses a connection twice could fill it with messages that wait for each other.
+//! Each edge has one place of its own, for a message of any size. Without that, a path that uses a connection twice could
+//! fill it with messages that wait for each other. Half of the rest is reserved for the edges in equal parts, so that one edge
+//! cannot starve the next; the other half is shared.
+
+use std::collections::BTreeMap;
+
+/// Messages and bytes.
+type Amount = [u64; 2];
 
 /// Limits of a connection, and what is used of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Window {
     limits: WindowLimits,
-    /// How many edges have a place of their own.
-    edges: u64,
-    /// Messages beyond the first of each edge.
-    shared_messages: u64,
-    /// Their bytes.
-    shared_bytes: u64,
+    /// What each edge uses beyond its own place, by its outlet.
+    edges: BTreeMap<usize, Amount>,
+    /// None after edges or limits have changed.
+    budgets: Option<[Budget; 2]>,
+}
+
+/// The budget for messages, or for bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Budget {
+    max: u64,
+    used: u64,
+    /// What is reserved for each edge.
+    reserve: u64,
+    /// What is used or reserved.
+    committed: u64,
+}
+
+impl Budget {
+    fn new(max: u64, used: impl ExactSizeIterator<Item = u64> + Clone) -> Self {
+        let reserve = max / 2 / used.len().max(1) as u64;
+        Self {
+            max,
+            used: used.clone().sum(),
+            reserve,
+            committed: used.map(|it| it.max(reserve)).sum(),
+        }
+    }
+
+    /// The budget after an edge's use has changed.
+    fn after(self, from: u64, to: u64) -> Self {
+        let committed = self.committed - from.max(self.reserve) + to.max(self.reserve);
+        Self { used: self.used - from + to, committed, ..self }
+    }
+
+    fn allows(self, from: u64, to: u64) -> bool {
+        let after = self.after(from, to);
+        after.used <= self.max && (to <= self.reserve || after.committed <= self.max)
+    }
 }
 
 /// How much may be unfinished on a connection.
@@ -26,7 +64,7 @@ pub struct WindowLimits {
 
 impl Window {
     pub(super) fn new(limits: WindowLimits) -> Self {
-        Self { limits, edges: 0, shared_messages: 0, shared_bytes: 0 }
+        Self { limits, edges: BTreeMap::new(), budgets: None }
     }
 
     pub(super) fn limits(&self) -> WindowLimits {
@@ -34,49 +72,50 @@ impl Window {
     }
 
     pub(super) fn set_limits(&mut self, limits: WindowLimits) {
-        self.limits = limits;
+        if self.limits != limits {
+            (self.limits, self.budgets) = (limits, None);
+        }
     }
 
     /// An edge joins with the sizes of what has a place, oldest first.
-    pub(super) fn join(&mut self, sizes: impl Iterator<Item = u64>) {
-        self.edges += 1;
-        for size in sizes.skip(1) {
-            self.shared_messages += 1;
-            self.shared_bytes += size;
-        }
+    pub(super) fn join(&mut self, edge: usize, sizes: impl Iterator<Item = u64>) {
+        let used = sizes.skip(1).fold([0, 0], |[count, bytes], size| [count + 1, bytes + size]);
+        self.edges.insert(edge, used);
+        self.budgets = None;
     }
 
-    /// An edge leaves with the sizes of what has a place. True: nothing uses the window any more.
-    pub(super) fn leave(&mut self, sizes: impl Iterator<Item = u64>) -> bool {
-        self.edges -= 1;
-        for size in sizes.skip(1) {
-            self.shared_messages -= 1;
-            self.shared_bytes -= size;
-        }
-        self.edges == 0
+    /// An edge leaves. True: nothing uses the window any more.
+    pub(super) fn leave(&mut self, edge: usize) -> bool {
+        self.edges.remove(&edge);
+        self.budgets = None;
+        self.edges.is_empty()
     }
 
-    /// Takes a place for a message. `is_first`: nothing of its edge has one. False: there is none.
-    pub(super) fn take(&mut self, is_first: bool, bytes: u64) -> bool {
-        if is_first {
-            return true;
+    /// Takes a place for a message beyond the edge's own. False: there is none.
+    pub(super) fn take(&mut self, edge: usize, bytes: u64) -> bool {
+        let budgets = self.budgets.get_or_insert_with(|| {
+            let places = self.limits.messages_max.saturating_sub(self.edges.len() as u64);
+            let max = [places, self.limits.bytes_max];
+            [0, 1].map(|at| Budget::new(max[at], self.edges.values().map(|used| used[at])))
+        });
+        let Some(used) = self.edges.get_mut(&edge) else { return false };
+        let next = [used[0] + 1, used[1] + bytes];
+        let fits = (0..2).all(|at| budgets[at].allows(used[at], next[at]));
+        if fits {
+            *budgets = [0, 1].map(|at| budgets[at].after(used[at], next[at]));
+            *used = next;
         }
-        let places = self.limits.messages_max.saturating_sub(self.edges);
-        let fits = self.shared_bytes.saturating_add(bytes) <= self.limits.bytes_max;
-        let taken = self.shared_messages < places && fits;
-        if taken {
-            self.shared_messages += 1;
-            self.shared_bytes += bytes;
-        }
-        taken
+        fits
     }
 
-    /// The first message of an edge has gone; `next`: the size of the one that takes over the edge's own place.
-    pub(super) fn leave_first(&mut self, next: Option<u64>) {
-        if let Some(bytes) = next {
-            self.shared_messages -= 1;
-            self.shared_bytes -= bytes;
+    /// A message of this size moves up to the edge's own place.
+    pub(super) fn release(&mut self, edge: usize, bytes: u64) {
+        let Some(used) = self.edges.get_mut(&edge) else { return };
+        let next = [used[0] - 1, used[1] - bytes];
+        if let Some(budgets) = &mut self.budgets {
+            *budgets = [0, 1].map(|at| budgets[at].after(used[at], next[at]));
         }
+        *used = next;
     }
 }
 
@@ -84,20 +123,28 @@ impl Window {
 mod tests {
     use super::*;
 
+    fn fill(window: &mut Window, edge: usize, bytes: u64) -> usize {
+        std::iter::repeat_with(|| window.take(edge, bytes)).take_while(|it| *it).count()
+    }
+
     #[test]
-    fn every_edge_has_a_place_and_the_rest_is_shared() {
-        let mut window = Window::new(WindowLimits { messages_max: 4, bytes_max: 100 });
-        window.join([].into_iter());
-        window.join([].into_iter());
-        assert!(window.take(true, 1_000), "of any size");
-        assert!(window.take(false, 60));
-        assert!(!window.take(false, 60), "too many bytes");
-        assert!(window.take(false, 40));
-        assert!(!window.take(false, 0), "too many messages");
-        assert!(window.take(true, 1_000), "the other edge has its own");
-        window.leave_first(Some(60));
-        assert!(window.take(false, 60));
-        assert!(!window.leave([1_000, 40, 60].into_iter()));
-        assert!(window.leave([1_000].into_iter()));
+    fn no_edge_takes_the_reserve_of_another() {
+        for (bytes, expected) in [(1, [75, 25]), (50, [15, 5])] {
+            let mut window = Window::new(WindowLimits { messages_max: 102, bytes_max: 1_000 });
+            (0..2).for_each(|edge| window.join(edge, [].into_iter()));
+            assert_eq!([0, 1].map(|edge| fill(&mut window, edge, bytes)), expected);
+        }
+    }
+
+    #[test]
+    fn an_edge_that_joins_a_full_window_gets_what_is_released() {
+        let mut window = Window::new(WindowLimits { messages_max: 102, bytes_max: 1_000 });
+        window.join(0, [].into_iter());
+        assert_eq!(fill(&mut window, 0, 1), 101, "alone it has everything");
+        window.join(1, [].into_iter());
+        assert_eq!(fill(&mut window, 1, 1), 0, "the limit holds");
+        (0..11).for_each(|_| window.release(0, 1));
+        assert_eq!([0, 1].map(|edge| fill(&mut window, edge, 1)), [0, 10]);
+        assert_eq!([window.leave(0), window.leave(1)], [false, true]);
     }
 }

@@ -15,7 +15,6 @@ use quorate_core::{
 
 use super::{
     Flow, PeerId, ProcessId, ProcessName, RunId, Sender, Share, Step, WindowLimits, WindowName,
-    fail,
     frame::{Accept, Open},
     inlet::{Inlet, ReturnRoute},
     outlet::{Outlet, Route, Target},
@@ -156,11 +155,9 @@ impl Flow {
         let names: BTreeSet<&Name> = wanted.iter().map(|it| &it.to).collect();
         let known = &self.processes[place].outlets;
         let gone: Vec<Name> = known.keys().filter(|to| !names.contains(to)).cloned().collect();
-        for to in gone {
-            if let Some(exit) = self.processes[place].outlets.remove(&to) {
-                self.remove_edge(place, exit.outlet);
-            }
-        }
+        self.hold_if_keys_move(place, wanted);
+        let gone: Vec<Exit> =
+            gone.iter().filter_map(|to| self.processes[place].outlets.remove(to)).collect();
         for OutletWiring { to, port, share, window, owner } in wanted {
             let (port, share) = (port.clone(), *share);
             let at = match self.processes[place].outlets.get_mut(to) {
@@ -189,6 +186,10 @@ impl Flow {
                 self.connect(at);
             }
         }
+        for exit in gone {
+            self.remove_edge(place, &exit);
+        }
+        self.release_held_outputs(place);
     }
 
     fn set_window(&mut self, outlet: usize, wanted: Option<&(WindowName, WindowLimits)>) {
@@ -203,7 +204,7 @@ impl Flow {
         if self.outlets[outlet].window != window {
             self.leave_window(outlet);
             if let Some(window) = window {
-                self.windows[window].join(self.outlets[outlet].admitted_sizes());
+                self.windows[window].join(outlet, self.outlets[outlet].admitted_sizes());
             }
             self.outlets[outlet].window = window;
             self.steps.push_back(Step::Send(outlet));
@@ -216,7 +217,7 @@ impl Flow {
         if let Some(line) = self.lines.get_mut(&window) {
             line.retain(|it| *it != outlet);
         }
-        if self.windows[window].leave(self.outlets[outlet].admitted_sizes()) {
+        if self.windows[window].leave(outlet) {
             self.windows.remove(window);
             self.lines.remove(&window);
             self.window_names.retain(|_, it| *it != window);
@@ -358,7 +359,7 @@ impl Flow {
         }
     }
 
-    fn remove_outlet(&mut self, place: usize) {
+    pub(super) fn remove_outlet(&mut self, place: usize) {
         match self.outlets[place].route {
             Route::Here(inlet) => self.inlets[inlet].is_closed = true,
             Route::Opening(link, handle) | Route::Open(link, handle) => {
@@ -371,20 +372,6 @@ impl Flow {
         self.leave_window(place);
         let bytes = self.outlets.remove(place).bytes();
         self.freed(bytes);
-    }
-
-    /// The network does not have an edge any more: what is on it fails, since nobody knows how far it came.
-    fn remove_edge(&mut self, process: usize, outlet: usize) {
-        let why = format!("the connection to {} was removed", self.outlets[outlet].to).into();
-        let unfinished: Vec<_> = self.outlets[outlet].unfinished().collect();
-        if std::mem::take(&mut self.outlets[outlet].is_full) {
-            self.outlet_is_full(process, false);
-        }
-        self.remove_outlet(outlet);
-        for ticket in unfinished {
-            fail(&mut self.processes[process], ticket, &why);
-            self.steps.push_back(Step::PartFinished(process, ticket));
-        }
     }
 
     /// Processes are about to move together: they take nothing more from others, and finish what they have begun.

@@ -8,8 +8,9 @@ use std::{
     time::Duration,
 };
 
+use futures::future::join_all;
 use quorate_client::{Client, Error, OwnedPartition, Ownership, OwnershipEvent, WatchEvent};
-use quorate_core::{ConnectionId, Epoch, LoadId, Name, PartitionId, SessionId};
+use quorate_core::{Epoch, Name, PartitionId, SessionId};
 use quorate_tls::Acceptor;
 use tokio::{
     net::TcpListener,
@@ -20,20 +21,19 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     WorkerEvent, WorkerLimits, WorkerOptions,
-    cpu_time::CpuTime,
+    loads::Loads,
     peers::Peers,
     reports::Reports,
     running::{Running, Surroundings},
-    throughput::Measured,
 };
 use crate::{
     components::Components,
     control_groups::ControlGroups,
-    directory::{Directory, Feed, WatchedNews, follow},
-    failed::FailedMessages,
-    flow::{ConnectionStats, PeerId, ProcessId, ProcessName, ProcessStats, RunId, WindowName},
+    directory::{Directory, Feed, Placements, WatchedNews, follow},
+    flow::{PeerId, ProcessId, ProcessName, RunId},
     link::{Identity, LinkServer},
     metrics::WorkerMetrics,
+    problems::{ProblemKind, Problems, publish},
     process::Watchdog,
     shared_flow::SharedFlow,
 };
@@ -44,8 +44,10 @@ const EVENTS_MAX: usize = 64;
 const CALLERS_EVERY: Duration = Duration::from_secs(30);
 /// How often the flow is told what time it is: so exactly the age of messages is known.
 const CLOCK_EVERY: Duration = Duration::from_millis(100);
-/// Of how many processes one call reports, unless one partition has more.
-const REPORTED_MAX: usize = 1_000;
+/// How often processes and links are checked for problems.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// How long messages may wait for an edge to open: longer than a failover with the default session.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(18);
 /// How soon the cluster is asked again after an error.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
@@ -69,11 +71,10 @@ pub(super) struct Incarnation {
     watches: BTreeMap<Feed, AbortOnDropHandle<()>>,
     watched: (mpsc::Sender<WatchedNews>, mpsc::Receiver<WatchedNews>),
     drained: (mpsc::Sender<Drained>, mpsc::Receiver<Drained>),
-    loads_at: Instant,
-    cpu: CpuTime,
-    measured: Measured,
+    loads: Loads,
     metrics: WorkerMetrics,
     _server: AbortOnDropHandle<()>,
+    _publisher: AbortOnDropHandle<()>,
 }
 
 /// A partition that this worker owns.
@@ -112,8 +113,10 @@ impl Incarnation {
                 tracing::error!(%error, "cannot be reached any more");
             }
         });
-        let failed = Arc::new(FailedMessages::new(client.clone(), limits.failed_messages_max));
+        let problems = Problems::default();
+        let publisher = tokio::spawn(publish(problems.clone(), client.clone(), own.clone()));
         let mut incarnation = Self {
+            loads: Loads::new(client.clone(), own.clone(), flow.clone(), limits.load_interval),
             own,
             client: client.clone(),
             limits,
@@ -121,8 +124,9 @@ impl Incarnation {
             surroundings: Surroundings {
                 client: client.clone(),
                 flow: flow.clone(),
-                failed,
-                attempts_max: limits.attempts_max,
+                session,
+                problems,
+                limits,
                 watchdog,
                 session_ttl: options.session.ttl,
                 groups,
@@ -137,11 +141,9 @@ impl Incarnation {
             watches: BTreeMap::new(),
             watched: mpsc::channel(EVENTS_MAX),
             drained: mpsc::channel(EVENTS_MAX),
-            loads_at: Instant::now(),
-            cpu: CpuTime::default(),
-            measured: Measured::new(limits.load_interval),
             metrics,
             _server: AbortOnDropHandle::new(server),
+            _publisher: AbortOnDropHandle::new(publisher),
         };
         incarnation.watch(Feed::Workers);
         Ok(incarnation)
@@ -157,6 +159,8 @@ impl Incarnation {
         let mut loads = interval(self.limits.load_interval);
         loads.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut callers = interval(CALLERS_EVERY);
+        let mut checks = interval(CHECK_EVERY);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut clock = interval(CLOCK_EVERY);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -177,7 +181,8 @@ impl Incarnation {
                 Some(drained) = self.drained.1.recv() => self.let_go(drained, ownership, tell).await,
                 () = self.peers.changed() => self.reports.send(&self.directory, &self.own, &self.peers),
                 () = self.reports.is_due() => self.reports.send(&self.directory, &self.own, &self.peers),
-                _ = loads.tick() => self.report_loads(),
+                _ = loads.tick() => self.loads.report(&mut self.running),
+                _ = checks.tick() => self.check(tell).await,
                 _ = clock.tick() => self.metrics.set_time(),
                 _ = callers.tick() => self.surroundings.flow.with(crate::flow::Flow::forget_callers),
                 () = end.as_mut() => {
@@ -232,7 +237,7 @@ impl Incarnation {
             return;
         }
         match feed {
-            Feed::Network(network) | Feed::Options(network) | Feed::Grants { network, .. } => {
+            Feed::Network(network) | Feed::Definition(network) | Feed::Grants { network, .. } => {
                 if let Some(grants) = self.directory.grants(network) {
                     self.watch(grants);
                 }
@@ -270,9 +275,8 @@ impl Incarnation {
             // What a pool has taken back does not go on.
             let is_taken_back = self.directory.lost_grant(&running.partition());
             // A component that is configured otherwise begins anew.
-            let now = self.directory.component(name);
-            let is_other = now.is_some_and(|(component, options)| !running.is(component, options));
-            !wanted.contains_key(name) || is_other || is_taken_back
+            let is_other = self.directory.setup(name).is_some_and(|now| now != running.setup);
+            !wanted.contains_key(name) || is_other || is_taken_back || running.has_crashed()
         };
         let gone: Vec<ProcessName> = self
             .running
@@ -280,11 +284,10 @@ impl Incarnation {
             .filter(|(name, running)| name.network == *network && is_over(name, running))
             .map(|(name, _)| name.clone())
             .collect();
-        for name in gone {
-            self.stop(&name, tell).await;
-        }
+        self.stop(gone, tell).await;
+        let placements = self.directory.placements(network, &self.components);
         for (name, partition) in &wanted {
-            self.run_process(name, partition, tell);
+            self.run_process(name, partition, &placements, tell);
         }
         if wanted.is_empty() && !self.owned.keys().any(|id| id.network == *network) {
             self.watches.retain(|feed, _| !feed.is_of(network));
@@ -300,6 +303,7 @@ impl Incarnation {
         &mut self,
         name: &ProcessName,
         partition: &OwnedPartition,
+        placements: &Placements,
         tell: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
         let Some(view) = self.directory.process(name, &self.own) else { return };
@@ -313,9 +317,14 @@ impl Incarnation {
             groups.limit(name, view.needs, view.instances);
         }
         let flow = self.surroundings.flow.clone();
+        let (placement, rules) = self.directory.placement(name, &wiring, placements);
+        let wire = |flow: &mut crate::flow::Flow, id| {
+            flow.set_rules(id, rules);
+            flow.wire(id, &wiring);
+        };
         if let Some(running) = self.running.get(name) {
-            running.update(partition, wiring.instances);
-            return flow.with(|flow| flow.wire(running.id, &wiring));
+            running.update(partition, placement);
+            return flow.with(|flow| wire(flow, running.id));
         }
         if view.is_elsewhere {
             return;
@@ -328,8 +337,7 @@ impl Incarnation {
         }
         self.waiting.remove(partition.id());
         let (component, ProcessName { network, process }) =
-            (view.component.to_owned(), name.clone());
-        let process_options = view.options.cloned().unwrap_or_default();
+            (view.setup.component.clone(), name.clone());
         let Some(known) = self.components.get(&component) else {
             if self.unknown.insert(name.clone()) {
                 tell(WorkerEvent::UnknownComponent { network, process, component });
@@ -338,38 +346,74 @@ impl Incarnation {
         };
         let id = flow.with(|flow| {
             let id = flow.start(name.clone(), RunId(rand::random()));
-            flow.wire(id, &wiring);
+            wire(flow, id);
             id
         });
-        let (partition, instances) = (partition.clone(), wiring.instances);
-        let running = Running::start(
-            &self.surroundings,
-            id,
-            name.clone(),
-            (&component, known),
-            process_options,
-            partition,
-            instances,
-        );
+        let (setup, partition) = ((view.setup, known), partition.clone());
+        let running =
+            Running::start(&self.surroundings, id, name.clone(), setup, partition, placement);
         self.metrics.add(name, running.busy_us());
         self.running.insert(name.clone(), running);
         tell(WorkerEvent::Started { network, process, component });
     }
 
-    async fn stop(&mut self, name: &ProcessName, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
-        let Some(running) = self.running.remove(name) else { return };
-        self.surroundings.flow.with(|flow| flow.stop(running.id));
-        running.end().await;
-        self.surroundings.groups.iter().for_each(|groups| groups.remove(name));
-        self.metrics.remove(name);
-        let ProcessName { network, process } = name.clone();
-        tell(WorkerEvent::Stopped { network, process });
+    /// Stops processes concurrently: one that is slow to end must not keep the others running.
+    async fn stop(&mut self, names: Vec<ProcessName>, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
+        let stopped: Vec<_> = names.iter().filter_map(|name| self.running.remove(name)).collect();
+        self.surroundings.flow.with(|flow| stopped.iter().for_each(|it| flow.stop(it.id)));
+        join_all(stopped.into_iter().map(Running::end)).await;
+        for name in names {
+            self.surroundings.groups.iter().for_each(|groups| groups.remove(&name));
+            self.metrics.remove(&name);
+            tell(WorkerEvent::Stopped { network: name.network, process: name.process });
+        }
+    }
+
+    /// Reports receivers that cannot be reached, and restarts processes that have crashed.
+    async fn check(&mut self, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
+        let (failing, mut crashed) = (self.peers.health().failing(), BTreeSet::new());
+        for (name, running) in &mut self.running {
+            crashed.extend(running.has_crashed().then(|| name.network.clone()));
+            let unreachable =
+                self.surroundings.flow.with(|flow| flow.unreachable_receiver(running.id));
+            let since = running.unreachable_since.unwrap_or_else(Instant::now);
+            running.unreachable_since = unreachable.is_some().then_some(since);
+            let broken = self.directory.receivers(name).find_map(|(to, peer)| {
+                let why = failing.get(&peer)?;
+                Some(format!(
+                    "the link to process {to} on worker {} keeps failing: {why}",
+                    peer.worker
+                ))
+            });
+            let absent = unreachable.filter(|_| since.elapsed() >= UNREACHABLE_MAX);
+            let absent = absent.map(|to| {
+                format!("messages wait for process {to}, which runs on no reachable worker")
+            });
+            if let Some(text) = broken.or(absent) {
+                running.problems.note(ProblemKind::Link, text);
+            }
+        }
+        for network in crashed {
+            self.sync(&network, tell).await;
+        }
     }
 
     /// A partition is to go to another worker: what it has begun may be finished first.
     fn prepare_move(&mut self, partition: OwnedPartition) {
         let id = partition.id().clone();
-        let running = self.running.values().filter(|it| it.partition() == id);
+        let drain = self.drain(self.running.values().filter(|it| it.partition() == id).collect());
+        let (drained, tell) = ((id.clone(), partition.epoch()), self.drained.0.clone());
+        let task = tokio::spawn(async move {
+            drain.await;
+            // Nobody listens: the worker is over.
+            let _ = tell.send(drained).await;
+        });
+        let move_task = Some(AbortOnDropHandle::new(task));
+        self.owned.insert(id, Owned { partition, move_task });
+    }
+
+    /// Lets processes take nothing new. The future waits, for a bounded time, until they have finished the rest.
+    fn drain(&self, running: Vec<&Running>) -> impl Future<Output = ()> + use<> {
         let (mut processes, mut sources) = (Vec::new(), Vec::new());
         for running in running {
             processes.push(running.id);
@@ -378,11 +422,9 @@ impl Incarnation {
                 sources.push(running.ended.clone());
             }
         }
-        let (flow, tell) = (self.surroundings.flow.clone(), self.drained.0.clone());
-        let max = self.limits.move_max;
+        let (flow, max) = (self.surroundings.flow.clone(), self.limits.move_max);
         flow.with(|flow| flow.prepare_move(&processes));
-        let drained = (id.clone(), partition.epoch());
-        let task = tokio::spawn(async move {
+        async move {
             let finished = async {
                 for mut source in sources {
                     // An error: it has ended.
@@ -395,11 +437,7 @@ impl Incarnation {
                     "a partition moves before everything is finished; some of it is repeated"
                 );
             }
-            // Nobody listens: the worker is over.
-            let _ = tell.send(drained).await;
-        });
-        let move_task = Some(AbortOnDropHandle::new(task));
-        self.owned.insert(id, Owned { partition, move_task });
+        }
     }
 
     /// A partition that was about to move stays.
@@ -410,16 +448,14 @@ impl Incarnation {
         let sources: Vec<ProcessName> = sources.into_iter().map(|(name, _)| name.clone()).collect();
         self.surroundings.flow.with(|flow| flow.cancel_move(&others));
         // They have stopped, and begin anew where they are.
-        for name in sources {
-            self.stop(&name, &mut |_| {}).await;
-        }
+        self.stop(sources, &mut |_| {}).await;
     }
 
     /// Calls those who own what processes of this worker send to.
     fn call_peers(&mut self) {
         let mut wanted = BTreeMap::new();
         for name in self.running.keys() {
-            for peer in self.directory.receivers(name) {
+            for (_, peer) in self.directory.receivers(name) {
                 if peer != self.own
                     && let Some(address) = self.directory.address(&peer)
                 {
@@ -436,95 +472,18 @@ impl Incarnation {
         self.watches.entry(feed).or_insert_with_key(|feed| follow(client, feed, tell));
     }
 
-    /// Reports how busy processes and partitions are: a partition is as busy as its busiest process.
-    fn report_loads(&mut self) {
-        let took = std::mem::replace(&mut self.loads_at, Instant::now()).elapsed();
-        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
-        let mut partitions: BTreeMap<PartitionId, u64> = BTreeMap::new();
-        let (mut own_us, mut commands_us) = (0, 0);
-        self.metrics.set_time();
-        for running in self.running.values_mut() {
-            let (busy_us, instances) = (running.take_busy_us(), running.instances() as u64);
-            let load = ppm(busy_us, took_us.saturating_mul(instances.max(1)));
-            let known = partitions.entry(running.partition()).or_default();
-            *known = load.max(*known);
-            *(if running.is_command { &mut commands_us } else { &mut own_us }) += busy_us;
-        }
-        // Who waits for others while it works leaves the cores free.
-        let all_us = own_us.min(self.cpu.take()) + commands_us;
-        let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-        let mut loads: Vec<_> =
-            partitions.into_iter().map(|(id, load)| (LoadId::Partition(id), load)).collect();
-        let own = LoadId::Worker(self.own.worker.clone());
-        loads.push((own, ppm(all_us, took_us.saturating_mul(cores))));
-        // Apart from the others: coordinators of an older release refuse those of connections.
-        for loads in [loads, self.connection_loads()].into_iter().filter(|it| !it.is_empty()) {
-            let report = self.client.report_loads(self.own.session, loads);
-            tokio::spawn(async move {
-                if let Err(error) = report.await {
-                    tracing::debug!(%error, "loads are not reported");
-                }
-            });
-        }
-        self.report_throughput();
-    }
-
-    /// Reports what went through processes.
-    fn report_throughput(&mut self) {
-        let stats = self.surroundings.flow.with(|flow| flow.process_stats().collect::<Vec<_>>());
-        let sample = |stats: ProcessStats| {
-            let running = self.running.get(&stats.name)?;
-            Some((stats.name.clone(), running.sample(stats)))
-        };
-        let samples = stats.into_iter().filter_map(sample).collect();
-        let mut news = self.measured.take(Instant::now(), samples).into_iter().peekable();
-        while news.peek().is_some() {
-            let mut processes = 0;
-            let next = std::iter::from_fn(|| {
-                news.next_if(|(_, seen)| {
-                    let is_first = processes == 0;
-                    processes += seen.processes.len();
-                    is_first || processes <= REPORTED_MAX
-                })
-            });
-            let report = self.client.report_throughput(self.own.session, next.collect());
-            tokio::spawn(async move {
-                if let Err(error) = report.await {
-                    tracing::debug!(%error, "what went through processes is not reported");
-                }
-            });
-        }
-    }
-
-    /// How much of their windows connections have taken that go to other partitions.
-    fn connection_loads(&self) -> Vec<(LoadId, u64)> {
-        let connections = self.surroundings.flow.with(|flow| flow.connection_stats());
-        let across = connections.into_iter().filter(|(name, _)| name.from != name.to);
-        let load = |(name, stats): (WindowName, ConnectionStats)| {
-            let WindowName { network, from, to } = name;
-            let taken = ppm(stats.unfinished, stats.messages_max.max(1));
-            (LoadId::Connection(ConnectionId { network, from, to }), taken)
-        };
-        across.map(load).collect()
-    }
-
     /// The worker ends: what it has begun may be finished, then everything stops.
     async fn leave(&mut self, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
-        let partitions: Vec<_> = self.owned.values().map(|it| it.partition.clone()).collect();
-        let mut left = partitions.len();
-        partitions.into_iter().for_each(|partition| self.prepare_move(partition));
-        while left > 0 && self.drained.1.recv().await.is_some() {
-            left -= 1;
-        }
+        // As one group, so that messages still pass between its own partitions.
+        let drain = self.drain(self.running.values().collect());
+        drain.await;
         self.stop_all(tell).await;
     }
 
     async fn stop_all(&mut self, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
         self.owned.clear();
         let all: Vec<ProcessName> = self.running.keys().cloned().collect();
-        for name in all {
-            self.stop(&name, tell).await;
-        }
+        self.stop(all, tell).await;
     }
 }
 
@@ -536,9 +495,4 @@ async fn finish(flow: &SharedFlow, processes: &[ProcessId]) {
         flow.is_confirmed(processes)
     };
     flow.moving(is_confirmed).await;
-}
-
-fn ppm(part: u64, whole: u64) -> u64 {
-    let ppm = u128::from(part) * 1_000_000 / u128::from(whole.max(1));
-    u64::try_from(ppm).unwrap_or(u64::MAX).min(1_000_000)
 }

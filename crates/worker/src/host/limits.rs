@@ -58,7 +58,7 @@ macro_rules! define_limits {
 define_limits! {
     /// Maximum memory of unfinished messages; then sources and callers wait.
     memory_bytes_max: u64 = 256 << 20, "256MiB", Bytes, 1048576..=1099511627776, as_is;
-    /// The largest message.
+    /// The largest message. At the default, sources and processes may still emit up to 16MiB.
     message_bytes_max: usize = 1 << 20, "1MiB", Bytes, 1024..=1073741824, to_usize;
     /// Over how many edges a message and what came of it may go; only cycles are that long.
     hops_max: u32 = 1_000, "1000", Number, 1..=1000000000, to_u32;
@@ -109,6 +109,13 @@ fn read(unit: Unit, text: &str, min: u64, max: u64) -> Result<u64, String> {
 }
 
 impl WorkerLimits {
+    /// The largest message that a source or process may emit. Release 0.1 did not check this, and its links carried 16 MiB
+    /// by default, so the default does not refuse those.
+    pub(super) fn emitted_bytes_max(&self) -> usize {
+        let is_default = self.message_bytes_max == Self::default().message_bytes_max;
+        if is_default { 16 << 20 } else { self.message_bytes_max }
+    }
+
     pub(super) fn flow(&self) -> FlowLimits {
         let bytes_max = self.memory_bytes_max;
         FlowLimits {

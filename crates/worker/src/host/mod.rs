@@ -12,10 +12,12 @@
 mod cpu_time;
 mod incarnation;
 mod limits;
+mod loads;
 mod peers;
 mod reports;
 mod running;
 mod throughput;
+mod undelivered;
 
 use std::{
     collections::BTreeMap, future::Future, io, net::SocketAddr, path::PathBuf, sync::Arc,
@@ -35,10 +37,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::incarnation::Incarnation;
 pub use self::limits::WorkerLimits;
-pub(crate) use self::peers::Peers;
+pub(crate) use self::peers::{LinkHealth, Peers};
 use crate::{
     components::Components,
     control_groups::{ControlGroupError, ControlGroups},
+    identity::PROTOCOL_LABEL,
     link::SECURED,
     metrics::WorkerMetrics,
     process::Watchdog,
@@ -210,6 +213,9 @@ impl Worker {
         let address = options.address.clone().unwrap_or_else(|| bound.to_string());
         let address = if acceptor.is_plain() { address } else { format!("{SECURED}{address}") };
         let (capacity, mut labels) = (options.capacity.clone(), options.labels.clone());
+        if labels.len() < quorate_core::label::LABELS_MAX {
+            labels.insert(PROTOCOL_LABEL.0.to_owned(), PROTOCOL_LABEL.1.to_owned());
+        }
         let known = components.names().map(component_label);
         labels.extend(known.map(|label| (label, COMPONENT_VALUE.to_owned())));
         let profile = WorkerProfile { address: address.clone(), capacity, labels };

@@ -7,7 +7,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::{sync::Notify, time::sleep};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
@@ -22,6 +25,10 @@ const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A link is failing when it has kept breaking for this long, and has recovered when it has held for the second time.
+const FAILING_AFTER: Duration = Duration::from_secs(10);
+const RECOVERED_AFTER: Duration = Duration::from_secs(12);
 
 /// How a link is doing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,11 +51,47 @@ pub(crate) struct Peers {
 #[derive(Debug, Default)]
 struct States {
     all: Mutex<BTreeMap<PeerId, LinkState>>,
+    outages: Mutex<BTreeMap<PeerId, Outage>>,
     changed: Notify,
+}
+
+/// A series of failures of one link.
+#[derive(Debug)]
+struct Outage {
+    first: Instant,
+    last: Instant,
+    why: String,
+}
+
+/// What is wrong with the links.
+#[derive(Debug, Clone)]
+pub(crate) struct LinkHealth(Arc<States>);
+
+impl LinkHealth {
+    /// Why a link is down at this moment.
+    pub(crate) fn broken(&self) -> Option<String> {
+        self.0.all.lock().iter().find_map(|(peer, state)| match state {
+            LinkState::Up => None,
+            LinkState::Broken(why) => Some(format!("worker {} is unreachable: {why}", peer.worker)),
+        })
+    }
+
+    /// The links that stay down or keep breaking, with the latest cause.
+    pub(crate) fn failing(&self) -> BTreeMap<PeerId, String> {
+        let mut outages = self.0.outages.lock();
+        outages.retain(|_, it| it.last.elapsed() < RECOVERED_AFTER);
+        let long = outages.iter().filter(|(_, it)| it.last - it.first >= FAILING_AFTER);
+        long.map(|(peer, outage)| (peer.clone(), outage.why.clone())).collect()
+    }
 }
 
 impl States {
     fn set(&self, peer: &PeerId, state: LinkState) {
+        if let LinkState::Broken(why) = &state {
+            let (mut outages, now) = (self.outages.lock(), Instant::now());
+            let first = outages.get(peer).map_or(now, |outage| outage.first);
+            outages.insert(peer.clone(), Outage { first, last: now, why: why.clone() });
+        }
         self.all.lock().insert(peer.clone(), state);
         self.changed.notify_one();
     }
@@ -65,6 +108,7 @@ impl Peers {
         self.tasks.retain(|peer, (address, _)| stays(peer, address));
         let known: BTreeSet<PeerId> = self.tasks.keys().cloned().collect();
         self.states.all.lock().retain(|peer, _| known.contains(peer));
+        self.states.outages.lock().retain(|peer, _| known.contains(peer));
         for (peer, address) in wanted {
             if known.contains(&peer) {
                 continue;
@@ -79,6 +123,10 @@ impl Peers {
     /// How the link to a peer is doing. None: nobody knows yet.
     pub(crate) fn state(&self, peer: &PeerId) -> Option<LinkState> {
         self.states.all.lock().get(peer).cloned()
+    }
+
+    pub(crate) fn health(&self) -> LinkHealth {
+        LinkHealth(self.states.clone())
     }
 
     /// Waits until a link has another state.

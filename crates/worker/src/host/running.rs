@@ -8,33 +8,34 @@ use std::{
     time::Duration,
 };
 
-use quorate_client::{Client, OwnedPartition, flow_options::ProcessOptions};
-use quorate_core::PartitionId;
-use serde_json::Value;
-use tokio::{sync::watch, task::JoinSet, time::sleep};
+use futures::FutureExt as _;
+use quorate_client::{Client, OwnedPartition};
+use quorate_core::{PartitionId, SessionId};
+use tokio::sync::watch;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use super::throughput::Sample;
+use super::{WorkerLimits, throughput::Sample, undelivered::Undelivered};
 use crate::{
     components::Component,
     control_groups::ControlGroups,
-    failed::FailedMessages,
+    directory::{Placement, Setup},
+    failed::DeadLetterQueue,
     flow::{ProcessId, ProcessName, ProcessStats},
-    process::{Instance, InstanceOptions, ProcessContext, ProcessMaker, SavedState, Watchdog},
+    problems::{Problems, ProcessProblems},
+    process::{InstanceOptions, ProcessContext, Watchdog, supervise},
     shared_flow::SharedFlow,
     source::{self, SourceOptions},
+    store::{Fence, ProcessStore},
 };
-
-/// How soon it is tried again to read what a process has saved.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// What every process of a worker uses.
 #[derive(Debug, Clone)]
 pub(super) struct Surroundings {
     pub(super) client: Client,
+    pub(super) session: SessionId,
     pub(super) flow: SharedFlow,
-    pub(super) failed: Arc<FailedMessages>,
-    pub(super) attempts_max: u32,
+    pub(super) problems: Problems,
+    pub(super) limits: WorkerLimits,
     pub(super) watchdog: Watchdog,
     /// How long partitions stay the worker's after a sign of life.
     pub(super) session_ttl: Duration,
@@ -46,12 +47,83 @@ impl Surroundings {
     fn context(
         &self,
         name: ProcessName,
-        config: Value,
+        setup: &Setup,
         partition: watch::Receiver<OwnedPartition>,
-        tasks: TaskTracker,
     ) -> ProcessContext {
-        let (session_ttl, groups) = (self.session_ttl, self.groups.clone());
-        ProcessContext { name, config: Arc::new(config), partition, tasks, session_ttl, groups }
+        ProcessContext {
+            problems: self.problems.of_process(name.clone()),
+            name,
+            config: Arc::new(setup.config.clone()),
+            partition,
+            tasks: TaskTracker::new(),
+            session_ttl: self.session_ttl,
+            groups: self.groups.clone(),
+            message_bytes_max: self.limits.emitted_bytes_max(),
+        }
+    }
+
+    fn store(&self, context: &ProcessContext) -> ProcessStore {
+        let ProcessContext { name, problems, partition, .. } = context.clone();
+        ProcessStore {
+            client: self.client.clone(),
+            name,
+            problems,
+            fence: Fence::Partition(partition),
+        }
+    }
+
+    /// Runs the instances of a process, or its source.
+    fn spawn(
+        &self,
+        running: &Running,
+        kind: Component,
+        context: ProcessContext,
+        alive: watch::Sender<()>,
+    ) -> AbortOnDropHandle<()> {
+        let (store, flow, process) = (self.store(&context), self.flow.clone(), running.id);
+        let (placement, max) = (running.placement.subscribe(), self.limits.failed_messages_max);
+        let failed = Arc::new(DeadLetterQueue::new(store.clone(), placement.clone(), max));
+        let problems = context.problems.clone();
+        let undelivered =
+            Undelivered { flow: flow.clone(), process, failed: failed.clone(), problems };
+        let undelivered = undelivered.run(running.is_source);
+        let work = match kind {
+            Component::Process(maker) => supervise(InstanceOptions {
+                store,
+                flow,
+                process,
+                context,
+                placement,
+                number: 0,
+                maker,
+                state: None,
+                batches: Arc::default(),
+                failed,
+                busy_us: running.busy_us.clone(),
+                attempts_max: running.setup.attempts.unwrap_or(self.limits.attempts_max),
+                timeout: running.setup.timeout,
+                watchdog: self.watchdog.clone(),
+            })
+            .boxed(),
+            Component::Source(maker) => source::run(SourceOptions {
+                store,
+                session: self.session,
+                failed,
+                placement,
+                flow,
+                process,
+                context,
+                maker,
+                stop: running.stop.subscribe(),
+                held_us: running.held_us.clone(),
+            })
+            .boxed(),
+        };
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            let _undelivered = AbortOnDropHandle::new(tokio::spawn(undelivered));
+            work.await;
+            drop(alive);
+        }))
     }
 }
 
@@ -59,19 +131,21 @@ impl Surroundings {
 #[derive(Debug)]
 pub(super) struct Running {
     pub(super) id: ProcessId,
-    component: String,
-    options: ProcessOptions,
+    pub(super) setup: Setup,
+    pub(super) problems: ProcessProblems,
+    /// Since when it has messages for a receiver to which no edge is open.
+    pub(super) unreachable_since: Option<tokio::time::Instant>,
     partition: watch::Sender<OwnedPartition>,
-    instances: watch::Sender<usize>,
+    placement: watch::Sender<Placement>,
     /// True: a source is to hand in nothing more.
     stop: watch::Sender<bool>,
     pub(super) is_source: bool,
     /// Whether commands do its work.
     pub(super) is_command: bool,
-    task: AbortOnDropHandle<()>,
+    task: Option<AbortOnDropHandle<()>>,
     /// What must have ended before the process has: its commands.
     tasks: TaskTracker,
-    /// Closed when a source has ended.
+    /// Closed when its task has ended.
     pub(super) ended: watch::Receiver<()>,
     /// How long its instances were busy, in microseconds.
     busy_us: Arc<AtomicU64>,
@@ -87,78 +161,40 @@ impl Running {
         surroundings: &Surroundings,
         id: ProcessId,
         name: ProcessName,
-        (component, kind): (&str, &Component),
-        process_options: ProcessOptions,
+        (setup, kind): (Setup, &Component),
         partition: OwnedPartition,
-        instances: usize,
+        placement: Placement,
     ) -> Self {
-        let partition = watch::Sender::new(partition);
-        let (instances, stop) = (watch::Sender::new(instances), watch::Sender::new(false));
-        let (busy_us, held_us) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-        let ((alive, ended), tasks) = (watch::channel(()), TaskTracker::new());
-        let config = process_options.config.clone();
-        let context = surroundings.context(name, config, partition.subscribe(), tasks.clone());
-        let Surroundings { client, flow, failed, attempts_max, watchdog, .. } =
-            surroundings.clone();
-        let attempts_max = process_options.attempts.unwrap_or(attempts_max);
-        let task = match kind.clone() {
-            Component::Process(maker) => {
-                let options = InstanceOptions {
-                    client,
-                    flow,
-                    process: id,
-                    context,
-                    number: 0,
-                    maker: maker.clone(),
-                    state: None,
-                    failed,
-                    busy_us: busy_us.clone(),
-                    attempts_max,
-                    watchdog,
-                };
-                tokio::spawn(run_instances(options, maker, instances.subscribe()))
-            }
-            Component::Source(maker) => {
-                let stop = stop.subscribe();
-                let held_us = held_us.clone();
-                let options =
-                    SourceOptions { client, flow, process: id, context, maker, stop, held_us };
-                tokio::spawn(async move {
-                    source::run(options).await;
-                    drop(alive);
-                })
-            }
-        };
-        let is_source = matches!(kind, Component::Source(_));
-        let (component, task) = (component.to_owned(), AbortOnDropHandle::new(task));
-        Self {
+        let (partition, (alive, ended)) = (watch::Sender::new(partition), watch::channel(()));
+        let context = surroundings.context(name, &setup, partition.subscribe());
+        let mut running = Self {
             id,
-            component,
-            options: process_options,
+            setup,
+            problems: context.problems.clone(),
+            unreachable_since: None,
             partition,
-            instances,
-            stop,
-            is_source,
+            placement: watch::Sender::new(placement),
+            stop: watch::Sender::new(false),
+            is_source: matches!(kind, Component::Source(_)),
             is_command: matches!(kind, Component::Process(maker) if maker.is_command),
-            task,
-            tasks,
+            task: None,
+            tasks: context.tasks.clone(),
             ended,
-            busy_us,
-            held_us,
+            busy_us: Arc::default(),
+            held_us: Arc::default(),
             told_us: 0,
-        }
+        };
+        running.task = Some(surroundings.spawn(&running, kind.clone(), context, alive));
+        running
     }
 
-    /// Whether it is this component, configured like this.
-    pub(super) fn is(&self, component: &str, options: Option<&ProcessOptions>) -> bool {
-        let now = options.cloned().unwrap_or_default();
-        // To what load it is scaled does not concern it.
-        self.component == component
-            && (now.config, now.attempts) == (self.options.config.clone(), self.options.attempts)
+    /// Whether its task has ended without being asked to.
+    pub(super) fn has_crashed(&self) -> bool {
+        self.ended.has_changed().is_err() && !*self.stop.borrow()
     }
 
-    /// The process is in this partition, in this epoch, and has so many instances.
-    pub(super) fn update(&self, partition: &OwnedPartition, instances: usize) {
+    /// The process is in this partition, in this epoch, and placed like this.
+    pub(super) fn update(&self, partition: &OwnedPartition, placement: Placement) {
         self.partition.send_if_modified(|known| {
             let differs = (known.id(), known.epoch()) != (partition.id(), partition.epoch());
             if differs {
@@ -166,7 +202,7 @@ impl Running {
             }
             differs
         });
-        self.instances.send_if_modified(|known| std::mem::replace(known, instances) != instances);
+        self.placement.send_if_modified(|known| std::mem::replace(known, placement) != *known);
     }
 
     pub(super) fn partition(&self) -> PartitionId {
@@ -202,64 +238,18 @@ impl Running {
     }
 
     pub(super) fn instances(&self) -> usize {
-        *self.instances.borrow()
+        self.placement.borrow().instances
     }
 
     /// Ends the tasks, and waits until nothing of them runs.
     pub(super) async fn end(self) {
-        let Self { task, tasks, instances, is_source, .. } = self;
-        if is_source {
-            task.abort();
+        let Self { task, tasks, placement, .. } = self;
+        drop(placement);
+        if let Some(task) = task {
+            // How it ended does not matter.
+            let _ = task.await;
         }
-        // The others end without it.
-        drop(instances);
-        // How they ended does not matter.
-        let _ = task.await;
         tasks.close();
         tasks.wait().await;
-    }
-}
-
-/// Runs as many instances as there are to be.
-async fn run_instances(
-    mut options: InstanceOptions,
-    maker: ProcessMaker,
-    mut wanted: watch::Receiver<usize>,
-) {
-    while maker.keeps_state && options.state.is_none() {
-        match SavedState::load(&options.client, &options.context.name).await {
-            Ok(state) => options.state = Some(Arc::new(state)),
-            Err(error) => {
-                tracing::warn!(%error, process = %options.context.name.process, "cannot read what it has saved");
-                sleep(RETRY_AFTER).await;
-            }
-        }
-    }
-    let mut instances = JoinSet::new();
-    let mut running: Vec<bool> = Vec::new();
-    loop {
-        let count = *wanted.borrow_and_update();
-        running.resize(count.max(running.len()), false);
-        for (number, runs) in running.iter_mut().enumerate().take(count) {
-            if !std::mem::replace(runs, true) {
-                let instance = Instance::new(InstanceOptions { number, ..options.clone() });
-                instances.spawn(async move {
-                    instance.run().await;
-                    number
-                });
-            }
-        }
-        tokio::select! {
-            Some(ended) = instances.join_next() => match ended {
-                Ok(number) => running[number] = false,
-                Err(error) => {
-                    tracing::error!(%error, "an instance ended by itself; the process begins anew");
-                    return;
-                }
-            },
-            changed = wanted.changed() => if changed.is_err() {
-                return instances.shutdown().await;
-            },
-        }
     }
 }

@@ -1,8 +1,13 @@
 //! What processes do with messages, as their authors write it.
 
+mod batch_log;
+mod batches;
+mod handler;
 mod instance;
+mod ledger;
 mod output;
 mod state;
+mod supervisor;
 mod watchdog;
 
 use std::{fmt, future::Future, sync::Arc, time::Duration};
@@ -15,11 +20,21 @@ use tokio_util::task::TaskTracker;
 
 pub use self::output::{Output, Sent};
 pub(crate) use self::{
-    instance::{Instance, InstanceOptions, now_ms},
+    batch_log::BatchLog,
+    instance::{InstanceOptions, now_ms},
     state::SavedState,
+    supervisor::supervise,
     watchdog::Watchdog,
 };
-use crate::{control_groups::ControlGroups, flow::ProcessName, message::Message};
+use crate::{
+    control_groups::ControlGroups,
+    flow::ProcessName,
+    message::Message,
+    problems::{ProcessProblems, shortened},
+};
+
+/// The longest reason for a failure: it travels over links and into the dead-letter queue.
+const WHY_BYTES_MAX: usize = 16 << 10;
 
 /// What a process does with messages.
 ///
@@ -102,22 +117,26 @@ pub(crate) enum FailureKind {
 }
 
 impl Failure {
+    fn new(kind: FailureKind, why: &impl fmt::Display) -> Self {
+        Self { why: shortened(&why.to_string(), WHY_BYTES_MAX).into(), kind }
+    }
+
     /// The message can never be handled: it fails with this reason.
     #[must_use]
     pub fn refuse(why: impl fmt::Display) -> Self {
-        Self { why: why.to_string().into(), kind: FailureKind::Final }
+        Self::new(FailureKind::Final, &why)
     }
 
     /// It cannot be handled now: it is tried again, after a pause that grows. What comes after it waits.
     #[must_use]
     pub fn retry(why: impl fmt::Display) -> Self {
-        Self { why: why.to_string().into(), kind: FailureKind::Retry }
+        Self::new(FailureKind::Retry, &why)
     }
 
     /// The process broke on it: it is tried a few times ([`WorkerLimits::attempts_max`](crate::WorkerLimits)), and then fails.
     #[must_use]
     pub fn crash(why: impl fmt::Display) -> Self {
-        Self { why: why.to_string().into(), kind: FailureKind::Crash }
+        Self::new(FailureKind::Crash, &why)
     }
 }
 
@@ -174,6 +193,9 @@ pub(crate) struct ProcessContext {
     pub(crate) session_ttl: Duration,
     /// What limits its commands. None: nothing.
     pub(crate) groups: Option<Arc<ControlGroups>>,
+    /// The largest message that it may emit: key and data.
+    pub(crate) message_bytes_max: usize,
+    pub(crate) problems: ProcessProblems,
 }
 
 impl<P: Process> AnyProcess for P {
@@ -216,6 +238,10 @@ pub(crate) struct ProcessMaker {
     pub(crate) batch: Option<BatchOptions>,
     /// Whether others do the work: commands.
     pub(crate) is_command: bool,
+    /// Whether the component can see the ids of messages, and so may deduplicate by them.
+    pub(crate) sees_ids: bool,
+    /// Whether it loses the keys of messages without its author having asked for that.
+    pub(crate) drops_keys: bool,
     make: Arc<MakeProcess>,
 }
 
@@ -239,12 +265,19 @@ impl ProcessMaker {
         batch: Option<BatchOptions>,
         make: impl Fn(&ProcessContext) -> Box<dyn AnyProcess> + Send + Sync + 'static,
     ) -> Self {
-        Self { keeps_state, batch, is_command: false, make: Arc::new(make) }
+        Self {
+            keeps_state,
+            batch,
+            is_command: false,
+            sees_ids: true,
+            drops_keys: false,
+            make: Arc::new(make),
+        }
     }
 
     /// The same for commands.
     pub(crate) fn of_commands(self) -> Self {
-        Self { is_command: true, ..self }
+        Self { is_command: true, sees_ids: false, drops_keys: self.batch.is_some(), ..self }
     }
 
     pub(crate) fn make(&self, context: &ProcessContext) -> Box<dyn AnyProcess> {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, error::Error, str::FromStr, sync::Arc};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::Failure;
 use crate::{
@@ -32,6 +33,22 @@ pub struct Sent {
 pub(super) struct Outcome {
     pub(super) sent: Vec<Sent>,
     pub(super) answer: Option<Bytes>,
+}
+
+/// An output in the store: port, key and data.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct StoredOutput(String, Bytes, Bytes);
+
+impl From<&Sent> for StoredOutput {
+    fn from(sent: &Sent) -> Self {
+        Self(sent.port.to_string(), sent.key.clone(), sent.data.clone())
+    }
+}
+
+impl From<StoredOutput> for Sent {
+    fn from(StoredOutput(port, key, data): StoredOutput) -> Self {
+        Self { port: port.into(), key, data }
+    }
 }
 
 impl Sent {
@@ -80,17 +97,54 @@ impl Output {
         self.saved = Some(value.into());
     }
 
+    /// The size of the largest message or answer.
+    pub(super) fn largest(&self) -> usize {
+        let sent = self.sent.iter().map(|sent| sent.key.len() + sent.data.len());
+        sent.chain(self.answer.as_ref().map(Bytes::len)).max().unwrap_or(0)
+    }
+
     /// What leaves, and what is saved.
     pub(super) fn into_parts(self) -> (Outcome, Option<Bytes>) {
         (Outcome { sent: self.sent, answer: self.answer }, self.saved)
     }
 }
 
-/// Names and numbers what a process has sent for a message.
-pub(super) fn outgoing(process: &str, parent: &Message, sent: &[Sent]) -> Vec<Outgoing> {
+/// Gives ids to what a process has sent for a message, in the scheme of that message's id.
+///
+/// A stable id ignores the data of an output that is the only one with its port and key. Others are distinguished by their
+/// data, since they may come in another order next time.
+pub(super) fn outgoing(
+    process: &str,
+    role: &str,
+    parent: &Message,
+    sent: &[Sent],
+) -> Vec<Outgoing> {
+    if !parent.id.is_stable() {
+        return outgoing_by_content(process, parent, sent);
+    }
+    let mut is_shared = BTreeMap::new();
+    for one in sent.iter().filter(|_| sent.len() > 1) {
+        is_shared.entry((&one.port, &one.key)).and_modify(|it| *it = true).or_insert(false);
+    }
+    with_ids(role, parent, sent, |one| is_shared.get(&(&one.port, &one.key)) == Some(&true))
+}
+
+/// Gives ids that depend on the data of every output.
+pub(super) fn outgoing_by_content(process: &str, parent: &Message, sent: &[Sent]) -> Vec<Outgoing> {
+    with_ids(process, parent, sent, |_| true)
+}
+
+fn with_ids<'a>(
+    name: &str,
+    parent: &Message,
+    sent: &'a [Sent],
+    hashes_data: impl Fn(&'a Sent) -> bool,
+) -> Vec<Outgoing> {
     let mut repeats: BTreeMap<MessageId, u32> = BTreeMap::new();
-    let output = |Sent { port, key, data }: &Sent| {
-        let id = |repeats| MessageId::of_output(parent.id, process, port, key, data, repeats);
+    let output = |one: &'a Sent| {
+        let Sent { port, key, data } = one;
+        let hashed = if hashes_data(one) { &data[..] } else { &[] };
+        let id = |repeats| MessageId::of_output(parent.id, name, port, key, hashed, repeats);
         let first = id(0);
         // One message needs no count.
         let before = if sent.len() == 1 {
@@ -99,7 +153,8 @@ pub(super) fn outgoing(process: &str, parent: &Message, sent: &[Sent]) -> Vec<Ou
             *repeats.entry(first).and_modify(|it| *it += 1).or_insert(0)
         };
         let id = if before == 0 { first } else { id(before) };
-        let (key, data, hops) = (key.clone(), data.clone(), parent.hops + 1);
+        let id = if parent.id.is_stable() { id.into_stable() } else { id };
+        let (key, data, hops) = (key.clone(), data.clone(), parent.hops.saturating_add(1));
         let message = Message { id, key, data, origin: parent.origin, hops };
         Outgoing { port: port.clone(), message }
     };
@@ -113,7 +168,7 @@ mod tests {
     #[test]
     fn equal_outputs_are_told_apart_in_any_order() {
         let parent = Message {
-            id: MessageId(7),
+            id: MessageId(7).into_stable(),
             key: Bytes::new(),
             data: Bytes::new(),
             origin: crate::message::Origin::default(),
@@ -126,7 +181,7 @@ mod tests {
         let mut sent = output.into_parts().0.sent;
         let ids = |sent: &[Sent]| {
             let mut ids: Vec<_> =
-                outgoing("p", &parent, sent).into_iter().map(|it| it.message.id).collect();
+                outgoing("p", "p", &parent, sent).into_iter().map(|it| it.message.id).collect();
             ids.sort_unstable();
             ids.dedup();
             ids

@@ -1,113 +1,117 @@
 //! State that counts each message once.
 //!
-//! The store has the value of each key of a process and, for each message that is in one, its id with what came of it. Both
-//! are written in one transaction, which the partition's epoch guards. A message that comes again is not handled again: what
-//! came of it leaves again. An id can go when its source has stored a position after it.
+//! The store has the value of each key and, for each message that is counted in one, a deduplication mark with its
+//! outputs. Both are written in one fenced transaction. A redelivered message is not handled again: the outputs of its
+//! mark are resent.
 //!
-//! Keys in the store: `networks/NETWORK/state/PROCESS/KEY` has the value as it was saved, `networks/NETWORK/marks/PROCESS/ID`
-//! what came of a message.
+//! Keys: `networks/NETWORK/state/PROCESS/KEY` and `networks/NETWORK/marks/PROCESS/ID`.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    pin::pin,
-};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use futures::TryStreamExt as _;
 use parking_lot::Mutex;
-use quorate_client::{Client, Error, entries};
-use quorate_core::{
-    Record,
-    mutation::{Mutation, planted},
-};
+use quorate_client::Error;
+use quorate_core::mutation::{Mutation, planted};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::{
     Failure,
-    output::{Outcome, Sent},
+    ledger::Ledger,
+    now_ms,
+    output::{Outcome, StoredOutput},
 };
 use crate::{
-    flow::ProcessName,
     message::{Message, MessageId, Origin},
+    problems::ProblemKind,
+    store::{ProcessStore, decode, encode},
 };
 
-/// How long the id of a message is kept that a caller from outside the network handed in: it may come again for as long.
-const CALLER_MARK_MS: u64 = 600_000;
-/// The largest value, and the most that may come of a message that is in one: what an entry may have by default.
+/// The largest value and the largest mark: what an entry may have by default.
 const BYTES_MAX: usize = 1 << 20;
+/// The longest key that a cluster allows by default.
+const KEY_BYTES_DEFAULT: usize = 4 << 10;
 
-/// See the module. Shared by the instances of a process.
+/// See the module. Shared by the instances of a process; each key belongs to one of them.
 #[derive(Debug)]
 pub(crate) struct SavedState {
-    values_prefix: Vec<u8>,
-    marks_prefix: Vec<u8>,
+    values_prefix: String,
+    marks_prefix: String,
     saved: Mutex<Saved>,
 }
 
 #[derive(Debug, Default)]
 struct Saved {
     values: BTreeMap<Bytes, Bytes>,
-    /// What came of messages that are in values.
-    marks: BTreeMap<MessageId, Mark>,
-    /// The same messages by where they came from.
-    by_origin: BTreeMap<OriginKey, ()>,
-    /// Those of callers, oldest first.
-    of_callers: VecDeque<(u64, OriginKey)>,
-    /// Messages that never come again; the store does not know that yet.
-    over: VecDeque<MessageId>,
+    marks: Ledger<Counted>,
 }
 
-/// Source, number, message.
-type OriginKey = (u64, u64, MessageId);
+/// What is known of a message that is counted already.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Counted {
+    With(Outcome),
+    /// Its mark is corrupt. It is handled again for its outputs, and what it saves is discarded.
+    OutputsUnknown,
+}
 
-/// A message that is in a value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Mark {
     source: u64,
     number: u64,
-    /// When it was saved, in milliseconds since 1970.
+    /// When it was saved, in milliseconds since 1970. Workers of release 0.1 expire marks by it.
     at_ms: u64,
-    /// What was sent for it: port, key and data.
-    sent: Vec<(String, Vec<u8>, Vec<u8>)>,
-    answer: Option<Vec<u8>>,
+    sent: Vec<StoredOutput>,
+    answer: Option<Bytes>,
 }
 
-/// What is to be written for a message.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A change that is made in memory and is still to be committed.
+#[derive(Debug)]
 pub(super) struct Save {
-    pub(super) value_key: Bytes,
-    pub(super) value: Bytes,
-    pub(super) mark_key: Bytes,
-    pub(super) mark: Bytes,
+    id: MessageId,
+    key: Bytes,
+    value: Bytes,
+    previous: Option<Bytes>,
+    mark: Bytes,
+}
+
+impl Save {
+    pub(super) fn size(&self) -> usize {
+        self.key.len() + self.value.len() + self.mark.len()
+    }
 }
 
 impl SavedState {
     /// Reads what a process has saved.
-    ///
-    /// # Errors
-    /// When the cluster does not answer.
-    pub(crate) async fn load(client: &Client, name: &ProcessName) -> Result<Self, Error> {
-        let prefix = |what: &str| format!("networks/{}/{what}/{}/", name.network, name.process);
-        let state = Self::new(prefix("state").into_bytes(), prefix("marks").into_bytes());
-        let values = read_all(client, &state.values_prefix).await?;
-        let marks = read_all(client, &state.marks_prefix).await?;
-        {
-            let mut saved = state.saved.lock();
-            saved.values = values.into_iter().collect();
-            let mark = |(id, text): (Bytes, Bytes)| {
-                let id = u128::from_str_radix(std::str::from_utf8(&id).ok()?, 16).ok()?;
-                let mark = bincode::serde::decode_from_slice(&text, bincode::config::standard());
-                Some((MessageId(id), mark.ok()?.0))
-            };
-            // What cannot be read is no message that could come again.
-            let mut marks: Vec<(MessageId, Mark)> = marks.into_iter().filter_map(mark).collect();
-            marks.sort_by_key(|(_, mark)| mark.at_ms);
-            marks.into_iter().for_each(|(id, mark)| saved.add(id, mark));
+    pub(crate) async fn load(store: &ProcessStore) -> Self {
+        let (values, marks) = loop {
+            let (values, marks) = (store.list("state").await, store.list("marks").await);
+            // The last commit of a predecessor in the same epoch can land between the two reads.
+            if marks.entries.iter().all(|mark| mark.modified <= values.revision) {
+                break (values.entries, marks.entries);
+            }
+        };
+        let mut state = Self::new(store.key("state") + "/", store.key("marks") + "/");
+        let saved = state.saved.get_mut();
+        saved.values = values.into_iter().map(|entry| (entry.suffix, entry.value)).collect();
+        for entry in marks {
+            let (id, mark) = (MessageId::parse(&entry.suffix), read_mark(&entry.value));
+            if id.is_none() || mark.is_none() {
+                let key = format!("{}{}", state.marks_prefix, entry.suffix.escape_ascii());
+                store
+                    .problems
+                    .note(ProblemKind::Corrupt, format!("the deduplication mark {key} is corrupt"));
+            }
+            // Its origin is unknown, so it expires like a caller's.
+            let (origin, counted) =
+                mark.unwrap_or((Origin::of_retry(0, 1), Counted::OutputsUnknown));
+            if let Some(id) = id {
+                saved.marks.insert(id, origin, counted, Instant::now());
+            }
         }
-        Ok(state)
+        state
     }
 
-    fn new(values_prefix: Vec<u8>, marks_prefix: Vec<u8>) -> Self {
+    fn new(values_prefix: String, marks_prefix: String) -> Self {
         Self { values_prefix, marks_prefix, saved: Mutex::default() }
     }
 
@@ -116,24 +120,19 @@ impl SavedState {
         self.saved.lock().values.get(key).cloned()
     }
 
-    /// What came of a message that is in the value of its key. None: it is in none.
-    pub(super) fn outcome_of(&self, message: &Message) -> Option<Outcome> {
-        let mut saved = self.saved.lock();
-        saved.settle(message.origin);
-        if planted(Mutation::CountedTwice) {
-            return None;
-        }
-        let mark = saved.marks.get(&message.id)?;
-        let sent = |(port, key, data): &(String, Vec<u8>, Vec<u8>)| Sent {
-            port: port.as_str().into(),
-            key: Bytes::from(key.clone()),
-            data: Bytes::from(data.clone()),
-        };
-        let answer = mark.answer.clone().map(Bytes::from);
-        Some(Outcome { sent: mark.sent.iter().map(sent).collect(), answer })
+    /// Whether the cluster will refuse this key, unless its limit was raised.
+    pub(super) fn is_long(&self, key: &[u8]) -> bool {
+        self.values_prefix.len() + key.len() > KEY_BYTES_DEFAULT
     }
 
-    /// Puts a message into the value of its key. To be written before anything of it leaves.
+    /// None: the message is not counted yet.
+    pub(super) fn counted(&self, message: &Message) -> Option<Counted> {
+        let mut saved = self.saved.lock();
+        saved.marks.settle(message.origin);
+        saved.marks.get(message.id).filter(|_| !planted(Mutation::CountedTwice)).cloned()
+    }
+
+    /// Counts a message in the value of its key. To be committed before any of its outputs leaves.
     ///
     /// # Errors
     /// When it is too large to be written; nothing has changed then.
@@ -142,104 +141,80 @@ impl SavedState {
         message: &Message,
         value: Bytes,
         outcome: &Outcome,
-        now_ms: u64,
     ) -> Result<Save, Failure> {
-        let Message { id, key, origin, .. } = message;
-        let Outcome { sent, answer } = outcome;
-        let sent = sent.iter().map(|it| (it.port.to_string(), it.key.to_vec(), it.data.to_vec()));
-        let mark = Mark {
+        let Message { id, key, origin, .. } = message.clone();
+        let mark = encode(&Mark {
             source: origin.source,
             number: origin.number,
-            at_ms: now_ms,
-            sent: sent.collect(),
-            answer: answer.as_ref().map(|answer| answer.to_vec()),
-        };
-        let text = bincode::serde::encode_to_vec(&mark, bincode::config::standard())
-            .expect("numbers and texts can be encoded");
-        for (what, bytes) in [("its state", value.len()), ("what it sends", text.len())] {
+            at_ms: now_ms(),
+            sent: outcome.sent.iter().map(Into::into).collect(),
+            answer: outcome.answer.clone(),
+        });
+        for (what, bytes) in [("its state", value.len()), ("what it sends", mark.len())] {
             if bytes > BYTES_MAX {
                 let why = format!("{what} has {bytes} bytes; with state it is at most {BYTES_MAX}");
                 return Err(Failure::refuse(why));
             }
         }
         let mut saved = self.saved.lock();
-        saved.values.insert(key.clone(), value.clone());
-        saved.add(*id, mark);
-        saved.expire(now_ms);
-        Ok(Save {
-            value_key: [&self.values_prefix[..], key].concat().into(),
-            value,
-            mark_key: self.mark_key(*id),
-            mark: text.into(),
-        })
+        let previous = saved.values.insert(key.clone(), value.clone());
+        saved.marks.insert(id, origin, Counted::With(outcome.clone()), Instant::now());
+        Ok(Save { id, key, value, previous, mark })
     }
 
-    fn mark_key(&self, id: MessageId) -> Bytes {
-        [&self.marks_prefix[..], id.to_string().as_bytes()].concat().into()
+    /// Writes saves in one transaction, and deletes marks that are no longer needed.
+    ///
+    /// # Errors
+    /// When the cluster refuses them for good. They are rolled back in memory.
+    pub(super) async fn commit(&self, store: &ProcessStore, saves: &[Save]) -> Result<(), Error> {
+        // Faster than marks are made, and within the default limit of a transaction.
+        let forgotten = self.saved.lock().marks.take_forgotten(saves.len() + 16);
+        let values: BTreeMap<_, _> = saves.iter().map(|save| (&save.key, &save.value)).collect();
+        let mark_key = |id: MessageId| format!("{}{id}", self.marks_prefix);
+        let written = store.write("its state", |mut transaction| {
+            for (key, value) in &values {
+                let key = [self.values_prefix.as_bytes(), key].concat();
+                transaction = transaction.put(key, (*value).clone());
+            }
+            for save in saves {
+                transaction = transaction.put(mark_key(save.id), save.mark.clone());
+            }
+            forgotten.iter().fold(transaction, |it, (id, _)| it.delete(mark_key(*id)))
+        });
+        // Forgotten marks then stay in the store until the process next starts.
+        written.await.inspect_err(|_| self.roll_back(saves))
     }
 
-    /// The keys of marks that can be deleted, at most so many. They are not given again.
-    pub(super) fn take_over(&self, max: usize) -> Vec<Bytes> {
+    fn roll_back(&self, saves: &[Save]) {
         let mut saved = self.saved.lock();
-        let count = saved.over.len().min(max);
-        saved.over.drain(..count).map(|id| self.mark_key(id)).collect()
+        for Save { id, key, previous, .. } in saves.iter().rev() {
+            saved.marks.remove(*id);
+            match previous {
+                Some(previous) => saved.values.insert(key.clone(), previous.clone()),
+                None => saved.values.remove(key),
+            };
+        }
+    }
+
+    pub(crate) fn expire_callers(&self) {
+        self.saved.lock().marks.expire(Instant::now());
     }
 }
 
-impl Saved {
-    fn add(&mut self, id: MessageId, mark: Mark) {
-        let at = (mark.source, mark.number, id);
-        self.by_origin.insert(at, ());
-        if Origin::is_of_caller(mark.source) {
-            self.of_callers.push_back((mark.at_ms, at));
-        }
-        self.marks.insert(id, mark);
-    }
-
-    /// Everything up to a number of a source is finished, and never comes again.
-    fn settle(&mut self, Origin { source, settled, .. }: Origin) {
-        let (first, last) = (MessageId(0), MessageId(u128::MAX));
-        while let Some((at, ())) =
-            self.by_origin.range((source, 0, first)..=(source, settled, last)).next()
-        {
-            self.forget(*at);
-        }
-    }
-
-    /// What callers handed in long ago comes no more: they are gone.
-    fn expire(&mut self, now_ms: u64) {
-        while let Some((at_ms, at)) = self.of_callers.front().copied()
-            && at_ms.saturating_add(CALLER_MARK_MS) < now_ms
-        {
-            self.of_callers.pop_front();
-            self.forget(at);
-        }
-    }
-
-    fn forget(&mut self, at: OriginKey) {
-        self.by_origin.remove(&at);
-        if self.marks.remove(&at.2).is_some() {
-            self.over.push_back(at.2);
-        }
-    }
-}
-
-/// All entries below a prefix, by what follows it.
-async fn read_all(client: &Client, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, Error> {
-    let mut pages = pin!(client.range(entries(Bytes::copy_from_slice(prefix))).pages());
-    let mut found = Vec::new();
-    while let Some(page) = pages.try_next().await? {
-        found.extend(page.value.records.into_iter().filter_map(|(key, record)| {
-            let Record::Entry(entry) = &record.value else { return None };
-            Some((key.bytes.slice(prefix.len()..), entry.value.clone()))
-        }));
-    }
-    Ok(found)
+fn read_mark(bytes: &[u8]) -> Option<(Origin, Counted)> {
+    let Mark { source, number, sent, answer, .. } = decode(bytes)?;
+    let outcome = Outcome { sent: sent.into_iter().map(Into::into).collect(), answer };
+    Some((Origin { source, number, settled: 0 }, Counted::With(outcome)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::process::Sent;
+
+    fn state() -> SavedState {
+        SavedState::new("v/".into(), "m/".into())
+    }
 
     fn message(id: u128, number: u64, settled: u64) -> Message {
         let origin = Origin { source: 1, number, settled };
@@ -248,15 +223,15 @@ mod tests {
 
     #[test]
     fn a_message_is_in_the_value_once_and_its_id_goes_with_the_position() {
-        let state = SavedState::new(b"v/".to_vec(), b"m/".to_vec());
-        let first = message(1, 1, 0);
-        assert_eq!((state.outcome_of(&first), state.value(&"k".into())), (None, None));
+        let (state, first) = (state(), message(1, 1, 0));
+        assert_eq!((state.counted(&first), state.value(&"k".into())), (None, None));
         let sent = vec![Sent { port: "out".into(), key: "k2".into(), data: "d".into() }];
         let outcome = Outcome { sent, answer: Some("a".into()) };
-        let save = state.save(&first, "1".into(), &outcome, 0).unwrap();
-        let id = "m/00000000000000000000000000000001";
-        assert_eq!((&save.value_key[..], &save.mark_key[..]), (&b"v/k"[..], id.as_bytes()));
-        let is_known = || state.outcome_of(&first).as_ref() == Some(&outcome);
+        let save = state.save(&first, "1".into(), &outcome).unwrap();
+        let counted = Counted::With(outcome);
+        assert!(save.mark.ends_with(b"\x01\x03out\x02k2\x01d\x01\x01a"), "the released format");
+        assert_eq!(read_mark(&save.mark), Some((first.origin, counted.clone())));
+        let is_known = || state.counted(&first).as_ref() == Some(&counted);
         assert!(is_known());
         #[cfg(feature = "mutations")]
         {
@@ -266,38 +241,27 @@ mod tests {
             assert!(is_found, "the planted fault is found by the line before it");
         }
         assert_eq!(state.value(&"k".into()), Some("1".into()));
-        assert_eq!(state.take_over(9), [""; 0]);
-        // Nothing up to 1 comes again.
-        let second = message(2, 2, 1);
-        assert_eq!(state.outcome_of(&second), None);
-        assert_eq!(state.take_over(9), [id]);
-        state.save(&second, "2".into(), &Outcome::default(), 0).unwrap();
-        assert_eq!(state.outcome_of(&first), None);
-        assert_eq!(state.outcome_of(&second), Some(Outcome::default()));
-    }
-
-    #[test]
-    fn callers_are_gone_some_day() {
-        let state = SavedState::new(b"v/".to_vec(), b"m/".to_vec());
-        let of = |number| Message {
-            id: MessageId(number),
-            origin: Origin::of_caller(u64::try_from(number).unwrap(), 1, 0),
-            ..message(number, 1, 0)
-        };
-        state.save(&of(1), "1".into(), &Outcome::default(), 0).unwrap();
-        state.save(&of(2), "2".into(), &Outcome::default(), CALLER_MARK_MS).unwrap();
-        assert_eq!(state.take_over(9).len(), 0);
-        state.save(&of(3), "3".into(), &Outcome::default(), CALLER_MARK_MS + 1).unwrap();
-        assert_eq!(state.take_over(9).len(), 1);
-        assert!(state.outcome_of(&of(1)).is_none() && state.outcome_of(&of(2)).is_some());
+        assert_eq!(state.counted(&message(2, 2, 1)), None);
+        assert_eq!(state.counted(&first), None, "it is settled");
     }
 
     #[test]
     fn what_cannot_be_written_changes_nothing() {
-        let state = SavedState::new(b"v/".to_vec(), b"m/".to_vec());
-        let large = Bytes::from(vec![0; BYTES_MAX + 1]);
-        let refused = state.save(&message(1, 1, 0), large, &Outcome::default(), 0).unwrap_err();
+        let state = state();
+        let save = |id, value: Bytes| state.save(&message(id, 1, 0), value, &Outcome::default());
+        let refused = save(1, vec![0; BYTES_MAX + 1].into()).unwrap_err();
         assert!(refused.to_string().contains("its state has 1048577 bytes"), "{refused}");
-        assert_eq!(state.value(&"k".into()), None);
+        state.roll_back(&[save(2, "1".into()).unwrap(), save(3, "2".into()).unwrap()]);
+        assert_eq!((state.value(&"k".into()), state.counted(&message(2, 1, 0))), (None, None));
+    }
+
+    #[test]
+    fn an_absurd_length_anywhere_in_a_mark_allocates_nothing() {
+        let mark = b"\x01\x01\x01\x01\x03out\x01k\x01d\x01\x01a";
+        assert!(read_mark(mark).is_some());
+        for at in [3, 4, 8, 10, 13] {
+            let corrupt = [&mark[..at], &[253], &(1_u64 << 60).to_le_bytes()].concat();
+            assert_eq!(read_mark(&corrupt), None, "at {at}");
+        }
     }
 }

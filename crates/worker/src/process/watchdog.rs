@@ -30,7 +30,7 @@ pub(crate) struct Watchdog(Arc<Mutex<Vec<Weak<Watched>>>>);
 pub(crate) struct Watched {
     name: ProcessName,
     may_act: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Odd while it handles messages; grows with each turn.
+    /// Odd while it is polled; grows with each turn.
     turns: AtomicU64,
     /// Since when it has been seen in a turn in which it may not act.
     late: Mutex<Option<(u64, Instant)>>,
@@ -42,20 +42,29 @@ impl fmt::Debug for Watched {
     }
 }
 
-/// An instance handles messages until this is dropped.
-pub(crate) struct Turn(Arc<Watched>);
+/// An instance occupies its thread until this is dropped.
+struct Turn<'a>(&'a Watched);
 
-impl Drop for Turn {
+impl Drop for Turn<'_> {
     fn drop(&mut self) {
         self.0.turns.fetch_add(1, Ordering::AcqRel);
     }
 }
 
 impl Watched {
-    /// Begins to handle messages.
-    pub(crate) fn begin(self: &Arc<Self>) -> Turn {
+    /// Watches each poll of an instance. One that waits is no danger: it can be cancelled.
+    pub(crate) async fn over(&self, instance: impl Future<Output = ()>) {
+        let mut instance = std::pin::pin!(instance);
+        std::future::poll_fn(|context| {
+            let _turn = self.begin();
+            instance.as_mut().poll(context)
+        })
+        .await;
+    }
+
+    fn begin(&self) -> Turn<'_> {
         self.turns.fetch_add(1, Ordering::AcqRel);
-        Turn(self.clone())
+        Turn(self)
     }
 
     /// Whether it has gone on for too long.

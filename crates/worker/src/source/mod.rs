@@ -3,19 +3,27 @@
 //! A source tells with each message a position from which it can go on after it. The position of the last message up to which
 //! everything is finished is stored; whoever runs the source next begins there. So a source hands in a message again that was
 //! not finished when its worker was lost, and forgets none.
-//!
-//! Key in the store: `networks/NETWORK/position/PROCESS`, with `NUMBER TAKEOVERS POSITION`.
 
 mod position;
 mod run;
+mod spill;
 
-use std::{fmt, future::Future, sync::Arc};
+use std::{
+    fmt,
+    future::Future,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
+use tokio::sync::oneshot;
 
 pub(crate) use self::run::{SourceOptions, run};
-use crate::process::{Failure, ProcessContext};
+use crate::{
+    message::Cause,
+    process::{Failure, ProcessContext},
+};
 
 /// Where messages come from.
 ///
@@ -81,21 +89,70 @@ impl Record {
     pub fn port(self, port: &str) -> Self {
         Self { port: Some(port.into()), ..self }
     }
+
+    fn size(&self) -> usize {
+        self.key.len() + self.data.len()
+    }
+}
+
+/// What a source yields. A `detail` is stored with the position, where workers of release 0.1 do not look.
+#[derive(Debug)]
+pub(crate) enum Item {
+    /// `receipt` gets the result when the message is finished.
+    Message { record: Record, detail: Bytes, receipt: Option<oneshot::Sender<Option<Cause>>> },
+    /// Input that cannot be a message. Its beginning goes to the dead-letter queue, and the position moves past it.
+    Rejected { record: Record, detail: Bytes, why: String },
+    /// Waits until everything in flight is finished, and stores a position before later messages depend on it.
+    Commit { position: Bytes, detail: Bytes },
+    /// The same, and later messages get fresh ids: they may differ from what an earlier run read after the stored position.
+    Restart { position: Bytes, detail: Bytes },
+}
+
+impl Item {
+    /// Whether neither the source nor its sender could repeat it.
+    fn is_only_copy(&self) -> bool {
+        matches!(self, Self::Message { record, receipt: None, .. } if record.position.is_empty())
+    }
+}
+
+impl From<Record> for Item {
+    fn from(record: Record) -> Self {
+        Self::Message { record, detail: Bytes::new(), receipt: None }
+    }
+}
+
+/// Where a source resumes.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Resume {
+    pub(crate) position: Option<Bytes>,
+    /// Empty if unknown.
+    pub(crate) detail: Bytes,
 }
 
 /// A source of any type.
 pub(crate) trait AnySource: Send {
-    fn next(&mut self) -> BoxFuture<'_, Result<Option<Record>, Failure>>;
-}
+    /// Cancel safe.
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Item>, Failure>>;
 
-impl<S: Source> AnySource for S {
-    fn next(&mut self) -> BoxFuture<'_, Result<Option<Record>, Failure>> {
-        Source::next(self).boxed()
+    /// Stops accepting input. True: `next` yields what was accepted, and then None.
+    fn close(&mut self) -> bool {
+        false
     }
 }
 
+impl<S: Source> AnySource for S {
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Item>, Failure>> {
+        let next = AssertUnwindSafe(Source::next(self)).catch_unwind();
+        next.map(|next| Ok(next.map_err(|_| panicked())??.map(Item::from))).boxed()
+    }
+}
+
+fn panicked() -> Failure {
+    Failure::refuse("the source panicked")
+}
+
 type OpenSource =
-    dyn Fn(&ProcessContext, Option<&[u8]>) -> Result<Box<dyn AnySource>, Failure> + Send + Sync;
+    dyn Fn(&ProcessContext, &Resume) -> Result<Box<dyn AnySource>, Failure> + Send + Sync;
 
 /// Opens a component that is a source.
 #[derive(Clone)]
@@ -105,15 +162,26 @@ impl SourceMaker {
     pub(crate) fn new<S: Source>(
         open: impl Fn(&ProcessContext, Option<&[u8]>) -> Result<S, Failure> + Send + Sync + 'static,
     ) -> Self {
-        Self(Arc::new(move |context, position| Ok(Box::new(open(context, position)?))))
+        Self::of_items(move |context, resume| {
+            Ok(Box::new(open(context, resume.position.as_deref())?))
+        })
+    }
+
+    pub(crate) fn of_items(
+        open: impl Fn(&ProcessContext, &Resume) -> Result<Box<dyn AnySource>, Failure>
+        + Send
+        + Sync
+        + 'static,
+    ) -> Self {
+        Self(Arc::new(open))
     }
 
     fn open(
         &self,
         context: &ProcessContext,
-        position: Option<&[u8]>,
+        resume: &Resume,
     ) -> Result<Box<dyn AnySource>, Failure> {
-        (self.0)(context, position)
+        catch_unwind(AssertUnwindSafe(|| (self.0)(context, resume))).map_err(|_| panicked())?
     }
 }
 

@@ -1,63 +1,79 @@
-//! How far a source is, as it is stored.
+//! A source's offset, as it is stored.
+//!
+//! `networks/NETWORK/position/PROCESS` holds `NUMBER TAKEOVERS POSITION`, as release 0.1 reads and writes it.
+//! `networks/NETWORK/source/PROCESS` holds `NUMBER SALT DETAIL`, and is valid only while the two numbers are equal: else a
+//! worker of 0.1 has moved the position, with its own ids.
 
 use bytes::Bytes;
-use quorate_client::{Client, Error, OwnedPartition};
-use quorate_core::Record;
+use quorate_client::TransactionBuilder;
 
-use crate::flow::ProcessName;
+use crate::store::ProcessStore;
+
+/// More than a source can have in flight.
+const NUMBER_GAP: u64 = 1 << 32;
 
 /// How far a source is.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct StoredPosition {
-    /// How many messages it has handed in up to there.
+    /// How many messages it has submitted up to there.
     pub(super) number: u64,
     /// How often somebody took it over since it moved last.
     pub(super) takeovers: u64,
-    /// What the source says of it. None: it has handed in nothing.
+    /// What the source says of it. None: it has submitted nothing.
     pub(super) position: Option<Bytes>,
+    /// The salt of stable ids. 0: the ids are those of release 0.1.
+    pub(super) salt: u64,
+    pub(super) detail: Bytes,
 }
 
 impl StoredPosition {
-    pub(super) async fn read(client: &Client, name: &ProcessName) -> Result<Self, Error> {
-        let found = client.get(key(name)).await?.value;
-        Ok(match found.as_ref().map(|record| &record.value) {
-            Some(Record::Entry(entry)) => Self::parse(&entry.value).unwrap_or_default(),
-            _ => Self::default(),
-        })
+    /// None: the source has never run, or was reset.
+    ///
+    /// # Errors
+    /// When the entry is corrupt. Starting over would count everything twice.
+    pub(super) async fn read(store: &ProcessStore) -> Result<Option<Self>, String> {
+        let Some(text) = store.get("position").await else { return Ok(None) };
+        let (number, takeovers, position) = parse(&text).ok_or_else(|| {
+            format!(
+                "its offset {} is corrupt; correct it, or delete it to start over",
+                store.key("position")
+            )
+        })?;
+        let side = store.get("source").await.and_then(|text| parse(&text));
+        let (_, salt, detail) = side.filter(|side| side.0 == number).unwrap_or_default();
+        Ok(Some(Self { number, takeovers, position, salt, detail: detail.unwrap_or_default() }))
     }
 
-    /// Stores it, if the partition is still owned in this epoch.
-    pub(super) async fn write(
-        &self,
-        client: &Client,
-        name: &ProcessName,
-        partition: &OwnedPartition,
-    ) -> Result<(), Error> {
-        let transaction = client.transaction();
-        let guarded = transaction.guard_partition(partition.id().clone(), partition.epoch());
-        guarded.put(key(name), self.text()).commit().await.map(|_| ())
+    pub(super) fn put(&self, store: &ProcessStore, to: TransactionBuilder) -> TransactionBuilder {
+        let Self { number, takeovers, position, salt, detail } = self;
+        to.put(store.key("position"), text(*number, *takeovers, position.as_ref()))
+            .put(store.key("source"), text(*number, *salt, Some(detail)))
     }
 
-    fn text(&self) -> Vec<u8> {
-        let Self { number, takeovers, position } = self;
-        let mut text = format!("{number} {takeovers}").into_bytes();
-        if let Some(position) = position {
-            text.push(b' ');
-            text.extend_from_slice(position);
+    /// Makes sure that later messages get ids which no earlier one had.
+    pub(super) fn renew_ids(&mut self, stable: bool) {
+        if stable {
+            self.salt = rand::random::<u64>().max(1);
+        } else {
+            (self.salt, self.number) = (0, self.number + NUMBER_GAP);
         }
-        text
-    }
-
-    fn parse(text: &[u8]) -> Option<Self> {
-        let mut parts = text.splitn(3, |byte| *byte == b' ');
-        let mut number = || std::str::from_utf8(parts.next()?).ok()?.parse().ok();
-        let (number, takeovers) = (number()?, number()?);
-        Some(Self { number, takeovers, position: parts.next().map(Bytes::copy_from_slice) })
     }
 }
 
-fn key(name: &ProcessName) -> String {
-    format!("networks/{}/position/{}", name.network, name.process)
+fn text(first: u64, second: u64, rest: Option<&Bytes>) -> Vec<u8> {
+    let mut text = format!("{first} {second}").into_bytes();
+    if let Some(rest) = rest {
+        text.push(b' ');
+        text.extend_from_slice(rest);
+    }
+    text
+}
+
+fn parse(text: &[u8]) -> Option<(u64, u64, Option<Bytes>)> {
+    let mut parts = text.splitn(3, |byte| *byte == b' ');
+    let mut number = || std::str::from_utf8(parts.next()?).ok()?.parse().ok();
+    let (first, second) = (number()?, number()?);
+    (first < u64::MAX / 2).then(|| (first, second, parts.next().map(Bytes::copy_from_slice)))
 }
 
 #[cfg(test)]
@@ -67,11 +83,10 @@ mod tests {
     #[test]
     fn a_position_is_read_as_it_was_written() {
         for position in [None, Some(Bytes::new()), Some(Bytes::from("a b c"))] {
-            let stored = StoredPosition { number: 12, takeovers: 3, position };
-            assert_eq!(StoredPosition::parse(&stored.text()), Some(stored));
+            assert_eq!(parse(&text(12, 3, position.as_ref())), Some((12, 3, position)));
         }
-        for text in ["", "12", "a 1", "1 b"] {
-            assert_eq!(StoredPosition::parse(text.as_bytes()), None, "{text}");
+        for text in ["", "12", "a 1", "1 b", "18446744073709551615 0"] {
+            assert_eq!(parse(text.as_bytes()), None, "{text}");
         }
     }
 }

@@ -12,19 +12,26 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_client::Client;
+use quorate_core::SessionId;
 use tokio::{
-    sync::watch,
-    time::{Instant, sleep, sleep_until},
+    sync::{oneshot, watch},
+    time::{Instant, sleep_until, timeout},
 };
 
-use super::{AnySource, Record, SourceMaker, position::StoredPosition};
+use super::{
+    AnySource, Item, Record, Resume, SourceMaker, position::StoredPosition, spill::Spilled,
+};
 use crate::{
-    directory::PORT,
+    backoff::Backoff,
+    directory::{PORT, Placement},
+    failed::{DeadLetterQueue, Letter},
     flow::{DoneNumbers, Outgoing, ProcessId, ProcessName, RootEvent},
-    message::{Message, MessageId, Origin},
+    identity::all_workers_are_current,
+    message::{Cause, Message, MessageId, Origin},
+    problems::ProblemKind,
     process::{Failure, FailureKind, ProcessContext},
     shared_flow::SharedFlow,
+    store::{Fence, ProcessStore},
 };
 
 /// How often a position is stored at most.
@@ -32,14 +39,22 @@ const STORE_EVERY: Duration = Duration::from_millis(200);
 /// From how many takeovers in a row on messages are handed in one at a time, until the position moves: one message must not
 /// end worker after worker.
 const TAKEOVERS_MAX: u64 = 2;
-/// The first pause before the source is asked again, and the longest.
-const RETRY_MIN: Duration = Duration::from_millis(100);
+/// The longest pause before a failing source is asked again.
 const RETRY_MAX: Duration = Duration::from_secs(10);
+/// When a source is stopped: how long it may take to give up what it has accepted, and how long storing that may take.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
+const SPILL_MAX: Duration = Duration::from_secs(5);
+/// How much of an oversized record is kept as a dead letter.
+const EXCERPT_BYTES: usize = 1 << 10;
 
 /// What a source needs.
 #[derive(Debug, Clone)]
 pub(crate) struct SourceOptions {
-    pub(crate) client: Client,
+    pub(crate) store: ProcessStore,
+    pub(crate) session: SessionId,
+    pub(crate) failed: Arc<DeadLetterQueue>,
+    /// Its sender is dropped when the process is over.
+    pub(crate) placement: watch::Receiver<Placement>,
     pub(crate) flow: SharedFlow,
     pub(crate) process: ProcessId,
     pub(crate) context: ProcessContext,
@@ -80,176 +95,344 @@ async fn counted<T>(waiting: impl Future<Output = T>, held_us: &AtomicU64) -> T 
 
 struct Running {
     options: SourceOptions,
+    /// [`Origin::source`] of its messages.
+    origin: u64,
     stored: StoredPosition,
+    /// The salt for records without a position, which no other run replays, and whether their ids are stable ones.
+    run_salt: (u64, bool),
+    spilled: Spilled,
+    /// How many of this run's first messages are spilled ones.
+    replayed: u64,
+    source: Option<Box<dyn AnySource>>,
+    /// Whether the source has more to give after it was closed. None: it is not closed.
+    drains: Option<bool>,
+    /// What waits for capacity.
+    ready: Option<Item>,
     /// Which messages of this run are finished, by their numbers in it.
     done: DoneNumbers,
     /// Up to which of them the store knows.
     written: u64,
-    /// The positions of all after that.
-    positions: VecDeque<Bytes>,
+    /// All after that.
+    submitted: VecDeque<Submitted>,
     write_at: Instant,
+}
+
+#[derive(Default)]
+struct Submitted {
+    position: Bytes,
+    detail: Bytes,
+    receipt: Option<oneshot::Sender<Option<Cause>>>,
+    /// The only copy of a message that is neither finished nor replayable.
+    copy: Option<Box<(MessageId, Record)>>,
 }
 
 /// Runs a source until its process is over, or it is stopped and has finished.
 pub(crate) async fn run(options: SourceOptions) {
-    let Some(stored) = take_over(&options).await else { return };
+    let mut placement = options.placement.clone();
+    let ProcessName { network, process } = &options.context.name;
     let mut running = Running {
+        origin: Origin::of_source(network.as_str(), process.as_str(), 0, 0).source,
         options,
-        stored,
+        stored: StoredPosition::default(),
+        run_salt: (rand::random(), false),
+        spilled: Spilled::default(),
+        replayed: 0,
+        source: None,
+        drains: None,
+        ready: None,
         done: DoneNumbers::default(),
         written: 0,
-        positions: VecDeque::new(),
+        submitted: VecDeque::new(),
         write_at: Instant::now(),
     };
-    let mut pause = RETRY_MIN;
-    loop {
-        let position = running.stored.position.clone();
-        let failure =
-            match running.options.maker.open(&running.options.context, position.as_deref()) {
-                Ok(source) => match running.hand_in(source).await {
-                    Ok(()) => return,
-                    Err(failure) => failure,
-                },
-                Err(failure) => failure,
-            };
-        let ProcessName { network, process } = &running.options.context.name;
-        tracing::warn!(%network, %process, why = %failure.why, "opens a source again");
-        running.settle().await;
-        if *running.options.stop.borrow() {
-            return;
-        }
-        sleep(pause).await;
-        pause = (pause * 2).min(RETRY_MAX);
+    tokio::select! {
+        () = running.run() => {}
+        () = async { while placement.changed().await.is_ok() {} } => {}
     }
-}
-
-/// Reads the position and counts that somebody took the source over.
-async fn take_over(options: &SourceOptions) -> Option<StoredPosition> {
-    loop {
-        let partition = options.context.partition.borrow().clone();
-        let result = async {
-            let mut stored = StoredPosition::read(&options.client, &options.context.name).await?;
-            stored.takeovers += 1;
-            stored.write(&options.client, &options.context.name, &partition).await?;
-            Ok::<_, quorate_client::Error>(stored)
-        };
-        match result.await {
-            Ok(stored) => return Some(stored),
-            Err(error) if *options.stop.borrow() => {
-                tracing::debug!(%error, "a source ends before it began");
-                return None;
-            }
-            Err(error) => {
-                tracing::warn!(%error, process = %options.context.name.process, "cannot read how far a source is");
-                sleep(RETRY_MIN).await;
-            }
-        }
-    }
+    running.spill().await;
 }
 
 impl Running {
-    /// Hands in messages until the source ends or fails.
-    async fn hand_in(&mut self, mut source: Box<dyn AnySource>) -> Result<(), Failure> {
-        let SourceOptions { flow, process, mut stop, held_us, .. } = self.options.clone();
-        let never = AtomicU64::new(0);
-        let (mut ready, mut has_ended, mut pause) = (None, false, RETRY_MIN);
+    async fn run(&mut self) {
+        self.take_over().await;
+        let (mut backoff, mut stop) = (Backoff::up_to(RETRY_MAX), self.options.stop.clone());
+        loop {
+            let opened_at = Instant::now();
+            let Err(failure) = self.pump().await else { return };
+            self.source = None;
+            self.options
+                .context
+                .problems
+                .note(ProblemKind::Source, format!("reopening the source: {failure}"));
+            if opened_at.elapsed() > RETRY_MAX {
+                backoff.reset();
+            }
+            self.settle().await;
+            if timeout(backoff.next_delay(), stop.wait_for(|stop| *stop)).await.is_ok() {
+                return;
+            }
+        }
+    }
+
+    /// Reads the position, counts the takeover, and replays what the last run has spilled.
+    async fn take_over(&mut self) {
+        let (store, mut backoff) = (self.options.store.clone(), Backoff::up_to(RETRY_MAX));
+        let found = loop {
+            match StoredPosition::read(&store).await {
+                Ok(found) => break found,
+                Err(why) => store.problems.note(ProblemKind::Source, why),
+            }
+            backoff.wait().await;
+        };
+        self.run_salt.1 = uses_stable_ids(&store).await;
+        let mut stored = found.clone().unwrap_or_default();
+        if found.is_none() && self.run_salt.1 {
+            stored.renew_ids(true);
+        }
+        stored.takeovers = stored.takeovers.saturating_add(1);
+        self.write(stored).await;
+        let (spilled, messages) = Spilled::load(&store).await;
+        (self.spilled, self.replayed) = (spilled, messages.len() as u64);
+        for (id, record) in messages {
+            let position = self.stored.position.clone().unwrap_or_default();
+            let outgoing = self.outgoing(id, record);
+            self.submit(vec![outgoing], Submitted { position, ..Submitted::default() });
+        }
+    }
+
+    /// Opens the source and submits its messages until it is stopped or fails for good.
+    async fn pump(&mut self) -> Result<(), Failure> {
+        let SourceOptions { flow, process, mut stop, held_us, maker, context, .. } =
+            self.options.clone();
+        let StoredPosition { position, detail, .. } = self.stored.clone();
+        self.source = Some(maker.open(&context, &Resume { position, detail })?);
+        let (never, mut backoff) = (AtomicU64::new(0), Backoff::up_to(RETRY_MAX));
+        let (mut has_ended, mut retry_at) = (false, None);
         loop {
             let is_stopped = *stop.borrow();
+            if is_stopped && !self.close() {
+                has_ended = true;
+                self.ready.take_if(|item| !item.is_only_copy());
+            }
             let is_idle = self.done.low() == self.sent();
-            let one_by_one = self.stored.takeovers > TAKEOVERS_MAX && !is_idle;
-            let wants_room = ready.is_some() && !is_stopped && !one_by_one;
-            if is_stopped && is_idle {
+            if is_stopped && has_ended && is_idle && self.ready.is_none() {
                 self.store().await;
                 return Ok(());
             }
+            let one_by_one = self.stored.takeovers > TAKEOVERS_MAX && !is_idle;
+            let wants_room = self.ready.as_ref().is_some_and(|it| !one_by_one || it.is_only_copy());
+            let wants_next = self.ready.is_none() && !has_ended && retry_at.is_none();
+            let can_store = self.can_store();
+            let source = self.source.as_mut().expect("it was opened above");
             tokio::select! {
                 // In this order, so that a source that always has a message asks for room once for each.
                 biased;
-                () = sleep_until(self.write_at), if self.written < self.done.low() => self.store().await,
-                record = source.next(), if ready.is_none() && !is_stopped && !has_ended => match record {
-                    Ok(record) => {
-                        (has_ended, ready, pause) = (record.is_none(), record, RETRY_MIN);
+                () = sleep_until(self.write_at), if can_store => self.store().await,
+                item = async { source.next().await }, if wants_next => match item {
+                    Ok(item) => {
+                        (has_ended, self.ready) = (item.is_none(), item);
+                        backoff.reset();
                     }
                     Err(failure) if failure.kind == FailureKind::Final => return Err(failure),
                     Err(failure) => {
-                        tracing::warn!(process = %self.options.context.name.process, why = %failure.why, "a source has nothing now");
-                        sleep(pause).await;
-                        pause = (pause * 2).min(RETRY_MAX);
+                        context.problems.note(ProblemKind::Source, format!("the source fails: {failure}"));
+                        retry_at = Some(Instant::now() + backoff.next_delay());
                     }
                 },
                 news = counted(flow.root(process, wants_room), if wants_room { &held_us } else { &never }) => {
                     let Some(news) = news else { return Ok(()) };
                     self.take_in(news.events);
-                    if news.has_room
-                        && wants_room
-                        && let Some(record) = ready.take()
-                    {
-                        self.send(record);
+                    if let Some(item) = self.ready.take_if(|_| news.has_room && wants_room) {
+                        self.take(item).await;
                     }
                 }
+                () = async { sleep_until(retry_at.unwrap_or_else(Instant::now)).await }, if retry_at.is_some() => retry_at = None,
                 Ok(()) = stop.changed() => {}
             }
         }
     }
 
-    fn send(&mut self, record: Record) {
-        let Record { key, data, port, position } = record;
-        let ProcessName { network, process } = &self.options.context.name;
-        let before_this_run = self.stored.number - self.written;
-        let number = before_this_run + self.sent() + 1;
-        let settled = self.stored.number;
-        let origin = Origin::of_source(network.as_str(), process.as_str(), number, settled);
-        let id = MessageId::of_origin(origin);
-        let message = Message { id, key, data, origin, hops: 1 };
-        let port = port.unwrap_or_else(|| PORT.into());
-        self.positions.push_back(position);
-        let id = self.options.process;
-        self.options.flow.with(|flow| flow.hand_in(id, vec![Outgoing { port, message }]));
+    /// Closes the source once. Returns whether it has more to give.
+    fn close(&mut self) -> bool {
+        *self
+            .drains
+            .get_or_insert_with(|| self.source.as_mut().is_some_and(|source| source.close()))
     }
 
-    /// How many messages this run has handed in.
+    async fn take(&mut self, item: Item) {
+        let (is_only_copy, max) = (item.is_only_copy(), self.options.context.message_bytes_max);
+        match item {
+            Item::Message { record, detail, receipt } if record.size() > max => {
+                let why = format!(
+                    "it has {} bytes; the worker's message_bytes_max allows {max}",
+                    record.size()
+                );
+                self.reject(record, detail, &why).await;
+                // The sender may be gone.
+                let _ = receipt.map(|receipt| receipt.send(Some(why.into())));
+            }
+            Item::Message { mut record, detail, receipt } => {
+                let (id, position) = (self.next_id(&record), std::mem::take(&mut record.position));
+                let copy = is_only_copy.then(|| Box::new((id, record.clone())));
+                let outgoing = self.outgoing(id, record);
+                self.submit(vec![outgoing], Submitted { position, detail, receipt, copy });
+            }
+            Item::Rejected { record, detail, why } => self.reject(record, detail, &why).await,
+            Item::Commit { position, detail } => {
+                self.settle().await;
+                self.write(StoredPosition {
+                    position: Some(position),
+                    detail,
+                    ..self.stored.clone()
+                })
+                .await;
+            }
+            Item::Restart { position, detail } => {
+                self.settle().await;
+                let mut next =
+                    StoredPosition { position: Some(position), detail, ..self.stored.clone() };
+                next.renew_ids(uses_stable_ids(&self.options.store).await);
+                self.write(next).await;
+            }
+        }
+    }
+
+    async fn reject(&mut self, mut record: Record, detail: Bytes, why: &str) {
+        let (id, position) = (self.next_id(&record), record.position.clone());
+        record.key.truncate(EXCERPT_BYTES);
+        record.data.truncate(EXCERPT_BYTES);
+        let message = self.outgoing(id, record).message;
+        self.options.failed.keep(&[Letter { message, why: why.into(), is_excerpt: true }]).await;
+        self.submit(Vec::new(), Submitted { position, detail, ..Submitted::default() });
+    }
+
+    fn next_origin(&self) -> Origin {
+        let settled = self.stored.number;
+        Origin { source: self.origin, number: settled + self.submitted.len() as u64 + 1, settled }
+    }
+
+    fn next_id(&self, record: &Record) -> MessageId {
+        let origin = self.next_origin();
+        let (salt, is_stable) = match self.stored.salt {
+            _ if record.position.is_empty() => self.run_salt,
+            0 => return MessageId::of_origin(origin),
+            salt => (salt, true),
+        };
+        let id = MessageId::salted(salt, origin.number, &record.position);
+        if is_stable { id.into_stable() } else { id }
+    }
+
+    fn outgoing(&self, id: MessageId, Record { key, data, port, .. }: Record) -> Outgoing {
+        let message = Message { id, key, data, origin: self.next_origin(), hops: 1 };
+        Outgoing { port: port.unwrap_or_else(|| PORT.into()), message }
+    }
+
+    fn submit(&mut self, outgoing: Vec<Outgoing>, submitted: Submitted) {
+        self.submitted.push_back(submitted);
+        self.options.flow.with(|flow| flow.hand_in(self.options.process, outgoing));
+    }
+
+    /// How many messages this run has submitted.
     fn sent(&self) -> u64 {
-        self.written + self.positions.len() as u64
+        self.written + self.submitted.len() as u64
+    }
+
+    /// Where a message of this run is in `submitted`.
+    fn index(&self, number: u64) -> usize {
+        usize::try_from(number - self.written - 1).expect("it is in memory")
     }
 
     fn take_in(&mut self, events: Vec<(u64, RootEvent)>) {
         for (number, event) in events {
             // Failures are kept where they happened; nobody here waits for answers.
-            if matches!(event, RootEvent::Finished(_)) {
-                self.done.insert(number);
-            }
+            let RootEvent::Finished(failure) = event else { continue };
+            let at = self.index(number);
+            self.submitted[at].copy = None;
+            // The sender may be gone.
+            let _ = self.submitted[at].receipt.take().map(|receipt| receipt.send(failure));
+            self.done.insert(number);
         }
     }
 
-    /// Waits until everything that was handed in is finished, and stores that.
+    /// Waits until everything that was submitted is finished, and stores that.
     async fn settle(&mut self) {
         while self.done.low() < self.sent() {
             let news = self.options.flow.root(self.options.process, false).await;
-            let Some(news) = news else { return };
+            // The process is over, and this is about to be cancelled. The position must not move meanwhile.
+            let Some(news) = news else { return std::future::pending().await };
             self.take_in(news.events);
         }
         self.store().await;
     }
 
+    /// Spilled messages are deleted together, so none is settled before all are finished.
+    fn can_store(&self) -> bool {
+        self.written < self.done.low() && self.replayed <= self.done.low()
+    }
+
     /// Stores how far the source is.
     async fn store(&mut self) {
-        let moved = self.done.low() - self.written;
-        self.write_at = Instant::now() + STORE_EVERY;
-        if moved == 0 {
+        if !self.can_store() {
             return;
         }
-        let at = usize::try_from(moved).unwrap_or(usize::MAX) - 1;
-        let position = self.positions.get(at).cloned();
-        let next = StoredPosition { number: self.stored.number + moved, takeovers: 0, position };
-        let partition = self.options.context.partition.borrow().clone();
-        match next.write(&self.options.client, &self.options.context.name, &partition).await {
-            Ok(()) => {
-                self.positions.drain(..=at);
-                self.written += moved;
-                self.stored = next;
-            }
-            // Later, or by whoever has the partition next.
-            Err(error) => tracing::debug!(%error, "a position is not stored yet"),
-        }
+        self.write_at = Instant::now() + STORE_EVERY;
+        let (low, last) = (self.done.low(), self.index(self.done.low()));
+        let Submitted { position, detail, .. } = &self.submitted[last];
+        let (position, detail) = (Some(position.clone()), detail.clone());
+        let (number, salt) = (self.stored.number + low - self.written, self.stored.salt);
+        self.write(StoredPosition { number, takeovers: 0, position, salt, detail }).await;
+        self.submitted.drain(..=last);
+        self.written = low;
     }
+
+    async fn write(&mut self, next: StoredPosition) {
+        let (store, spilled) = (&self.options.store, &self.spilled);
+        let mut backoff = Backoff::up_to(RETRY_MAX);
+        // Going on without it would repeat everything after the next takeover. An operator can raise the limit.
+        while let Err(error) =
+            store.write("its offset", |it| spilled.delete(next.put(store, it))).await
+        {
+            store.problems.note(ProblemKind::Source, format!("cannot store its offset: {error}"));
+            backoff.wait().await;
+        }
+        (self.stored, self.spilled) = (next, Spilled::default());
+    }
+
+    /// Saves what would be lost with this run.
+    async fn spill(mut self) {
+        let mut rest = Vec::from_iter(self.ready.take());
+        if let (true, Some(mut source)) = (self.close(), self.source.take()) {
+            let deadline = Instant::now() + CLOSE_MAX;
+            while Instant::now() < deadline
+                && let Ok(Ok(Some(item))) = tokio::time::timeout_at(deadline, source.next()).await
+            {
+                rest.push(item);
+            }
+        }
+        for item in rest.into_iter().filter(Item::is_only_copy) {
+            if let Item::Message { record, .. } = item {
+                let copy = Some(Box::new((self.next_id(&record), record)));
+                self.submitted.push_back(Submitted { copy, ..Submitted::default() });
+            }
+        }
+        let messages: Vec<_> =
+            self.submitted.into_iter().filter_map(|it| Some(*it.copy?)).collect();
+        let count = messages.len();
+        if count == 0 {
+            return;
+        }
+        let store =
+            ProcessStore { fence: Fence::Session(self.options.session), ..self.options.store };
+        let why = match timeout(SPILL_MAX, Spilled::add(&store, messages)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(elapsed) => elapsed.to_string(),
+        };
+        let ProcessName { network, process } = &store.name;
+        tracing::error!(%network, %process, count, why, "cannot save unfinished messages; they may be lost");
+    }
+}
+
+async fn uses_stable_ids(store: &ProcessStore) -> bool {
+    store.read("the list of workers", || all_workers_are_current(&store.client)).await
 }

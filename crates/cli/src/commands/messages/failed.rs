@@ -1,15 +1,16 @@
-//! `network failed`: messages that a process refused.
+//! `network failed`: the dead-letter queue.
 
-use std::pin::pin;
+use std::io::Write as _;
 
 use anyhow::Result;
-use futures::TryStreamExt as _;
-use quorate_client::{Client, entries};
-use quorate_core::{Key, Name, Record};
-use quorate_worker::{FailedMessage, failed_prefix};
+use futures::future::try_join_all;
+use quorate_worker::{
+    FailedMessage,
+    internal::{DeadLetter, Overflow},
+};
 use serde::Serialize;
 
-use super::caller;
+use super::retry::{self, IN_FLIGHT_MAX};
 use crate::{
     args::NetworkFailed,
     commands::Context,
@@ -29,6 +30,9 @@ struct FailedRow {
     id: String,
     #[serde(flatten)]
     message: FailedMessage,
+    /// Whether `data` is only the beginning of the input.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    excerpt: bool,
 }
 
 impl Row for FailedRow {
@@ -54,49 +58,41 @@ struct DoneRow {
 
 /// Shows them, sends them again or forgets them.
 pub(in crate::commands) async fn failed(context: &Context, args: NetworkFailed) -> Result<()> {
-    let NetworkFailed { network, process, retry, drop } = args;
-    let client = context.client()?;
-    client.get_network(&network).await.map_err(|error| context.explain(&error))?;
-    let found = read(context, &client, &network, process.as_ref()).await?;
-    if !retry && !drop {
-        return context.output.rows(&found.into_iter().map(|(_, row)| row).collect::<Vec<_>>());
-    }
-    let messages = found.len();
-    for (key, row) in found {
-        if retry {
-            let process = Name::new(&row.process)?;
-            let caller = caller(context, &network, &process).await?;
-            let FailedMessage { key, data, .. } = row.message;
-            // If it fails again, it is kept again.
-            let _ = caller.send(key, data).await?.finished().await;
-        }
-        client.delete(key).await.map_err(|error| context.explain(&error))?;
-    }
-    let what = if retry { "sent again" } else { "forgotten" };
-    let line = format!("{} {what}", text::count(messages as u64, "message"));
-    context.output.one(&line, &DoneRow { messages })
-}
-
-async fn read(
-    context: &Context,
-    client: &Client,
-    network: &Name,
-    process: Option<&Name>,
-) -> Result<Vec<(Key, FailedRow)>> {
-    let prefix = failed_prefix(network, None);
-    let range = entries(failed_prefix(network, process).into_bytes());
-    let mut pages = pin!(client.range(range).pages());
-    let mut found = Vec::new();
-    while let Some(page) = pages.try_next().await.map_err(|error| context.explain(&error))? {
-        for (key, record) in page.value.records {
-            let Record::Entry(entry) = &record.value else { continue };
-            let text = String::from_utf8_lossy(&key.bytes[prefix.len()..]).into_owned();
-            let Some((process, id)) = text.split_once('/') else { continue };
-            // Others may write there, too.
-            let Ok(message) = serde_json::from_slice(&entry.value) else { continue };
-            let (process, id) = (process.to_owned(), id.to_owned());
-            found.push((key, FailedRow { process, id, message }));
+    let NetworkFailed { network, process, retry, to, drop } = args;
+    let (client, explain) = (context.client()?, |error| context.explain(&error));
+    client.get_network(&network).await.map_err(explain)?;
+    let letters = DeadLetter::list(&client, &network, process.as_ref()).await.map_err(explain)?;
+    let overflows = Overflow::list(&client, &network).await.map_err(explain)?;
+    for overflow in
+        overflows.iter().filter(|it| process.as_ref().is_none_or(|one| *one == it.process))
+    {
+        // Nobody may be reading.
+        let _ = writeln!(
+            std::io::stderr(),
+            "warning: process {} discarded {} because its dead-letter queue was full; dead_letter_overflow = \"block\" \
+             in the network's [policy] prevents that",
+            overflow.process,
+            text::count(overflow.discarded, "failed message"),
+        );
+        if retry || drop {
+            overflow.clear(&client).await.map_err(explain)?;
         }
     }
-    Ok(found)
+    if retry {
+        return retry::retry(context, &network, letters, to).await;
+    }
+    if !drop {
+        let row = |it: DeadLetter| FailedRow {
+            process: it.process,
+            id: it.id,
+            message: it.message,
+            excerpt: it.is_excerpt,
+        };
+        return context.output.rows(&letters.into_iter().map(row).collect::<Vec<_>>());
+    }
+    for chunk in letters.chunks(IN_FLIGHT_MAX) {
+        try_join_all(chunk.iter().map(|letter| letter.delete(&client))).await.map_err(explain)?;
+    }
+    let line = format!("{} forgotten", text::count(letters.len() as u64, "message"));
+    context.output.one(&line, &DoneRow { messages: letters.len() })
 }

@@ -1,7 +1,9 @@
 //! `network send`, `request` and `failed`: messages from outside a network.
 
 mod failed;
+mod retry;
 mod send;
+mod waiting;
 
 use std::time::Duration;
 
@@ -51,7 +53,7 @@ pub(super) async fn request(context: &Context, args: NetworkRequest) -> Result<(
 fn explain(error: &RequestError, network: &Name) -> anyhow::Error {
     let failure = match error {
         RequestError::TimedOut(_) => Failure::new(Exit::Unknown, error.to_string())
-            .hint(format!("`quorate partition list {network}` shows whether it runs")),
+            .hint(format!("`quorate network top {network}` shows what it waits for")),
         RequestError::Failed(_) => Failure::rejected(error.to_string())
             .hint(format!("`quorate network failed {network}` shows the message")),
         _ => Failure::rejected(error.to_string()),

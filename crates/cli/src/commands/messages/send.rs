@@ -36,6 +36,9 @@ struct SentRow {
 /// Hands in the lines of a file.
 pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> Result<()> {
     let caller = caller(context, &args.network, &args.process).await?;
+    let (network, process) = (args.network.clone(), args.process.clone());
+    let _stalls =
+        super::waiting::explain_stalls(context.client()?, caller.clone(), network, process);
     let mut lines = open(&args.file).await?;
     let mut row = SentRow::default();
     let (mut under_way, mut has_more) = (VecDeque::new(), true);

@@ -13,6 +13,8 @@
 //! | `connection_unusable` | cluster | a connection between partitions that cannot be used for too long |
 //! | `pool_waiting` | cluster | a pool in which something has waited for too long |
 //! | `state_differs` | cluster | a member whose state is not that of the others after the same log entry |
+//! | `partition_releasing` | cluster | a partition that its owner does not release |
+//! | `process_stuck` and others | cluster | what workers report of their processes: see `pipeline.rs` |
 //!
 //! Each is a pure function of what it sees, in a file by its subject. A check of another kind of
 //! record is a file and a line in [`all`].
@@ -21,6 +23,7 @@ mod age;
 mod connection;
 mod machine;
 mod partition;
+mod pipeline;
 mod pool;
 mod replica;
 mod security;
@@ -40,7 +43,7 @@ use super::check::{Findings, HealthCheck, HealthContext};
 
 /// All of them.
 pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
-    vec![
+    let mut all: Vec<Arc<dyn HealthCheck>> = vec![
         Arc::new(OfState::new("member_unheard", machine::unheard)),
         Arc::new(machine::StandsStill::default()),
         Arc::new(machine::DiskSpace { data_dir: data_dir.to_owned() }),
@@ -51,7 +54,10 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("connection_unusable", connection::unusable)),
         Arc::new(OfState::new("pool_waiting", pool::waiting)),
         Arc::new(replica::StateDiffers),
-    ]
+        Arc::new(OfState::new("partition_releasing", pipeline::releasing)),
+    ];
+    all.extend(pipeline::checks());
+    all
 }
 
 /// A check that is a function of the state, and of how long records have been as they are.

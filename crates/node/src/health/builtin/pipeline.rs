@@ -1,0 +1,131 @@
+//! Problems of running networks: what workers report, discarded dead letters, and partitions that are not released.
+//!
+//! Workers write `networks/NETWORK/problems/CHECK/PROCESS/WORKER`, and only for what has lasted or is final. So these
+//! checks raise an alert at the first finding.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use quorate_core::{KeyRange, Kind, Name, PartitionState, Record, Settings, Severity, State};
+
+use super::age::Ages;
+use crate::health::check::{Finding, Findings, HealthCheck, HealthContext, Pace};
+
+/// The names of `ProblemKind` in the worker.
+const REPORTED: [&str; 8] = [
+    "process_stuck",
+    "source_failing",
+    "link_failing",
+    "dead_letters_growing",
+    "input_skipped",
+    "output_dropped",
+    "keys_dropped",
+    "state_corrupt",
+];
+const OVERFLOW: &str = "dead_letter_overflow";
+/// Twice a worker's default `move_max`.
+const RELEASING_MS_MAX: u64 = 10_000;
+/// Whoever may write a network's keys must not be able to use up `alerts_max`.
+const PER_NETWORK_MAX: usize = 100;
+
+pub(super) fn checks() -> impl Iterator<Item = Arc<dyn HealthCheck>> {
+    REPORTED
+        .into_iter()
+        .chain([OVERFLOW])
+        .map(|name| -> Arc<dyn HealthCheck> { Arc::new(Reported(name)) })
+}
+
+struct Reported(&'static str);
+
+#[async_trait]
+impl HealthCheck for Reported {
+    fn name(&self) -> Name {
+        Name::new(self.0).expect("the names of checks are valid")
+    }
+
+    fn pace(&self, settings: &Settings) -> Pace {
+        Pace { failures: 1, ..Pace::of(settings) }
+    }
+
+    async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
+        Ok(if self.0 == OVERFLOW {
+            overflows(context.state())
+        } else {
+            reported(context.state(), self.0)
+        })
+    }
+}
+
+fn reported(state: &State, check: &str) -> Findings {
+    let finding = |(network, suffix, cause): (String, String, String)| {
+        let (process, worker) = suffix.split_once('/')?;
+        let message =
+            format!("process {process} of network {network}, on worker {worker}: {cause}");
+        Some((format!("{network}/{process}"), Finding::new(Severity::Warning, message)))
+    };
+    entries(state, &format!("problems/{check}")).into_iter().filter_map(finding).collect()
+}
+
+fn overflows(state: &State) -> Findings {
+    let finding = |(network, process, count): (String, String, String)| {
+        let message = format!(
+            "process {process} of network {network} has discarded failed messages: its dead-letter queue was full. The \
+             policy dead_letter_overflow = \"block\" applies backpressure instead. `quorate network failed {network}` shows \
+             the count; --retry or --drop clears this alert"
+        );
+        let value = count.parse().unwrap_or(0);
+        (
+            format!("{network}/{process}"),
+            Finding { value, ..Finding::new(Severity::Warning, message) },
+        )
+    };
+    entries(state, "overflow").into_iter().map(finding).collect()
+}
+
+/// Network, rest of the key, and value of the entries below `networks/NETWORK/AREA/`, as printable text.
+fn entries(state: &State, area: &str) -> Vec<(String, String, String)> {
+    let text = |bytes: &[u8]| {
+        String::from_utf8_lossy(&bytes[..bytes.len().min(512)]).replace(char::is_control, " ")
+    };
+    let mut found = Vec::new();
+    for (network, _) in state.records_of(Kind::Network) {
+        let prefix = format!("networks/{}/{area}/", network.text());
+        let range = KeyRange::Prefix(Kind::Entry, prefix.clone().into());
+        for (key, record) in state.range(&range).take(PER_NETWORK_MAX) {
+            if let Record::Entry(entry) = &record.value {
+                found.push((
+                    network.text().into_owned(),
+                    text(&key.bytes[prefix.len()..]),
+                    text(&entry.value),
+                ));
+            }
+        }
+    }
+    found
+}
+
+/// Partitions that their owners were asked to give up, and keep.
+pub(super) fn releasing(context: &HealthContext, ages: &mut Ages) -> Findings {
+    let mut findings = Findings::new();
+    for (key, record) in context.state().records_of(Kind::Partition) {
+        if let Record::Partition(partition) = &record.value
+            && matches!(partition.state, PartitionState::Releasing | PartitionState::Deleted)
+            && let Some(owner) = &partition.owner
+            && let value @ RELEASING_MS_MAX.. = ages.of(context, key, record)
+        {
+            let processes: Vec<_> =
+                partition.processes.iter().take(10).map(|it| it.id.as_str()).collect();
+            let message = format!(
+                "partition {} is stuck in releasing: worker {} has not stopped its processes ({})",
+                key.text(),
+                owner.worker,
+                processes.join(", ")
+            );
+            findings.insert(
+                key.text().into_owned(),
+                Finding { value, ..Finding::new(Severity::Warning, message) },
+            );
+        }
+    }
+    findings
+}

@@ -1,0 +1,145 @@
+//! What follows for a process from its network's definition and from the components around it. Pure.
+//!
+//! A component that this worker does not have is assumed to keep state.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use quorate_client::flow_options::EdgeShare;
+use quorate_core::{Name, ProcessEdge};
+use serde_json::Value;
+
+use super::{Directory, NetworkView, PORT};
+use crate::{
+    components::{Component, Components},
+    flow::{ProcessName, RoutingRules, Share, Wiring},
+};
+
+/// What a process is started with. It restarts when this changes.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Setup {
+    pub(crate) component: String,
+    pub(crate) config: Value,
+    pub(crate) attempts: Option<u32>,
+    pub(crate) timeout: Option<Duration>,
+}
+
+/// What can change while a process runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Placement {
+    pub(crate) instances: usize,
+    /// Stands for the process in the stable ids of its outputs. Targets that share the same ports by key have one role, so
+    /// that a message which is redelivered to another of them yields the same ids.
+    pub(crate) role: Arc<str>,
+    pub(crate) downstream: Downstream,
+    /// Whether a full dead-letter queue applies backpressure.
+    pub(crate) blocks_on_overflow: bool,
+}
+
+/// What the processes after one depend on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Downstream {
+    pub(crate) uses_ids: bool,
+    pub(crate) uses_keys: bool,
+}
+
+/// The processes of a network by their properties.
+#[derive(Debug, Default)]
+pub(crate) struct Placements {
+    stateful: BTreeSet<Name>,
+    batching: BTreeSet<Name>,
+    before_id_users: BTreeSet<Name>,
+    before_key_users: BTreeSet<Name>,
+}
+
+impl Directory {
+    /// None: the definition is not known, or lacks the process.
+    pub(crate) fn setup(&self, name: &ProcessName) -> Option<Setup> {
+        let view = self.networks.get(&name.network)?;
+        let (spec, options) = (&view.network.as_ref()?.spec, view.options.as_ref()?);
+        let at = spec.processes.binary_search_by(|it| it.id.cmp(&name.process)).ok()?;
+        let own = options.processes.get(&name.process).cloned().unwrap_or_default();
+        let component = spec.processes[at].component.clone();
+        Some(Setup { component, config: own.config, attempts: own.attempts, timeout: None })
+    }
+
+    pub(crate) fn placements(&self, network: &Name, components: &Components) -> Placements {
+        let mut all = Placements::default();
+        let Some(view) = self.networks.get(network) else { return all };
+        let (mut id_users, mut key_users) = (Vec::new(), Vec::new());
+        for process in view.network.iter().flat_map(|network| &network.spec.processes) {
+            let (keeps_state, sees_ids, is_batch) = match components.get(&process.component) {
+                Some(Component::Process(it)) => (it.keeps_state, it.sees_ids, it.batch.is_some()),
+                Some(Component::Source(_)) => continue,
+                None => (true, true, true),
+            };
+            let id = &process.id;
+            let is_keyed = view.inbound(id).iter().any(|edge| view.keyed_port(edge).is_some());
+            all.stateful.extend(keeps_state.then(|| id.clone()));
+            all.batching.extend(is_batch.then(|| id.clone()));
+            id_users.extend((keeps_state || sees_ids).then_some(id));
+            key_users.extend(
+                (keeps_state || sees_ids || is_keyed || !is_batch && process.parallelism.max > 1)
+                    .then_some(id),
+            );
+        }
+        Placements {
+            before_id_users: view.upstream(id_users),
+            before_key_users: view.upstream(key_users),
+            ..all
+        }
+    }
+
+    pub(crate) fn placement(
+        &self,
+        name: &ProcessName,
+        wiring: &Wiring,
+        all: &Placements,
+    ) -> (Placement, RoutingRules) {
+        let Some(view) = self.networks.get(&name.network) else { return Default::default() };
+        let process = &name.process;
+        let downstream = Downstream {
+            uses_ids: all.before_id_users.contains(process),
+            uses_keys: all.before_key_users.contains(process),
+        };
+        let role = view.shared_role(process).unwrap_or_else(|| process.to_string()).into();
+        let blocks_on_overflow = false;
+        let mut targets =
+            wiring.outlets.iter().filter(|it| it.share == Share::Key).map(|it| &it.to);
+        let reroutes = targets.all(|to| {
+            let has_own_ids = all.batching.contains(to) || view.shared_role(to).is_none();
+            !(all.stateful.contains(to) || has_own_ids && all.before_id_users.contains(to))
+        });
+        let rules = RoutingRules { keeps_state: all.stateful.contains(process), reroutes };
+        (Placement { instances: wiring.instances, role, downstream, blocks_on_overflow }, rules)
+    }
+}
+
+impl NetworkView {
+    fn inbound(&self, process: &Name) -> &[ProcessEdge] {
+        self.inbound.get(process).map_or(&[], Vec::as_slice)
+    }
+
+    /// `SENDER/PORT`, if the edge shares its port by key.
+    fn keyed_port(&self, edge: &ProcessEdge) -> Option<String> {
+        let options = self.options.as_ref()?.edge(&edge.from, &edge.to);
+        let port = options.port.as_ref().map_or(PORT, Name::as_str);
+        (options.share == EdgeShare::Key).then(|| format!("{}/{port}", edge.from))
+    }
+
+    /// None: the process is not only a keyed target.
+    fn shared_role(&self, process: &Name) -> Option<String> {
+        let ports: Option<Vec<_>> =
+            self.inbound(process).iter().map(|it| self.keyed_port(it)).collect();
+        ports.filter(|ports| !ports.is_empty()).map(|ports| ports.join(" "))
+    }
+
+    /// The processes from which one of these can be reached.
+    fn upstream<'a>(&'a self, mut rest: Vec<&'a Name>) -> BTreeSet<Name> {
+        let mut found = BTreeSet::new();
+        while let Some(process) = rest.pop() {
+            let senders = self.inbound(process).iter().map(|edge| &edge.from);
+            rest.extend(senders.filter(|sender| found.insert((*sender).clone())));
+        }
+        found
+    }
+}

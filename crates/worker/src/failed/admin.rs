@@ -1,0 +1,156 @@
+//! The operator's side of dead-letter queues: list, retry, drop.
+//!
+//! A retry sends a letter under its original id and deletes it only afterwards, and only if no worker has rewritten it
+//! meanwhile. An interrupted retry therefore loses nothing, and saved state does not count its repetition.
+
+use bytes::Bytes;
+use quorate_client::{Client, Error, entries};
+use quorate_core::{Name, Revision};
+
+use super::{
+    FailedMessage, failed_prefix,
+    format::{Body, StoredLetter},
+};
+use crate::{
+    caller::{Caller, Sending},
+    identity::all_workers_are_current,
+    message::MessageId,
+    store::read_prefix,
+};
+
+/// A failed message as it is stored.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct DeadLetter {
+    /// The process at which it failed.
+    pub process: String,
+    /// Its id.
+    pub id: String,
+    /// The message and why it failed.
+    pub message: FailedMessage,
+    /// Whether only its beginning is stored, so that it cannot be retried.
+    pub is_excerpt: bool,
+    network: Name,
+    modified: Revision,
+}
+
+impl DeadLetter {
+    /// The letters of a network, or of one of its processes, in the order in which they first failed.
+    ///
+    /// # Errors
+    /// When the cluster is unreachable or denies the read.
+    pub async fn list(
+        client: &Client,
+        network: &Name,
+        process: Option<&Name>,
+    ) -> Result<Vec<Self>, Error> {
+        let mut found = Vec::new();
+        for entry in read_prefix(client, &failed_prefix(network, process)).await?.entries {
+            let suffix = String::from_utf8_lossy(&entry.suffix);
+            let names = process.map_or(suffix.split_once('/'), |it| Some((it.as_str(), &suffix)));
+            let (Some((process, id)), Ok(StoredLetter { body, order, excerpt })) =
+                (names, serde_json::from_slice(&entry.value))
+            else {
+                tracing::warn!(%network, key = ?suffix, "skipping an entry that is no failed message");
+                continue;
+            };
+            let (message, is_whole) = match body {
+                Body::Inline(message) => (message, true),
+                Body::Parts { why, at_ms, key_bytes, bytes } => {
+                    let parts = read_prefix(client, &parts_prefix(network, process, id)).await?;
+                    let parts: Vec<Bytes> = parts.entries.into_iter().map(|it| it.value).collect();
+                    let mut data = Bytes::from(parts.concat());
+                    data.truncate(bytes);
+                    let (is_whole, key) =
+                        (data.len() == bytes, data.split_to(key_bytes.min(data.len())));
+                    (FailedMessage { why, at_ms, key, data }, is_whole)
+                }
+            };
+            let (process, id, network) = (process.to_owned(), id.to_owned(), network.clone());
+            let (is_excerpt, modified) = (excerpt || !is_whole, entry.modified);
+            found.push((
+                (entry.created, order),
+                Self { process, id, message, is_excerpt, network, modified },
+            ));
+        }
+        found.sort_by_key(|(order, _)| *order);
+        Ok(found.into_iter().map(|(_, letter)| letter).collect())
+    }
+
+    /// Sends it again, as soon as the caller has capacity.
+    pub async fn resend(&self, caller: &Caller) -> Sending {
+        let id = MessageId::parse(self.id.as_bytes()).unwrap_or_else(|| MessageId(rand::random()));
+        caller.submit(Some(id), self.message.key.clone(), self.message.data.clone()).await
+    }
+
+    /// Whether a retried letter that fails again is always stored anew, here or downstream. Workers of release 0.1 drop
+    /// it when their queue is full.
+    ///
+    /// # Errors
+    /// When the cluster is unreachable.
+    pub async fn survives_retry(client: &Client) -> Result<bool, Error> {
+        all_workers_are_current(client).await
+    }
+
+    /// Deletes it, unless it has failed again since it was listed.
+    ///
+    /// # Errors
+    /// When the cluster is unreachable or denies the write.
+    pub async fn delete(&self, client: &Client) -> Result<(), Error> {
+        let Self { network, process, id, .. } = self;
+        let key = format!("{}{process}/{id}", failed_prefix(network, None));
+        let unchanged = client.transaction().when_modified_at(key.clone(), self.modified);
+        unchanged
+            .delete(key)
+            .delete(entries(parts_prefix(network, process, id)))
+            .commit()
+            .await
+            .map(drop)
+    }
+}
+
+/// How many failed messages a process has discarded because its queue was full.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Overflow {
+    /// The process.
+    pub process: Name,
+    /// The count since it was last cleared.
+    pub discarded: u64,
+    key: String,
+    modified: Revision,
+}
+
+impl Overflow {
+    /// Those of a network.
+    ///
+    /// # Errors
+    /// When the cluster is unreachable or denies the read.
+    pub async fn list(client: &Client, network: &Name) -> Result<Vec<Self>, Error> {
+        let prefix = format!("networks/{network}/overflow/");
+        let found = read_prefix(client, &prefix).await?.entries.into_iter().filter_map(|entry| {
+            let process = Name::new(std::str::from_utf8(&entry.suffix).ok()?).ok()?;
+            let discarded = String::from_utf8_lossy(&entry.value).parse().unwrap_or(0);
+            Some(Self {
+                key: format!("{prefix}{process}"),
+                process,
+                discarded,
+                modified: entry.modified,
+            })
+        });
+        Ok(found.collect())
+    }
+
+    /// Resets the count and so clears its alert, unless it has grown since it was listed.
+    ///
+    /// # Errors
+    /// When the cluster is unreachable or denies the write.
+    pub async fn clear(&self, client: &Client) -> Result<(), Error> {
+        let unchanged = client.transaction().when_modified_at(self.key.as_str(), self.modified);
+        unchanged.delete(self.key.as_str()).commit().await.map(drop)
+    }
+}
+
+fn parts_prefix(network: &Name, process: &str, id: &str) -> String {
+    format!("networks/{network}/failed-parts/{process}/{id}/")
+}

@@ -1,0 +1,223 @@
+//! The writing side of a process's dead-letter queue.
+//!
+//! Invariant: before anybody hears that a message failed, it is stored, or counted as an overflow.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use quorate_client::{Error, entries};
+use quorate_core::Name;
+use tokio::sync::{Mutex, watch};
+
+use super::{
+    FailedMessage,
+    format::{Body, StoredLetter},
+};
+use crate::{
+    backoff::Backoff,
+    directory::Placement,
+    message::{Cause, Message},
+    problems::{ProblemKind, Retrying},
+    process::now_ms,
+    store::{PART_BYTES, ProcessStore},
+};
+
+/// How many bytes of letters one transaction writes; also the largest entry that a cluster allows by default.
+const WRITE_BYTES_MAX: usize = 1 << 20;
+const WRITE_LETTERS_MAX: usize = 256;
+/// How many parts of large messages a queue holds: 256 MiB.
+const PARTS_MAX: u64 = (256 << 20) / PART_BYTES as u64;
+const WHAT: &str = "the dead-letter queue";
+
+/// A message that failed for good.
+#[derive(Debug, Clone)]
+pub(crate) struct Letter {
+    pub(crate) message: Message,
+    pub(crate) why: Cause,
+    /// Input that a source refused: only its beginning is here, so it cannot be retried.
+    pub(crate) is_excerpt: bool,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct DeadLetterQueue {
+    store: ProcessStore,
+    placement: watch::Receiver<Placement>,
+    max: u64,
+    state: Mutex<QueueState>,
+}
+
+#[derive(Debug, Default)]
+struct QueueState {
+    /// Free places, at least. Counted again when they run out: an operator may have made room.
+    room: u64,
+    /// Orders letters that are written at one revision.
+    order: u64,
+}
+
+impl DeadLetterQueue {
+    pub(crate) fn new(
+        store: ProcessStore,
+        placement: watch::Receiver<Placement>,
+        max: u64,
+    ) -> Self {
+        Self { store, placement, max, state: Mutex::default() }
+    }
+
+    /// The queue of another process, written on behalf of this one.
+    pub(crate) fn of(&self, process: Name) -> Self {
+        let mut store = self.store.clone();
+        store.name.process = process;
+        Self::new(store, self.placement.clone(), self.max)
+    }
+
+    /// Stores letters in order. If the queue is full, waits or counts them, as the network's policy says.
+    pub(crate) async fn keep(&self, letters: &[Letter]) {
+        let Some(last) = letters.last() else { return };
+        let (network, process) = (&self.store.name.network, &self.store.name.process);
+        for Letter { message, why, .. } in letters {
+            tracing::warn!(%network, %process, message = %message.id, %why, "a message failed");
+        }
+        let text = format!(
+            "messages fail (see `quorate network failed {network}`), most recently: {}",
+            last.why
+        );
+        self.store.problems.note(ProblemKind::DeadLetters, text);
+        let mut rest: Vec<&Letter> = letters.iter().collect();
+        let (mut retrying, mut backoff) =
+            (Retrying::default(), Backoff::up_to(Duration::from_secs(1)));
+        loop {
+            let mut state = self.state.lock().await;
+            rest = self.keep_what_fits(&mut state, rest).await;
+            if rest.is_empty() {
+                return;
+            }
+            if !self.placement.borrow().blocks_on_overflow {
+                return self.count_overflow(rest.len() as u64).await;
+            }
+            drop(state);
+            let cause = format!(
+                "the dead-letter queue is full and dead_letter_overflow = \"block\" applies backpressure; make room with \
+                 `quorate network failed {network} --retry` or `--drop`"
+            );
+            retrying.failed(&self.store.problems, cause);
+            backoff.wait().await;
+        }
+    }
+
+    /// Returns the letters that were not stored.
+    async fn keep_what_fits<'a>(
+        &self,
+        state: &mut QueueState,
+        letters: Vec<&'a Letter>,
+    ) -> Vec<&'a Letter> {
+        let mut is_stored = vec![false; letters.len()];
+        if state.room < letters.len() as u64 {
+            state.room = self.max.saturating_sub(self.count("failed").await);
+        }
+        if state.room < letters.len() as u64 {
+            // A redelivered message that fails again needs no second place.
+            is_stored = join_all(letters.iter().map(|letter| self.contains(letter))).await;
+        }
+        let (mut rest, mut group, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (letter, is_stored) in letters.into_iter().zip(is_stored) {
+            // Nor does a retried letter: the retry frees its old place.
+            if state.room == 0 && !is_stored && !letter.message.origin.is_retry() {
+                rest.push(letter);
+                continue;
+            }
+            state.room = state.room.saturating_sub(u64::from(!is_stored));
+            state.order = (state.order + 1).max(now_ms().saturating_mul(1_000));
+            let stored = stored(letter, state.order);
+            let text = (letter.message.size() < WRITE_BYTES_MAX as u64).then(|| stored.encode());
+            let size = text.as_ref().map_or(WRITE_BYTES_MAX, Bytes::len);
+            if bytes + size > WRITE_BYTES_MAX || group.len() == WRITE_LETTERS_MAX {
+                self.write(std::mem::take(&mut group), &mut rest).await;
+                bytes = 0;
+            }
+            bytes += size;
+            group.push((letter, stored, text.filter(|_| size <= WRITE_BYTES_MAX)));
+        }
+        self.write(group, &mut rest).await;
+        rest
+    }
+
+    /// Writes letters in one transaction or, if they are too large for that, in parts.
+    async fn write<'a>(
+        &self,
+        group: Vec<(&'a Letter, StoredLetter, Option<Bytes>)>,
+        rest: &mut Vec<&'a Letter>,
+    ) {
+        let puts: Option<Vec<_>> = group
+            .iter()
+            .map(|(letter, _, text)| Some((self.key("failed", letter), text.clone()?)))
+            .collect();
+        if let Some(puts) = puts.filter(|puts| !puts.is_empty()) {
+            let written = self.store.write(WHAT, |transaction| {
+                puts.iter().fold(transaction, |it, (key, text)| it.put(key.clone(), text.clone()))
+            });
+            if written.await.is_ok() {
+                return;
+            }
+        }
+        for (letter, stored, _) in group {
+            let fits = letter.message.origin.is_retry()
+                || self.count("failed-parts").await < PARTS_MAX
+                || self.contains(letter).await;
+            if !fits {
+                rest.push(letter);
+            } else if let Err(error) = self.write_in_parts(letter, stored).await {
+                self.store
+                    .problems
+                    .note(ProblemKind::DeadLetters, format!("cannot write {WHAT}: {error}"));
+                rest.push(letter);
+            }
+        }
+    }
+
+    async fn write_in_parts(&self, letter: &Letter, stored: StoredLetter) -> Result<(), Error> {
+        let Message { key, data, .. } = &letter.message;
+        let whole = Bytes::from([&key[..], &data[..]].concat());
+        self.store.write_parts(WHAT, &self.key("failed-parts", letter), &whole).await?;
+        let (why, at_ms) = (letter.why.to_string(), now_ms());
+        let body = Body::Parts { why, at_ms, key_bytes: key.len(), bytes: whole.len() };
+        let header = StoredLetter { body, ..stored }.encode();
+        self.store.write(WHAT, |it| it.put(self.key("failed", letter), header.clone())).await
+    }
+
+    async fn count_overflow(&self, count: u64) {
+        let before = self.store.get("overflow").await;
+        let before = before.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok());
+        let total = count.saturating_add(before.unwrap_or(0));
+        let (network, process) = (&self.store.name.network, &self.store.name.process);
+        tracing::warn!(%network, %process, total, "the dead-letter queue is full: dead_letter_overflow = \"drop\" discards failed messages");
+        let written =
+            self.store.write(WHAT, |it| it.put(self.store.key("overflow"), total.to_string()));
+        if let Err(error) = written.await {
+            self.store
+                .problems
+                .note(ProblemKind::DeadLetters, format!("cannot count an overflow: {error}"));
+        }
+    }
+
+    fn key(&self, area: &str, letter: &Letter) -> String {
+        format!("{}/{}", self.store.key(area), letter.message.id)
+    }
+
+    async fn count(&self, area: &str) -> u64 {
+        let count = || self.store.client.count(entries(self.store.key(area) + "/"));
+        self.store.read(WHAT, count).await.value
+    }
+
+    async fn contains(&self, letter: &Letter) -> bool {
+        self.store.read(WHAT, || self.store.client.count(self.key("failed", letter))).await.value
+            > 0
+    }
+}
+
+fn stored(letter: &Letter, order: u64) -> StoredLetter {
+    let Message { key, data, .. } = letter.message.clone();
+    let message = FailedMessage { why: letter.why.to_string(), at_ms: now_ms(), key, data };
+    StoredLetter { body: Body::Inline(message), order, excerpt: letter.is_excerpt }
+}

@@ -1,0 +1,197 @@
+//! Which edges an output takes, also while the edges change.
+//!
+//! When the targets that share a port by key change, keys move between them. To keep their order, keyed outputs are held
+//! until everything that was sent under the old assignment is finished.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+    task::{Poll, Waker},
+};
+
+use quorate_core::Name;
+
+use super::{
+    Flow, Outgoing, OutletWiring, ProcessId, Share, Step, Ticket, fail, process::Exit, process_mut,
+};
+use crate::message::{Cause, Message};
+
+/// What a worker knows of a process beyond its wiring.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct RoutingRules {
+    /// Whether it keeps state, so that messages without a key must go to one instance.
+    pub(crate) keeps_state: bool,
+    /// Whether its keyed targets are interchangeable: a message that one may have handled can be redelivered to another.
+    pub(crate) reroutes: bool,
+}
+
+/// An output that can reach no receiver. Its parent stays unfinished until [`Flow::abandon`].
+#[derive(Debug)]
+pub(crate) struct Undeliverable {
+    parent: Ticket,
+    pub(crate) to: Name,
+    pub(crate) message: Message,
+    pub(crate) why: Cause,
+}
+
+/// The routing state of a process.
+#[derive(Debug, Default)]
+pub(super) struct Routing {
+    /// None: nobody collects undeliverable outputs, and they fail immediately.
+    rules: Option<RoutingRules>,
+    /// Keyed outputs that wait for the old assignment to drain, each with its last known target. Counts as a full outlet.
+    held: Option<VecDeque<(Ticket, Outgoing, Name)>>,
+    undeliverable: Vec<Undeliverable>,
+    waker: Option<Waker>,
+    unconnected_port: Option<Arc<str>>,
+}
+
+impl Flow {
+    /// Call before [`Flow::wire`]. The caller collects the process's undeliverable outputs from now on.
+    pub(crate) fn set_rules(&mut self, process: ProcessId, rules: RoutingRules) {
+        if let Some(it) = process_mut(&mut self.processes, process) {
+            (it.routing.rules, it.queue.pins_keyless) = (Some(rules), rules.keeps_state);
+        }
+    }
+
+    /// A port without edges on which the process has sent since the last call.
+    pub(crate) fn take_unconnected_port(&mut self, process: ProcessId) -> Option<Arc<str>> {
+        process_mut(&mut self.processes, process)?.routing.unconnected_port.take()
+    }
+
+    pub(crate) fn poll_undeliverable(
+        &mut self,
+        process: ProcessId,
+        waker: &Waker,
+    ) -> Poll<Vec<Undeliverable>> {
+        let Some(it) = process_mut(&mut self.processes, process) else { return Poll::Pending };
+        if it.routing.undeliverable.is_empty() {
+            it.routing.waker = Some(waker.clone());
+            return Poll::Pending;
+        }
+        Poll::Ready(std::mem::take(&mut it.routing.undeliverable))
+    }
+
+    /// Fails undeliverable outputs, once they are in the dead-letter queue.
+    pub(crate) fn abandon(&mut self, process: ProcessId, outputs: &[Undeliverable]) {
+        if process_mut(&mut self.processes, process).is_some() {
+            outputs.iter().for_each(|output| self.fail_output(process.place, output));
+            self.settle();
+        }
+    }
+
+    pub(super) fn send(&mut self, place: usize, parent: Ticket, output: Outgoing) {
+        let process = &mut self.processes[place];
+        let keyed = process.keyed_exit(&output.port, &output.message.key);
+        let exits: Vec<usize> = process.exits(&output.port, Share::Copy).chain(keyed).collect();
+        // The last process of a pipeline may emit what nobody needs.
+        if exits.is_empty() && !process.outlets.is_empty() {
+            process.routing.unconnected_port = Some(output.port.clone());
+        }
+        for exit in exits {
+            let process = &mut self.processes[place];
+            if let Some(begun) = process.begun(parent) {
+                begun.add_part();
+            }
+            let to = &self.outlets[exit].to;
+            if output.message.hops > self.limits.hops_max {
+                let why = format!("went over more than {} edges", self.limits.hops_max).into();
+                let (to, message) = (to.clone(), output.message.clone());
+                self.give_up(place, Undeliverable { parent, to, message, why });
+            } else if let Some(held) = process.routing.held.as_mut().filter(|_| Some(exit) == keyed)
+            {
+                held.push_back((parent, output.clone(), to.clone()));
+            } else {
+                self.push(exit, parent, output.message.clone());
+            }
+        }
+    }
+
+    fn push(&mut self, outlet: usize, parent: Ticket, message: Message) {
+        self.kept_bytes += message.size();
+        self.outlets[outlet].push(message, parent, self.now_ms);
+        self.steps.push_back(Step::Send(outlet));
+    }
+
+    /// Starts to hold keyed outputs if these edges assign keys differently.
+    pub(super) fn hold_if_keys_move(&mut self, place: usize, wanted: &[OutletWiring]) {
+        let process = &mut self.processes[place];
+        let before = process.outlets.iter().filter(|(_, exit)| exit.share == Share::Key);
+        let after = wanted.iter().filter(|it| it.share == Share::Key);
+        let after: BTreeSet<_> = after.map(|it| (&it.to, &it.port)).collect();
+        if process.routing.held.is_none() && !before.map(|(to, exit)| (to, &exit.port)).eq(after) {
+            process.routing.held = Some(VecDeque::new());
+            self.outlet_is_full(place, true);
+        }
+    }
+
+    /// Sends held outputs once the old assignment has drained. Edges of cycles keep no order, and could wait for them.
+    pub(super) fn release_held_outputs(&mut self, place: usize) {
+        let process = &mut self.processes[place];
+        let mut outlets = process.outlets.values().map(|exit| &self.outlets[exit.outlet]);
+        let drained = process
+            .routing
+            .held
+            .take_if(|_| outlets.all(|it| it.window.is_none() || it.unfinished_count() == 0));
+        let Some(held) = drained else { return };
+        for (parent, Outgoing { port, message }, to) in held {
+            match self.processes[place].keyed_exit(&port, &message.key) {
+                Some(exit) => self.push(exit, parent, message),
+                None => {
+                    self.give_up(place, Undeliverable { parent, why: removed(&to), to, message })
+                }
+            }
+        }
+        self.outlet_is_full(place, false);
+    }
+
+    /// The network no longer has an edge. What is in flight on it goes to the new target of its key if that is safe, and
+    /// fails otherwise: nobody knows how far it came.
+    pub(super) fn remove_edge(&mut self, place: usize, exit: &Exit) {
+        let outlet = &mut self.outlets[exit.outlet];
+        let (former, unfinished) = (outlet.to.clone(), outlet.unfinished().collect::<Vec<_>>());
+        if std::mem::take(&mut outlet.is_full) {
+            self.outlet_is_full(place, false);
+        }
+        self.remove_outlet(exit.outlet);
+        let (why, mut rerouted) = (removed(&former), VecDeque::new());
+        for (parent, message) in unfinished {
+            let process = &self.processes[place];
+            let heir =
+                process.keyed_exit(&exit.port, &message.key).filter(|_| exit.share == Share::Key);
+            let to = heir.map_or(&former, |heir| &self.outlets[heir].to).clone();
+            if heir.is_some()
+                && message.id.is_stable()
+                && process.routing.rules.is_some_and(|it| it.reroutes)
+            {
+                rerouted.push_back((parent, Outgoing { port: exit.port.clone(), message }, to));
+            } else {
+                self.give_up(place, Undeliverable { parent, to, message, why: why.clone() });
+            }
+        }
+        // Removing a keyed edge has started a hold. Its messages are older than all that is held.
+        if let Some(held) = &mut self.processes[place].routing.held {
+            rerouted.append(held);
+            *held = rerouted;
+        }
+    }
+
+    fn give_up(&mut self, place: usize, output: Undeliverable) {
+        let routing = &mut self.processes[place].routing;
+        if routing.rules.is_some() {
+            routing.undeliverable.push(output);
+            self.wakers.extend(routing.waker.take());
+        } else {
+            self.fail_output(place, &output);
+        }
+    }
+
+    fn fail_output(&mut self, place: usize, output: &Undeliverable) {
+        fail(&mut self.processes[place], output.parent, &output.why);
+        self.steps.push_back(Step::PartFinished(place, output.parent));
+    }
+}
+
+fn removed(to: &Name) -> Cause {
+    format!("the connection to {to} was removed").into()
+}

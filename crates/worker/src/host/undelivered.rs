@@ -1,0 +1,74 @@
+//! Accounts for the messages of a process that reach no handler: they become dead letters, or raise an alert.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+
+use crate::{
+    failed::{DeadLetterQueue, Letter},
+    flow::{ProcessId, Undeliverable, Work},
+    message::Cause,
+    problems::{ProblemKind, ProcessProblems},
+    shared_flow::SharedFlow,
+};
+
+/// See the module.
+pub(super) struct Undelivered {
+    pub(super) flow: SharedFlow,
+    pub(super) process: ProcessId,
+    pub(super) failed: Arc<DeadLetterQueue>,
+    pub(super) problems: ProcessProblems,
+}
+
+impl Undelivered {
+    /// Never returns.
+    pub(super) async fn run(self, is_source: bool) {
+        tokio::join!(self.keep_outputs(), self.report_ports(), self.refuse_input(is_source));
+    }
+
+    /// Each goes to the queue of its receiver, which is where a retry must send it.
+    async fn keep_outputs(&self) {
+        loop {
+            let mut all = self.flow.undeliverable(self.process).await;
+            all.sort_by(|a, b| a.to.cmp(&b.to));
+            for group in all.chunk_by(|a, b| a.to == b.to) {
+                let letter = |it: &Undeliverable| Letter {
+                    message: it.message.clone(),
+                    why: it.why.clone(),
+                    is_excerpt: false,
+                };
+                let letters: Vec<_> = group.iter().map(letter).collect();
+                self.failed.of(group[0].to.clone()).keep(&letters).await;
+                self.flow.with(|flow| flow.abandon(self.process, group));
+            }
+        }
+    }
+
+    async fn report_ports(&self) {
+        loop {
+            sleep(Duration::from_secs(1)).await;
+            if let Some(port) = self.flow.with(|flow| flow.take_unconnected_port(self.process)) {
+                let text = format!(
+                    "outputs on port {port:?} are dropped: no connection starts at that port"
+                );
+                self.problems.note(ProblemKind::Output, text);
+            }
+        }
+    }
+
+    async fn refuse_input(&self, is_source: bool) {
+        let why = Cause::from("this process is a source and takes no messages");
+        while is_source && let Some(work) = self.flow.work(self.process, 0, 256).await {
+            let letter = |it: &Work| Letter {
+                message: it.message.clone(),
+                why: why.clone(),
+                is_excerpt: false,
+            };
+            let letters: Vec<_> = work.iter().map(letter).collect();
+            self.failed.keep(&letters).await;
+            self.flow.with(|flow| {
+                work.iter().for_each(|it| flow.handled(self.process, it.ticket, Err(why.clone())))
+            });
+        }
+    }
+}

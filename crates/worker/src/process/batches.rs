@@ -1,0 +1,116 @@
+//! An instance of a process that handles several messages as one batch.
+//!
+//! A batch that fails for good is bisected to isolate the message at fault.
+
+use std::sync::Arc;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    BatchOptions, Failure, InstanceOptions,
+    batch_log::{Batch, Group},
+    handler::{Attempts, Handler},
+};
+use crate::{failed::Letter, flow::Work, message::Message, problems::ProblemKind};
+
+/// See the module.
+pub(super) struct BatchInstance {
+    pub(super) options: InstanceOptions,
+    pub(super) handler: Handler,
+}
+
+impl BatchInstance {
+    /// Works until the process is over, or has fewer instances.
+    pub(super) async fn run(mut self, BatchOptions { messages_max, wait }: BatchOptions) {
+        let InstanceOptions { flow, process, number, .. } = self.options.clone();
+        while let Some(mut work) = flow.work(process, number, messages_max).await {
+            let deadline = Instant::now() + wait;
+            // An instance that is scaled away meanwhile still handles what it has taken.
+            while work.len() < messages_max
+                && let Ok(Some(more)) =
+                    timeout_at(deadline, flow.work(process, number, messages_max - work.len()))
+                        .await
+            {
+                work.extend(more);
+            }
+            let began = Instant::now();
+            self.handle_all(work).await;
+            self.options.count_busy(began);
+        }
+    }
+
+    async fn handle_all(&mut self, work: Vec<Work>) {
+        let (mut stack, mut attempts_max) = (vec![work], self.options.attempts_max);
+        while let Some(work) = stack.pop() {
+            let records = self.options.placement.borrow().downstream.uses_ids;
+            let mut groups = self.options.batches.lock().await.group(work, records).into_iter();
+            let Some(Group { mut work, recorded }) = groups.next() else { continue };
+            stack.extend(groups.rev().map(|group| group.work));
+            let max = if work.len() == 1 { self.options.attempts_max } else { attempts_max };
+            let result = match recorded {
+                Some(batch) => Ok(Some(batch)),
+                None => self.handle(&work, records, max).await,
+            };
+            let InstanceOptions { flow, process, context, failed, .. } = &self.options;
+            match result {
+                Ok(Some(batch)) => {
+                    let sent = batch.outgoing(context.name.process.as_str(), &work[0].message);
+                    let tickets = work.iter().map(|it| it.ticket).collect();
+                    flow.with(|flow| flow.handled_together(*process, tickets, sent));
+                }
+                Ok(None) => stack.push(work),
+                Err(_) if work.len() > 1 => {
+                    let second = work.split_off(work.len() / 2);
+                    stack.extend([second, work]);
+                    // A crash is expected now, so halves are not retried.
+                    attempts_max = 1;
+                }
+                Err(Failure { why, .. }) => {
+                    let Work { ticket, message } = work.remove(0);
+                    failed.keep(&[Letter { message, why: why.clone(), is_excerpt: false }]).await;
+                    flow.with(|flow| flow.handled(*process, ticket, Err(why)));
+                }
+            }
+        }
+    }
+
+    /// Handles a new batch. None: another instance has recorded a copy of one of its messages meanwhile.
+    async fn handle(
+        &mut self,
+        work: &[Work],
+        records: bool,
+        attempts_max: u32,
+    ) -> Result<Option<Arc<Batch>>, Failure> {
+        let messages: Vec<&Message> = work.iter().map(|it| &it.message).collect();
+        let mut attempts = Attempts::new();
+        let sent = loop {
+            match self.handler.call(&messages, None).await {
+                Ok(output) => break output.into_parts().0.sent,
+                Err(failure) if attempts.is_final(&failure, attempts_max) => return Err(failure),
+                Err(failure) => attempts.pause(&self.options.context, &failure).await,
+            }
+        };
+        let batch = Arc::new(Batch::new(work, &sent));
+        if sent.is_empty() {
+            return Ok(Some(batch));
+        }
+        if self.options.maker.drops_keys
+            && self.options.placement.borrow().downstream.uses_keys
+            && messages.iter().any(|message| !message.key.is_empty())
+        {
+            let text = "the outputs of this batch command lose the keys of its messages; set batch.keys to \"line\" or \
+                        \"group\" to keep them, or to \"drop\" if that is intended";
+            self.options.context.problems.note(ProblemKind::Keys, text);
+        }
+        if records {
+            let mut log = self.options.batches.lock().await;
+            if log.has_any_of(work) {
+                return Ok(None);
+            }
+            let recorded = log.record(&self.options.store, batch.clone()).await;
+            recorded
+                .map_err(|error| Failure::refuse(format!("cannot record its batch: {error}")))?;
+        }
+        Ok(Some(batch))
+    }
+}

@@ -1,0 +1,135 @@
+//! Calls a component's code for one instance, and contains whatever it does: panics, hangs, oversized outputs.
+//!
+//! Invariant: no call begins while the worker may not act for the partition.
+
+use std::{
+    panic::AssertUnwindSafe,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use tokio::time::timeout;
+
+use super::{
+    AnyProcess, Failure, FailureKind, InstanceOptions, Output, ProcessContext, ProcessMaker,
+};
+use crate::{backoff::Backoff, message::Message, problems::Retrying, store::next_epoch};
+
+const RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// See the module.
+pub(super) struct Handler {
+    maker: ProcessMaker,
+    context: ProcessContext,
+    timeout: Option<Duration>,
+    /// None after a panic or a timeout: the next call starts a new one.
+    process: Option<Box<dyn AnyProcess>>,
+    calls: CallCounter,
+}
+
+/// Grows when a call begins and when it ends, so that a call which lasts can be seen without reading a clock per message.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CallCounter(Arc<AtomicU64>);
+
+/// The failed attempts at one message or batch.
+#[derive(Debug)]
+pub(super) struct Attempts {
+    crashes: u32,
+    backoff: Backoff,
+    retrying: Retrying,
+}
+
+impl CallCounter {
+    /// Identifies the call in progress, if there is one.
+    pub(crate) fn current(&self) -> Option<u64> {
+        Some(self.0.load(Ordering::Relaxed)).filter(|count| count % 2 == 1)
+    }
+
+    fn step(&self) {
+        // There is one writer.
+        self.0.store(self.0.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+    }
+}
+
+impl Handler {
+    pub(super) fn new(options: &InstanceOptions, calls: CallCounter) -> Self {
+        let (maker, context) = (options.maker.clone(), options.context.clone());
+        let process = make(&maker, &context).ok();
+        Self { maker, context, timeout: options.timeout, process, calls }
+    }
+
+    /// Handles a batch or, for other components, the one message.
+    pub(super) async fn call(
+        &mut self,
+        messages: &[&Message],
+        state: Option<Bytes>,
+    ) -> Result<Output, Failure> {
+        while !self.context.partition.borrow_and_update().may_act() {
+            next_epoch(&mut self.context.partition).await;
+        }
+        let mut process =
+            self.process.take().map_or_else(|| make(&self.maker, &self.context), Ok)?;
+        let (mut output, is_batch) = (Output::new(state), self.maker.batch.is_some());
+        let call = AssertUnwindSafe(async {
+            if is_batch {
+                process.handle_together(messages, &mut output).await
+            } else {
+                process.handle(messages[0], &mut output).await
+            }
+        });
+        let call =
+            call.catch_unwind().map(|it| it.map_err(|_| Failure::crash("the process panicked")));
+        self.calls.step();
+        let returned = match self.timeout {
+            None => call.await,
+            Some(max) => timeout(max, call).await.unwrap_or_else(|_| {
+                Err(Failure::crash(format!(
+                    "timed out: no result within timeout_ms = {}",
+                    max.as_millis()
+                )))
+            }),
+        };
+        self.calls.step();
+        let result = returned?;
+        self.process = Some(process);
+        result?;
+        let (bytes, max) = (output.largest(), self.context.message_bytes_max);
+        if bytes > max {
+            let why =
+                format!("an output has {bytes} bytes; the worker's message_bytes_max allows {max}");
+            return Err(Failure::refuse(why));
+        }
+        Ok(output)
+    }
+}
+
+fn make(maker: &ProcessMaker, context: &ProcessContext) -> Result<Box<dyn AnyProcess>, Failure> {
+    let made = std::panic::catch_unwind(AssertUnwindSafe(|| maker.make(context)));
+    made.map_err(|_| Failure::retry("the component panicked while it was created"))
+}
+
+impl Attempts {
+    pub(super) fn new() -> Self {
+        Self { crashes: 0, backoff: Backoff::up_to(RETRY_MAX), retrying: Retrying::default() }
+    }
+
+    /// Counts a failure, and says whether it was the last attempt.
+    pub(super) fn is_final(&mut self, failure: &Failure, attempts_max: u32) -> bool {
+        self.crashes += u32::from(failure.kind == FailureKind::Crash);
+        match failure.kind {
+            FailureKind::Final => true,
+            FailureKind::Crash => self.crashes >= attempts_max,
+            FailureKind::Retry => false,
+        }
+    }
+
+    pub(super) async fn pause(&mut self, context: &ProcessContext, failure: &Failure) {
+        self.retrying.failed(&context.problems, format!("a message is being retried: {failure}"));
+        self.backoff.wait().await;
+    }
+}

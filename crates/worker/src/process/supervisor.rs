@@ -1,0 +1,104 @@
+//! Runs as many instances of a process as its placement says, and reports those that hang.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::{
+    task::JoinSet,
+    time::{Instant, MissedTickBehavior, interval},
+};
+
+use super::{BatchLog, InstanceOptions, SavedState, handler::CallCounter};
+use crate::problems::ProblemKind;
+
+/// After how long one call counts as stuck, beyond the process's own timeout.
+const STUCK_AFTER: Duration = Duration::from_secs(15);
+/// Callers do not expire while an output is this old: they are waiting for it, not gone.
+const STALLED_MS: u64 = 10_000;
+
+struct Supervised {
+    calls: CallCounter,
+    /// The call that was seen last, and since when.
+    seen: (Option<u64>, Instant),
+}
+
+/// Returns when the sender of the placement is dropped and no instance runs any more.
+pub(crate) async fn supervise(mut options: InstanceOptions) {
+    let mut placement = options.placement.clone();
+    tokio::select! {
+        () = load(&mut options) => {}
+        () = async { while placement.changed().await.is_ok() {} } => return,
+    }
+    let (mut tasks, mut instances) = (JoinSet::new(), BTreeMap::new());
+    let mut ticks = interval(Duration::from_secs(1));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let count = placement.borrow_and_update().instances;
+        for number in 0..count {
+            instances.entry(number).or_insert_with(|| {
+                let calls = CallCounter::default();
+                let instance = InstanceOptions { number, ..options.clone() }.run(calls.clone());
+                tasks.spawn(async move {
+                    instance.await;
+                    number
+                });
+                Supervised { calls, seen: (None, Instant::now()) }
+            });
+        }
+        tokio::select! {
+            Some(ended) = tasks.join_next() => match ended {
+                Ok(number) => drop(instances.remove(&number)),
+                Err(error) => {
+                    // The worker sees that this task has ended.
+                    tracing::error!(%error, "instance exited unexpectedly; restarting the process");
+                    break;
+                }
+            },
+            changed = placement.changed() => if changed.is_err() {
+                break;
+            },
+            _ = ticks.tick() => {
+                instances.values_mut().for_each(|instance| instance.check(&options));
+                expire_callers(&options);
+            }
+        }
+    }
+    tasks.shutdown().await;
+}
+
+async fn load(options: &mut InstanceOptions) {
+    if options.maker.keeps_state {
+        options.state = Some(Arc::new(SavedState::load(&options.store).await));
+    }
+    if options.maker.batch.is_some() {
+        options.batches = Arc::new(BatchLog::load(&options.store).await.into());
+    }
+}
+
+fn expire_callers(options: &InstanceOptions) {
+    if options.flow.with(|flow| flow.oldest_output_ms(options.process)) >= STALLED_MS {
+        return;
+    }
+    if let Some(state) = &options.state {
+        state.expire_callers();
+    }
+    if let Ok(mut batches) = options.batches.try_lock() {
+        batches.expire_callers();
+    }
+}
+
+impl Supervised {
+    fn check(&mut self, options: &InstanceOptions) {
+        let (call, max) = (self.calls.current(), STUCK_AFTER + options.timeout.unwrap_or_default());
+        if call.is_none() || call != self.seen.0 {
+            self.seen = (call, Instant::now());
+        } else if self.seen.1.elapsed() >= max {
+            let hint = if options.maker.is_command && options.maker.batch.is_none() {
+                "; does the program flush its output after each reply?"
+            } else {
+                ""
+            };
+            let text = format!("no result for a message after {} s{hint}", max.as_secs());
+            options.context.problems.note(ProblemKind::Stuck, text);
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Messages that a source without offsets had accepted and not finished when it was stopped.
+//!
+//! Nothing else could replay them, so they wait below `networks/NETWORK/spilled/PROCESS/` for the source's next run, which
+//! submits them first and under the same ids.
+
+use bytes::Bytes;
+use quorate_client::{Error, TransactionBuilder, entries};
+
+use super::Record;
+use crate::{
+    message::MessageId,
+    problems::ProblemKind,
+    store::{ProcessStore, decode, encode},
+};
+
+const AREA: &str = "spilled";
+
+/// Id, port, key and data.
+type Stored = (u128, Option<String>, Bytes, Bytes);
+
+/// What earlier runs have left.
+#[derive(Debug, Default)]
+pub(super) struct Spilled {
+    /// Their keys, oldest first.
+    keys: Vec<String>,
+}
+
+impl Spilled {
+    pub(super) async fn load(store: &ProcessStore) -> (Self, Vec<(MessageId, Record)>) {
+        let (runs, mut messages) = (store.list_parts(AREA).await, Vec::new());
+        for (key, bytes) in &runs {
+            let stored: Vec<Stored> = decode(bytes).unwrap_or_else(|| {
+                let text = format!(
+                    "{key} is incomplete or corrupt: messages from before the last stop are lost"
+                );
+                store.problems.note(ProblemKind::Corrupt, text);
+                Vec::new()
+            });
+            messages.extend(stored.into_iter().map(|(id, port, key, data)| {
+                (
+                    MessageId(id),
+                    Record { key, data, port: port.map(Into::into), position: Bytes::new() },
+                )
+            }));
+        }
+        (Self { keys: runs.into_keys().collect() }, messages)
+    }
+
+    pub(super) async fn add(
+        store: &ProcessStore,
+        messages: Vec<(MessageId, Record)>,
+    ) -> Result<(), Error> {
+        let stored = messages.into_iter().map(|(id, Record { key, data, port, .. })| {
+            (id.0, port.map(|port| port.to_string()), key, data)
+        });
+        let bytes = encode(&stored.collect::<Vec<Stored>>());
+        let revision = store.client.count(store.key(AREA)).await?.revision().get();
+        let key = format!("{}/{revision:020}", store.key(AREA));
+        store.write_parts("unfinished messages", &key, &bytes).await
+    }
+
+    /// Deletes what was loaded, and not what this run adds.
+    pub(super) fn delete(&self, with: TransactionBuilder) -> TransactionBuilder {
+        self.keys.iter().fold(with, |it, key| it.delete(entries(format!("{key}/"))))
+    }
+}

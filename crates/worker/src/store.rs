@@ -1,0 +1,208 @@
+//! How a process reads and writes its entries in the store, below `networks/NETWORK/`.
+//!
+//! Invariants: a write is fenced by the partition's epoch. An error that a retry cannot fix is returned; any other is
+//! retried, and reported when it lasts.
+
+use std::{collections::BTreeMap, future::IntoFuture, pin::pin, time::Duration};
+
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use quorate_client::{Client, Error, OwnedPartition, Reason, TransactionBuilder, entries};
+use quorate_core::{Record, Revision, SessionId};
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::sync::watch;
+use tonic::Code;
+
+use crate::{
+    backoff::Backoff,
+    flow::ProcessName,
+    problems::{ProcessProblems, Retrying},
+};
+
+/// Size of the parts of a large value. Halved while the cluster's `value_bytes_max` refuses it.
+pub(crate) const PART_BYTES: usize = 256 << 10;
+const PART_BYTES_MIN: usize = 256;
+const RETRY_MAX: Duration = Duration::from_secs(1);
+
+/// The store, as one process uses it.
+#[derive(Debug, Clone)]
+pub(crate) struct ProcessStore {
+    pub(crate) client: Client,
+    pub(crate) name: ProcessName,
+    pub(crate) problems: ProcessProblems,
+    pub(crate) fence: Fence,
+}
+
+/// What a write is conditional on.
+#[derive(Debug, Clone)]
+pub(crate) enum Fence {
+    /// The partition, in its newest epoch.
+    Partition(watch::Receiver<OwnedPartition>),
+    /// The worker's session: for a process that has left its partition, and whose successor waits until it has stopped.
+    Session(SessionId),
+}
+
+/// The entries below a prefix.
+#[derive(Debug, Default)]
+pub(crate) struct Listing {
+    pub(crate) entries: Vec<StoredEntry>,
+    /// The revision of the first page. Later pages may be newer.
+    pub(crate) revision: Revision,
+}
+
+#[derive(Debug)]
+pub(crate) struct StoredEntry {
+    /// The key without the prefix.
+    pub(crate) suffix: Bytes,
+    pub(crate) value: Bytes,
+    pub(crate) created: Revision,
+    pub(crate) modified: Revision,
+}
+
+impl ProcessStore {
+    /// `networks/NETWORK/AREA/PROCESS`.
+    pub(crate) fn key(&self, area: &str) -> String {
+        format!("networks/{}/{area}/{}", self.name.network, self.name.process)
+    }
+
+    /// Retries a read until it succeeds.
+    pub(crate) async fn read<T, F>(&self, what: &str, read: impl Fn() -> F) -> T
+    where
+        F: IntoFuture<Output = Result<T, Error>>,
+    {
+        let (mut retrying, mut backoff) = (Retrying::default(), Backoff::up_to(RETRY_MAX));
+        loop {
+            match read().await {
+                Ok(value) => return value,
+                Err(error) => {
+                    retrying.failed(&self.problems, format!("cannot read {what}: {error}"))
+                }
+            }
+            backoff.wait().await;
+        }
+    }
+
+    /// The value of `networks/NETWORK/AREA/PROCESS`.
+    pub(crate) async fn get(&self, area: &str) -> Option<Bytes> {
+        let key = self.key(area);
+        match &self.read(&key, || self.client.get(key.clone())).await.value?.value {
+            Record::Entry(entry) => Some(entry.value.clone()),
+            _ => None,
+        }
+    }
+
+    /// The entries below `networks/NETWORK/AREA/PROCESS/`.
+    pub(crate) async fn list(&self, area: &str) -> Listing {
+        let prefix = self.key(area) + "/";
+        self.read(&prefix, || read_prefix(&self.client, &prefix)).await
+    }
+
+    /// Commits an idempotent transaction. Never returns once the partition is lost: the caller is then cancelled.
+    ///
+    /// # Errors
+    /// When the transaction exceeds a limit of the cluster. Nothing was written.
+    pub(crate) async fn write(
+        &self,
+        what: &str,
+        build: impl Fn(TransactionBuilder) -> TransactionBuilder,
+    ) -> Result<(), Error> {
+        let (mut retrying, mut backoff) = (Retrying::default(), Backoff::up_to(RETRY_MAX));
+        let mut fence = self.fence.clone();
+        loop {
+            let transaction = match &mut fence {
+                Fence::Partition(partition) => {
+                    let owned = partition.borrow_and_update();
+                    self.client.transaction().guard_partition(owned.id().clone(), owned.epoch())
+                }
+                Fence::Session(session) => self.client.transaction().guard_session(*session),
+            };
+            let Err(error) = build(transaction).commit().await else { return Ok(()) };
+            match (&mut fence, error.reason()) {
+                (_, Some(Reason::LimitExceeded | Reason::InvalidField)) => return Err(error),
+                (Fence::Partition(partition), Some(Reason::StaleEpoch)) => {
+                    next_epoch(partition).await
+                }
+                (Fence::Session(_), _) if !error.is_retryable() => return Err(error),
+                _ => {
+                    retrying.failed(&self.problems, format!("cannot write {what}: {error}"));
+                    backoff.wait().await;
+                }
+            }
+        }
+    }
+
+    /// Writes a value of any size as `KEY/OFFSET`, in order: a crash leaves a prefix of it.
+    pub(crate) async fn write_parts(
+        &self,
+        what: &str,
+        key: &str,
+        value: &Bytes,
+    ) -> Result<(), Error> {
+        let (mut offset, mut size) = (0, PART_BYTES);
+        while offset < value.len() {
+            let part = value.slice(offset..value.len().min(offset + size));
+            match self.write(what, |it| it.put(format!("{key}/{offset:010}"), part.clone())).await {
+                Ok(()) => offset += part.len(),
+                Err(_) if size > PART_BYTES_MIN => size /= 2,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// The values that [`Self::write_parts`] wrote below `networks/NETWORK/AREA/PROCESS/`, by their keys.
+    pub(crate) async fn list_parts(&self, area: &str) -> BTreeMap<String, Vec<u8>> {
+        let mut values: BTreeMap<String, Vec<u8>> = BTreeMap::new();
+        for entry in self.list(area).await.entries {
+            if let Some((name, _)) = String::from_utf8_lossy(&entry.suffix).split_once('/') {
+                let value = values.entry(format!("{}/{name}", self.key(area))).or_default();
+                value.extend_from_slice(&entry.value);
+            }
+        }
+        values
+    }
+}
+
+/// Waits for the partition's next epoch; forever if there is none.
+pub(crate) async fn next_epoch(partition: &mut watch::Receiver<OwnedPartition>) {
+    if partition.changed().await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
+pub(crate) fn is_denied(error: &Error) -> bool {
+    error.code() == Code::PermissionDenied
+}
+
+pub(crate) async fn read_prefix(client: &Client, prefix: &str) -> Result<Listing, Error> {
+    let mut pages = pin!(client.range(entries(prefix.to_owned())).pages());
+    let (mut found, mut revision) = (Vec::new(), None);
+    while let Some(page) = pages.try_next().await? {
+        revision.get_or_insert(page.revision());
+        found.extend(page.value.records.into_iter().filter_map(|(key, record)| {
+            let Record::Entry(entry) = &record.value else { return None };
+            let (suffix, value) = (key.bytes.slice(prefix.len()..), entry.value.clone());
+            Some(StoredEntry { suffix, value, created: record.created, modified: record.modified })
+        }));
+    }
+    Ok(Listing { entries: found, revision: revision.unwrap_or_default() })
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    let encoded = bincode::serde::encode_to_vec(value, bincode::config::standard());
+    encoded.expect("numbers and bytes can be encoded").into()
+}
+
+/// None: the bytes are corrupt or incomplete. A corrupt length allocates at most a small multiple of the input.
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    fn within<T: DeserializeOwned, const MAX: usize>(bytes: &[u8]) -> Option<T> {
+        let config = bincode::config::standard().with_limit::<MAX>();
+        Some(bincode::serde::decode_from_slice(bytes, config).ok()?.0)
+    }
+    // The limit is a constant, and counts decoded sizes: a byte can stand for a number of 8.
+    match bytes.len() >> 20 {
+        0 => within::<T, { 8 << 20 }>(bytes),
+        1..16 => within::<T, { 128 << 20 }>(bytes),
+        _ => within::<T, { 2 << 30 }>(bytes),
+    }
+}
