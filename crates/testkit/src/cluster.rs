@@ -103,6 +103,8 @@ pub struct SimCluster {
     barrier: Duration,
     /// Former lives that are ending.
     endings: Vec<JoinHandle<()>>,
+    /// Fatal errors that members had reported before they were crashed or stopped.
+    past_fatal_errors: Vec<String>,
 }
 
 struct SimMember {
@@ -165,7 +167,14 @@ impl SimCluster {
         }
         let random = StdRng::seed_from_u64(options.seed.wrapping_add(1));
         let barrier = options.barrier;
-        Ok(Self { network, members, random, barrier, endings: Vec::new() })
+        Ok(Self {
+            network,
+            members,
+            random,
+            barrier,
+            endings: Vec::new(),
+            past_fatal_errors: Vec::new(),
+        })
     }
 
     /// The network between the members.
@@ -348,8 +357,31 @@ impl SimCluster {
         }
     }
 
+    /// Every [`Replica::fatal`] so far, including those of members that have restarted since.
+    pub(crate) fn fatal_errors(&self) -> Vec<String> {
+        let running = self.members.values().filter_map(|member| member.running.as_ref());
+        let current = running.filter_map(Running::fatal_error);
+        self.past_fatal_errors.iter().cloned().chain(current).collect()
+    }
+
+    /// Makes a running member's disk fail until the member restarts.
+    #[cfg(test)]
+    pub(crate) fn fail_disk(&self, id: MemberId) {
+        self.members[&id].running.as_ref().expect("the member is running").disk.end();
+    }
+
     fn take(&mut self, id: MemberId) -> Option<Running> {
-        self.members.get_mut(&id).and_then(|member| member.running.take())
+        let running = self.members.get_mut(&id)?.running.take()?;
+        // Checked now: after a crash has removed its disk, the replica is expected to fail.
+        self.past_fatal_errors.extend(running.fatal_error());
+        Some(running)
+    }
+}
+
+impl Running {
+    fn fatal_error(&self) -> Option<String> {
+        let error = self.replica.fatal().borrow().clone()?;
+        Some(format!("member {} reported a fatal error: {error}", self.replica.member_id()))
     }
 }
 

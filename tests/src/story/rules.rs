@@ -8,7 +8,8 @@
 //!   columns                            any width
 //!   ten digits that begin with 17, 18  any others: seconds since 1970
 //!   a line that ends with ...          any rest
-//!   JSON, and events in it             any other numbers and hashes
+//!   JSON, and server-sent events       any cluster id, log index and term; revisions as above, except
+//!                                      that a repeated `revision` may have advanced
 //! ```
 //!
 //! Everything else is to be the same, word for word. Pure.
@@ -39,8 +40,11 @@ impl Names {
 
     /// Whether a line is as it is told. What it names may be known even if it is not.
     fn same_line(&mut self, told: &str, shown: &str) -> bool {
-        if ["{", "data: {", "id: "].iter().any(|start| told.starts_with(start)) {
-            return without_numbers(told) == without_numbers(shown);
+        if told.starts_with('{') || told.starts_with("data: {") {
+            return self.same_json(told, shown);
+        }
+        if let (Some(told), Some(shown)) = (event_id(told), event_id(shown)) {
+            return told.0 == shown.0 && self.same_or_later_revision(told.1, shown.1);
         }
         let (told, shown) = (words(told), words(shown));
         let (told, shown) = match told.strip_suffix(&["..."]) {
@@ -61,6 +65,29 @@ impl Names {
                         && (is_number(told) && is_number(shown) || is_role(told) && is_role(shown))
                     || self.same_name(name, index, told, shown)
             })
+    }
+
+    /// Compares two lines of compact JSON. Only the values of fields that vary between runs may differ.
+    fn same_json(&mut self, told: &str, shown: &str) -> bool {
+        const SEPARATORS: [char; 4] = ['{', '}', ',', ':'];
+        let mut previous = "";
+        told.matches(SEPARATORS).eq(shown.matches(SEPARATORS))
+            && told.split(SEPARATORS).zip(shown.split(SEPARATORS)).all(|(told, shown)| {
+                match std::mem::replace(&mut previous, told).trim_matches('"') {
+                    "cluster_id" => is_hash(shown.trim_matches('"')),
+                    _ if !is_number(told) => told == shown,
+                    "log_index" | "term" => is_number(shown),
+                    "revision" => self.same_or_later_revision(told, shown),
+                    "created" | "modified" => self.name(Sort::Revision, told, shown),
+                    _ => told == shown,
+                }
+            })
+    }
+
+    /// Background writes may advance the store's revision between two commands of a story.
+    fn same_or_later_revision(&mut self, told: &str, shown: &str) -> bool {
+        let first = self.0.entry((Sort::Revision, told.to_owned())).or_insert_with(|| shown.into());
+        matches!((first.parse::<u64>(), shown.parse::<u64>()), (Ok(first), Ok(now)) if first <= now)
     }
 
     /// Whether two words are the same number of a process or a revision.
@@ -109,17 +136,10 @@ impl Names {
     }
 }
 
-/// A line with `0` for each number and hash.
-fn without_numbers(line: &str) -> String {
-    let mut words: Vec<&str> =
-        line.split_inclusive(|letter: char| !letter.is_alphanumeric()).collect();
-    for word in &mut words {
-        let bare = word.trim_end_matches(|letter: char| !letter.is_alphanumeric());
-        if is_number(bare) || is_hash(bare) {
-            *word = &word[bare.len()..];
-        }
-    }
-    words.concat()
+/// The restore epoch and the revision in `id: CLUSTER.EPOCH.REVISION`.
+fn event_id(line: &str) -> Option<(&str, &str)> {
+    let (cluster, rest) = line.strip_prefix("id: ")?.split_once('.')?;
+    rest.split_once('.').filter(|_| is_hash(cluster))
 }
 
 fn words(line: &str) -> Vec<&str> {
@@ -191,6 +211,25 @@ mod tests {
         ));
         assert_eq!(names.command("kill -9 11"), "kill -9 22");
         assert_eq!(names.command("txn 'epoch 0.7' 'put 7 0.70'"), "txn 'epoch 0.9' 'put 7 0.70'");
+    }
+
+    #[test]
+    fn json_numbers_must_match_unless_they_vary_between_runs() {
+        let mut names = Names::default();
+        for (told, shown, expected) in [
+            (r#"{"score":12}"#, r#"{"score":12}"#, true),
+            (r#"{"score":12}"#, r#"{"score":13}"#, false),
+            (r#"{"score":12}"#, r#"{"score":12,"more":1}"#, false),
+            (r#"data: {"version":2}"#, r#"data: {"version":1}"#, false),
+            (r#"{"revision":20,"term":2}"#, r#"{"revision":9,"term":1}"#, true),
+            (r#"{"modified":20}"#, r#"{"modified":9}"#, true),
+            (r#"{"modified":20}"#, r#"{"modified":10}"#, false),
+            (r#"{"revision":20}"#, r#"{"revision":8}"#, false),
+            ("id: 00129f67ccc078a4.0.20", "id: 0123456789abcdef.0.10", true),
+            ("id: 00129f67ccc078a4.0.20", "id: 0123456789abcdef.1.10", false),
+        ] {
+            assert_eq!(same(&mut names, told, shown), expected, "{told} against {shown}");
+        }
     }
 
     #[test]

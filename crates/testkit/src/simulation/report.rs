@@ -129,6 +129,7 @@ pub(super) async fn finish(simulation: Simulation, faults: Faults, wrong: Vec<St
         })
         .collect();
     let (messages, trace) = (network.counts().delivered, network.trace());
+    let fatal = cluster.fatal_errors();
     cluster.shutdown().await;
     let told = story.told();
     let mut report = Report {
@@ -139,7 +140,7 @@ pub(super) async fn finish(simulation: Simulation, faults: Faults, wrong: Vec<St
         trace,
         ..count(simulation, &told)
     };
-    let found = wrong.into_iter().map(|what| (Invariant::Progress, what));
+    let found = fatal.into_iter().chain(wrong).map(|what| (Invariant::Progress, what));
     let found = found.chain(broken.into_iter().map(|what| (Invariant::Agreement, what)));
     let found = found.chain(invariant::check(&told));
     let found =
@@ -165,5 +166,36 @@ fn count(simulation: Simulation, told: &Told) -> Report {
         revisions: told.events.len() as u64,
         told: told.streams.iter().map(|stream| stream.told.len() as u64).sum(),
         ..Report::empty(simulation)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+    use crate::{SimCluster, SimOptions, put, simulate, simulation::story::Story};
+
+    #[test]
+    fn a_fatal_error_is_a_violation_even_after_the_member_restarts() {
+        let patience = Duration::from_secs(10);
+        let run = async {
+            let mut cluster = SimCluster::start(SimOptions::default()).await.unwrap();
+            let leader = cluster.leader(patience).await.unwrap();
+            let follower = cluster.members().find(|id| *id != leader).unwrap();
+            cluster.fail_disk(follower);
+            let coordinator = cluster.coordinator(leader).unwrap();
+            coordinator.propose(put("a", "b"), Instant::now() + patience).await.unwrap();
+            sleep(patience).await;
+            assert_eq!(cluster.fatal_errors().len(), 1);
+            cluster.crash(follower);
+            cluster.restart(follower).await.unwrap();
+            cluster.converge(patience).await.unwrap();
+            let simulation = Simulation { seed: 1, length: Duration::ZERO, members: 3 };
+            finish(simulation, Faults::new(cluster, Story::begin(), 1), Vec::new()).await
+        };
+        let violations = simulate(1, run).unwrap().violations;
+        let fatal = violations.iter().filter(|violation| violation.what.contains("fatal error"));
+        assert_eq!(fatal.count(), 1, "{violations:?}");
     }
 }
