@@ -371,7 +371,8 @@ def with_etcd() -> list[type[Cluster]]:
     """Who is measured: etcd too, where it is installed."""
     if shutil.which("etcd") and shutil.which("etcdctl"):
         return [Etcd, Quorate]
-    print("skipped: etcd is not installed: apt-get install etcd-server etcd-client")
+    reason = "etcd is not installed: apt-get install etcd-server etcd-client"
+    subprocess.check_call([ROOT / "tests/skip", "dependency", "compare-etcd", reason])
     return [Quorate]
 
 
