@@ -216,6 +216,9 @@ impl Coordinator {
     /// [`Failure`].
     pub async fn watch(&self, request: WatchRequest) -> Result<Streaming<WatchResponse>, Failure> {
         let mut client = WatchServiceClient::new(self.channel.clone());
+        // Without a feature level, revisions that change only newer record kinds are left out.
+        let mut request = Request::new(request);
+        quorate_proto::level::tell(request.metadata_mut());
         let client = client.watch(request);
         let answer = tokio::time::timeout(DEADLINE, client).await;
         let answer = answer.map_err(|_| tonic::Status::deadline_exceeded("no stream in time"))?;

@@ -1,4 +1,4 @@
-//! Upgrades a real cluster under load, member by member, from one `quorate` binary to another. Prints what it
+//! Upgrades a real cluster under load, coordinators and workers, from one `quorate` binary to another. Prints what it
 //! saw; exit code 1 when a promise was broken.
 
 use std::{path::PathBuf, process::ExitCode};
@@ -6,12 +6,12 @@ use std::{path::PathBuf, process::ExitCode};
 use clap::Parser;
 use quorate_tests::{cluster, upgrade::replace_one_by_one};
 
-/// Replaces the members of a cluster one by one, under load.
+/// Replaces the coordinators and workers of a cluster one by one, under load.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// The binary of the older release; without it nothing is done
+    /// The binary of the older release; `tests/build-release` builds it and prints its path
     #[arg(long, env = "QUORATE_OLD_BIN")]
-    old: Option<PathBuf>,
+    old: PathBuf,
     /// The binary that replaces it [default: the one built beside this program]
     #[arg(long)]
     new: Option<PathBuf>,
@@ -20,10 +20,6 @@ struct Arguments {
 #[tokio::main]
 async fn main() -> ExitCode {
     let Arguments { old, new } = Arguments::parse();
-    let Some(old) = old else {
-        say("skipped: no binary of an older release is given (--old, or QUORATE_OLD_BIN)".into());
-        return ExitCode::SUCCESS;
-    };
     let upgraded = async {
         let new = new.map_or_else(cluster::binary, Ok)?;
         replace_one_by_one(&old, &new, &mut say).await

@@ -24,6 +24,8 @@ const PROGRESS_MS: u32 = 200;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Told {
     pub(super) revision: Revision,
+    /// Its position among the changes of its revision.
+    pub(super) index: usize,
     pub(super) key: Bytes,
     pub(super) value: Bytes,
     pub(super) put: bool,
@@ -107,11 +109,12 @@ fn hear(message: WatchResponse, token: &mut Option<ResumeToken>, story: &mut Sto
             EventType::Progress => continue,
             other => story.broken.push(format!("unexpected {other:?} at {}", event.revision)),
         }
-        for change in &event.changes {
+        for (index, change) in event.changes.iter().enumerate() {
             let record = change.record.as_ref();
             let key = record.and_then(|record| record.key.as_ref()).map(|key| key.key.clone());
             story.changes.push(Told {
                 revision: Revision(event.revision),
+                index,
                 key: key.unwrap_or_default(),
                 value: record.map(value).unwrap_or_default(),
                 put: change.op() == ChangeOp::Put,

@@ -127,13 +127,15 @@ fn duplicated(attempts: &[Attempt], story: &Story) -> Vec<String> {
     found
 }
 
-/// Keys that were written more than once: nobody does that.
+/// Keys that were written more than once: only workers do that, under `networks/`.
 fn rewritten(replicas: &[(MemberId, Vec<Record>)]) -> Vec<String> {
     let mut found = Vec::new();
     for (id, records) in replicas {
         for record in records.iter().filter(|record| record.version != 1) {
             let key = String::from_utf8_lossy(record.key.as_ref().map_or(&[], |key| &key.key));
-            found.push(format!("member {id}: {key} has version {}", record.version));
+            if !key.starts_with("networks/") {
+                found.push(format!("member {id}: {key} has version {}", record.version));
+            }
         }
     }
     found
@@ -143,7 +145,7 @@ fn rewritten(replicas: &[(MemberId, Vec<Record>)]) -> Vec<String> {
 fn gaps(story: &Story, last: Revision) -> Vec<String> {
     let mut found = Vec::new();
     let mut before = Revision(0);
-    for Heard { revision, .. } in &story.changes {
+    for Heard { revision, .. } in story.changes.iter().filter(|change| change.index == 0) {
         if *revision != before.next() {
             found.push(format!("{revision} follows {before} (told by {:?})", story.told_by));
         }
@@ -212,6 +214,7 @@ mod tests {
     fn story() -> Story {
         let change = |(revision, number)| Heard {
             revision: Revision(revision),
+            index: 0,
             key: format!("k{number}").into(),
             value: format!("v{number}").into(),
             put: true,

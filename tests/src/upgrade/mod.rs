@@ -1,17 +1,21 @@
-//! The upgrade programme: members of an older release are replaced one by one, under load.
+//! The rolling upgrade test: coordinators and workers of an older release are replaced one by one, under load.
 //!
-//! ```text
-//! old old old --> new old old (and back, and again) --> new new old --> new new new --> the level is raised
-//! ```
+//! 1. Under old coordinators, each worker is upgraded and rolled back.
+//! 2. Under mixed workers, each coordinator is upgraded (the first also rolled back), and each leads at
+//!    every stage. The feature level rises after the last one, and not before.
+//! 3. Under new coordinators, the workers are upgraded, with rollbacks in between.
 //!
-//! Members of both kinds lead at every stage. Meanwhile clients write, once with sessions and once without, and
-//! follow the change stream on every member ([`crate::crash::Load`]). Afterwards nothing acknowledged is lost, no member has ended by
-//! itself, all states are the same, and a member that goes back to the old release ends with a message.
+//! Meanwhile a stateful job runs, and clients write, with and without sessions, and follow the change stream
+//! on every member ([`crate::crash::Load`]). Afterwards nothing acknowledged is lost, the job's counts are
+//! exact, all replicas are equal, and the old release refuses data of a higher level with a message.
 
+mod job;
 mod once;
+pub mod worker;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
+    fmt,
     path::Path,
     time::{Duration, Instant},
 };
@@ -25,55 +29,145 @@ use crate::{
     cluster::{Cluster, HEALTHY_WITHIN, POLL},
     crash::Load,
 };
+use job::Job;
 use once::Once;
 
 /// Clients that write without a session, and with one.
-const CLIENTS: u32 = 6;
+const CLIENTS: u32 = 2;
 const SESSIONS: u32 = 2;
 /// Acknowledged writes between two steps.
 const WRITES_PER_STEP: u64 = 300;
 /// How long a member may take to stop, or to find out that it must not run.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
 
-/// Replaces the members of a cluster that run `old` by `new`. Says what it saw, a line for each step.
+/// Worker replacements before the coordinators are upgraded. They leave `w3` new.
+const WORKERS_BEFORE: &[Replacement] = &[
+    ("w1", Shutdown::Kill, Release::New),
+    ("w1", Shutdown::Graceful, Release::Old),
+    ("w2", Shutdown::Kill, Release::New),
+    ("w2", Shutdown::Kill, Release::Old),
+    ("w3", Shutdown::Kill, Release::New),
+    ("w3", Shutdown::Graceful, Release::Old),
+    ("w3", Shutdown::Graceful, Release::New),
+];
+/// Worker replacements afterwards. A rollback stands for a partition that moves to a worker that is still old.
+const WORKERS_AFTER: &[Replacement] = &[
+    ("w3", Shutdown::Kill, Release::Old),
+    ("w1", Shutdown::Graceful, Release::New),
+    ("w1", Shutdown::Kill, Release::Old),
+    ("w2", Shutdown::Graceful, Release::New),
+    ("w3", Shutdown::Kill, Release::New),
+    ("w1", Shutdown::Kill, Release::New),
+];
+
+/// A worker, how it ends, and the release that replaces it.
+type Replacement = (&'static str, Shutdown, Release);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Shutdown {
+    Graceful,
+    Kill,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Release {
+    Old,
+    New,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Binaries<'a> {
+    old: &'a Path,
+    new: &'a Path,
+}
+
+impl fmt::Display for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Old => "old",
+            Self::New => "new",
+        })
+    }
+}
+
+impl<'a> Binaries<'a> {
+    fn of(self, release: Release) -> &'a Path {
+        match release {
+            Release::Old => self.old,
+            Release::New => self.new,
+        }
+    }
+}
+
+/// Upgrades a cluster from `old` to `new`, and reports each step. Blocks its thread at times, so it needs a
+/// multi-threaded runtime.
 ///
 /// # Errors
-/// A broken promise.
+/// A violated guarantee.
 pub async fn replace_one_by_one(
     old: &Path,
     new: &Path,
     say: &mut impl FnMut(String),
 ) -> Result<()> {
+    let binaries = Binaries { old, new };
     let mut cluster = Cluster::prepare(3)?;
     cluster.use_binary(old);
     for id in cluster.ids() {
         cluster.spawn(id)?;
     }
+    let old_level = wait_raised(&cluster).await?;
     cluster.wait_healthy().await?;
-    let load = Load::start(&cluster, CLIENTS);
     let once = Once::start(&cluster, SESSIONS).await?;
-    let ids = cluster.ids();
-    for (number, id) in ids.iter().enumerate() {
-        restart(&mut cluster, *id, new).await?;
-        if number == 0 {
-            stage(&mut cluster, &load, "one is new", say).await?;
-            restart(&mut cluster, *id, old).await?;
-            stage(&mut cluster, &load, "it went back", say).await?;
-            restart(&mut cluster, *id, new).await?;
-        }
-        if number + 1 < ids.len() {
-            stage(&mut cluster, &load, &format!("new: {}", number + 1), say).await?;
-        }
+    let mut job = Job::start(&cluster, binaries)?;
+    let load = Load::start(&cluster, CLIENTS);
+    replace_workers(&mut job, WORKERS_BEFORE, say)?;
+    job.apply(Release::New)?;
+
+    for (id, release) in
+        [(1, Release::New), (1, Release::Old), (1, Release::New), (2, Release::New)]
+    {
+        restart(&mut cluster, MemberId(id), binaries.of(release)).await?;
+        let summary = stage(&mut cluster, &load, old_level).await?;
+        say(format!("coordinator {id} is {release}: {summary}; {}", job.progress()?));
     }
-    let took = wait_raised(&cluster).await?;
-    say(format!("raised to level {} within {} ms", Level::NEWEST, took.as_millis()));
+    restart(&mut cluster, MemberId(3), new).await?;
+    let new_level = wait_raised(&cluster).await?;
+    say(format!("coordinator 3 is new: feature level {new_level}; {}", job.progress()?));
+
+    job.apply(Release::Old)?;
+    job.apply(Release::New)?;
+    replace_workers(&mut job, WORKERS_AFTER, say)?;
+    let job = job.end().await?;
     load.go_on(WRITES_PER_STEP, &cluster).await?;
     same_states(&mut cluster).await?;
-    say(once.end().await?);
+    let once = once.end().await?;
     let report = load.end(&cluster).await?;
     ensure!(report.is_clean(), "{report}\n{}\n{}", report.details.join("\n"), cluster.logs());
-    say(report.to_string());
-    too_late(&mut cluster, old, new, say).await
+    if new_level > old_level {
+        too_late(&mut cluster, binaries, new_level, say).await?;
+    } else {
+        restart(&mut cluster, MemberId(3), old).await?;
+        same_hashes(&cluster).await?;
+        say("the feature level is unchanged, and a coordinator can still be rolled back".to_owned());
+    }
+    say(format!("coordinators: feature level {old_level} -> {new_level}, {report}"));
+    say(once);
+    say(job);
+    Ok(())
+}
+
+fn replace_workers(
+    job: &mut Job<'_>,
+    replacements: &[Replacement],
+    say: &mut impl FnMut(String),
+) -> Result<()> {
+    for &(name, how, by) in replacements {
+        let ended = if how == Shutdown::Kill { "killed" } else { "stopped" };
+        let step = format!("worker {name} {ended}, restarted as {by}");
+        let summary = job.replace(name, how, by).and_then(|()| job.progress());
+        say(format!("{step}: {}", summary.with_context(|| step.clone())?));
+    }
+    Ok(())
 }
 
 /// Stops a member as an operator does and starts it again with this binary.
@@ -86,13 +180,7 @@ async fn restart(cluster: &mut Cluster, id: MemberId, binary: &Path) -> Result<(
 }
 
 /// Everybody leads for a while, and nothing is raised.
-async fn stage(
-    cluster: &mut Cluster,
-    load: &Load,
-    name: &str,
-    say: &mut impl FnMut(String),
-) -> Result<()> {
-    let mut led = BTreeSet::new();
+async fn stage(cluster: &mut Cluster, load: &Load, level: Level) -> Result<String> {
     for id in cluster.ids() {
         let until = Instant::now() + HEALTHY_WITHIN;
         while cluster.wait_leader().await? != id {
@@ -102,28 +190,24 @@ async fn stage(
         }
         load.go_on(WRITES_PER_STEP, cluster).await?;
         let status = cluster.coordinator(id).status().await?;
-        ensure!(status.level == Level::RELEASED, "{name}: raised too early: {status:?}");
-        led.insert((status.level_known.get(), id.get()));
+        ensure!(status.level == level, "raised too early: {status:?}");
     }
     let index = same_states(cluster).await?;
     let acked = load.acknowledged();
-    say(format!(
-        "{name}: led (level known, member) {led:?}, same states at {index}, acked={acked}"
-    ));
-    Ok(())
+    Ok(format!("each member led, same states at {index}, acked={acked}"))
 }
 
-/// Waits until all members are at the newest level.
-async fn wait_raised(cluster: &Cluster) -> Result<Duration> {
+/// Waits until all members are at the highest level that they know, and returns it.
+async fn wait_raised(cluster: &Cluster) -> Result<Level> {
     let began = Instant::now();
     loop {
         let mut statuses: Vec<Status> = Vec::new();
         for coordinator in cluster.running() {
             statuses.extend(coordinator.status().await.ok());
         }
-        let raised = statuses.iter().filter(|status| status.level == Level::NEWEST);
+        let raised = statuses.iter().filter(|status| status.level == status.level_known);
         if raised.count() == cluster.ids().len() {
-            return Ok(began.elapsed());
+            return Ok(statuses[0].level);
         }
         ensure!(began.elapsed() < HEALTHY_WITHIN, "not raised: {statuses:?}\n{}", cluster.logs());
         tokio::time::sleep(POLL).await;
@@ -172,8 +256,8 @@ async fn marks(cluster: &Cluster, id: MemberId) -> Result<BTreeMap<u64, (u64, u6
 /// with the same data.
 async fn too_late(
     cluster: &mut Cluster,
-    old: &Path,
-    new: &Path,
+    Binaries { old, new }: Binaries<'_>,
+    level: Level,
     say: &mut impl FnMut(String),
 ) -> Result<()> {
     let Some(id) = cluster.ids().pop() else { bail!("a cluster has members") };
@@ -183,8 +267,8 @@ async fn too_late(
     let ended = cluster.wait_exit(id, ENDS_WITHIN)?;
     ensure!(!ended.success(), "the old release ended well after the level was raised");
     let log = cluster.log(id);
-    let version = format!("{}, this build reads", Level::NEWEST);
-    let said = log.lines().rfind(|line| line.contains(&version));
+    let reasons = [format!("written at level {level}"), format!("{level}, this build reads")];
+    let said = log.lines().rfind(|line| reasons.iter().any(|it| line.contains(it)));
     let said = said.with_context(|| format!("it does not say why: {log}"))?;
     say(format!("back to the old release: {ended}: {}", said.trim()));
     cluster.use_binary(new);

@@ -24,6 +24,7 @@ const VARIABLE: &[&str] = &[
     "description",
     "endpoint",
     "file",
+    "level_known",
     "message",
     "pid",
     "taken_at",
@@ -56,8 +57,12 @@ pub(crate) fn replay(member: &Member, list: &str, compare: Compare) -> Result<Ve
             broken.push(Broken::new(item, found.trim_end()));
             continue;
         }
-        let today = objects(&today.stdout);
+        let mut today = objects(&today.stdout);
         let shown = objects(shown);
+        if line == "settings list" {
+            // Later releases add settings.
+            today.retain(|now| shown.iter().any(|was| was["name"] == now["name"]));
+        }
         if let Some(found) = difference(&Value::Array(shown), &Value::Array(today), compare) {
             broken.push(Broken::new(item, found));
         }

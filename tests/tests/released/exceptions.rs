@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, fs};
 
-use crate::root;
+use crate::{Release, root};
 
 const PAGE: &str = "docs/guarantees.md";
 /// What the list begins with.
@@ -28,7 +28,7 @@ impl Broken {
 
 /// Fails with all that is broken, unless it is in the list of exceptions.
 #[track_caller]
-pub(crate) fn check(what: &str, remedy: &str, broken: Vec<Broken>) {
+pub(crate) fn check(release: Release, what: &str, remedy: &str, broken: Vec<Broken>) {
     let page = fs::read_to_string(root().join(PAGE)).expect("the page of the guarantees");
     let exceptions = parse(&page);
     let found: Vec<String> = broken
@@ -38,9 +38,10 @@ pub(crate) fn check(what: &str, remedy: &str, broken: Vec<Broken>) {
         .collect();
     assert!(
         found.is_empty(),
-        "\n\nReleased {what} must stay, and {} did not:\n\n  {}\n\n\
+        "\n\nThe {what} of release {} must stay, and {} did not:\n\n  {}\n\n\
          What to do: {remedy}\n\
          Only if it has to break: add \"- `what is named here`: the reason\" to the exceptions in {PAGE}.\n",
+        release.commit,
         found.len(),
         found.join("\n  ")
     );

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 
 use crate::{
+    Release,
     exceptions::{Broken, check},
     member::Member,
-    released, store,
 };
 
 const LIST: &str = "flags.txt";
@@ -21,43 +21,49 @@ pub(crate) const DEFAULTS: &str = "defaults.txt";
 
 #[test]
 fn commands_and_flags_are_understood() -> Result<()> {
-    let member = Member::prepare()?;
-    let mut broken = Vec::new();
-    for line in store::list(LIST)?.lines() {
-        let ran = member.run(&format!("{line} --help"))?;
-        if ran.code != 0 {
-            let error = ran.stderr.lines().next().unwrap_or_default();
-            broken.push(Broken::new(format!("flags {line}"), error));
+    for release in Release::ALL {
+        let member = Member::prepare()?;
+        let mut broken = Vec::new();
+        for line in release.read(LIST)?.lines() {
+            let ran = member.run(&format!("{line} --help"))?;
+            if ran.code != 0 {
+                let error = ran.stderr.lines().next().unwrap_or_default();
+                broken.push(Broken::new(format!("flags {line}"), error));
+            }
         }
+        check(
+            release,
+            "commands and flags",
+            "keep what was renamed as a hidden `alias`, and what has no use any more as a hidden flag.",
+            broken,
+        );
     }
-    check(
-        "commands and flags",
-        "keep what was renamed as a hidden `alias`, and what has no use any more as a hidden flag.",
-        broken,
-    );
     Ok(())
 }
 
 #[test]
 fn defaults_and_variables_stay() -> Result<()> {
-    let today = defaults(&Member::prepare()?)?;
-    let broken = released(DEFAULTS).into_iter().filter_map(|(flag, was)| {
-        let now = today.get(&flag).cloned().unwrap_or_default();
-        let found = format!("{was} became {now:?}");
-        (now != was).then(|| Broken::new(format!("default {flag}"), found))
-    });
-    check(
-        "defaults of flags and their environment variables",
-        "what somebody did not type must mean what it meant: put the default back.",
-        broken.collect(),
-    );
+    for release in Release::ALL {
+        let today = defaults(release, &Member::prepare()?)?;
+        let broken = release.items(DEFAULTS)?.into_iter().filter_map(|(flag, was)| {
+            let now = today.get(&flag).cloned().unwrap_or_default();
+            let found = format!("{was} became {now:?}");
+            (now != was).then(|| Broken::new(format!("default {flag}"), found))
+        });
+        check(
+            release,
+            "defaults of flags and their environment variables",
+            "what somebody did not type must mean what it meant: put the default back.",
+            broken.collect(),
+        );
+    }
     Ok(())
 }
 
 /// By command and flag: what stands in square brackets behind it in `--help`.
-pub(crate) fn defaults(member: &Member) -> Result<BTreeMap<String, String>> {
+pub(crate) fn defaults(release: Release, member: &Member) -> Result<BTreeMap<String, String>> {
     let mut found = BTreeMap::new();
-    for line in store::list(LIST)?.lines() {
+    for line in release.read(LIST)?.lines() {
         let command: Vec<&str> =
             line.split(' ').take_while(|word| !word.starts_with('-')).collect();
         let command = command.join(" ");

@@ -10,27 +10,35 @@ use prost_types::{
 };
 
 use crate::{
+    Release,
     exceptions::{Broken, check},
-    released, root,
+    root,
 };
 
 /// The list of what is released.
 pub(crate) const LIST: &str = "interface.txt";
 
 #[test]
-fn the_grpc_interface_stays() {
+fn the_grpc_interface_stays() -> anyhow::Result<()> {
     let today = today();
-    let broken = released(LIST).into_iter().filter_map(|(name, was)| match today.get(&name) {
-        Some(now) if *now == was => None,
-        Some(now) => Some(Broken::new(format!("proto {name}"), format!("{was} became {now}"))),
-        None => Some(Broken::new(format!("proto {name}"), format!("{was} is gone"))),
-    });
-    check(
-        "fields, values and calls of proto/quorate/v1",
-        "put the old name, number and type back, mark it `deprecated`, and add what is new beside \
+    for release in Release::ALL {
+        let broken =
+            release.items(LIST)?.into_iter().filter_map(|(name, was)| match today.get(&name) {
+                Some(now) if *now == was => None,
+                Some(now) => {
+                    Some(Broken::new(format!("proto {name}"), format!("{was} became {now}")))
+                }
+                None => Some(Broken::new(format!("proto {name}"), format!("{was} is gone"))),
+            });
+        check(
+            release,
+            "fields, values and calls of proto/quorate/v1",
+            "put the old name, number and type back, mark it `deprecated`, and add what is new beside \
          it under a new number.",
-        broken.collect(),
-    );
+            broken.collect(),
+        );
+    }
+    Ok(())
 }
 
 /// Every field, value and call by name, with what must not change.

@@ -1,14 +1,16 @@
-//! What is released stays: whatever was used, called, typed or stored with commit 380bb4d works.
+//! What is released stays: whatever was used, called, typed or stored with a release works.
 //!
-//! Each module compares one kind of thing with what `tests/data/released` has of that commit, and a
-//! failure names what broke and what to do about it. `api` and `program` are compiled against the
-//! libraries: there the compiler says what is missing. How the data is made again, for
-//! another release, is in `record`.
+//! Each module compares one kind of thing with what `tests/data/released/COMMIT` has of each release, and
+//! a failure names what broke and what to do about it. `program` is compiled against the libraries: there
+//! the compiler says what is missing. `record` adds a release.
 
 mod answers;
 mod exceptions;
 mod flags;
+mod http;
 mod interface;
+mod job;
+mod lines;
 mod member;
 mod metrics;
 #[expect(deprecated, reason = "written before anything was")]
@@ -23,23 +25,57 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use anyhow::{Context as _, Result};
+
 /// The root of the repository.
 fn root() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     here.parent().expect("the tests package is one level below the root").to_path_buf()
 }
 
-/// What is kept of the release.
+/// What is kept of the releases.
 fn data_dir() -> PathBuf {
     root().join("tests/data/released")
 }
 
-/// A list of the release, `NAME = WHAT` a line.
-fn released(list: &str) -> BTreeMap<String, String> {
-    let text = fs::read_to_string(data_dir().join(list)).expect("a list of the release");
-    let items = text.lines().map(|line| {
-        let (name, what) = line.split_once(" = ").unwrap_or_else(|| panic!("{list}: {line}"));
-        (name.to_owned(), what.to_owned())
-    });
-    items.collect()
+/// A release, named by its commit.
+#[derive(Debug, Clone, Copy)]
+struct Release {
+    commit: &'static str,
+    /// The feature level of its stored data.
+    level: u8,
+}
+
+impl Release {
+    /// Oldest first.
+    const ALL: [Self; 2] =
+        [Self { commit: "380bb4d", level: 5 }, Self { commit: "0006497", level: 7 }];
+    /// The first release had neither `worker run` nor calls over HTTP.
+    const WITH_WORKERS: &[Self] = Self::ALL.split_at(1).1;
+
+    fn path(self, name: &str) -> PathBuf {
+        data_dir().join(self.commit).join(name)
+    }
+
+    fn read(self, name: &str) -> Result<String> {
+        let path = self.path(name);
+        fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    /// Reads a list with one `NAME = VALUE` per line.
+    fn items(self, list: &str) -> Result<BTreeMap<String, String>> {
+        let item = |line: &str| {
+            let (name, value) =
+                line.split_once(" = ").with_context(|| format!("{list}: {line}"))?;
+            Ok((name.to_owned(), value.to_owned()))
+        };
+        self.read(list)?.lines().map(item).collect()
+    }
+
+    /// Writes what [`Release::items`] reads.
+    fn write(self, list: &str, items: &BTreeMap<String, String>) -> Result<()> {
+        let text: String =
+            items.iter().map(|(name, value)| format!("{name} = {value}\n")).collect();
+        Ok(fs::write(self.path(list), text)?)
+    }
 }

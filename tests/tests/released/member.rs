@@ -16,10 +16,11 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_tests::{
     cluster::{HEALTHY_WITHIN, POLL, binary},
     command::{Ran, finish},
+    upgrade::worker::{WorkerProcess, command_in, eventually},
 };
 use tempfile::TempDir;
 
-use crate::data_dir;
+use crate::{data_dir, http};
 
 /// The configuration with which the data was made, without where the member listens.
 pub(crate) const CONFIG: &str = "member.toml";
@@ -38,8 +39,13 @@ pub(crate) struct Member {
 impl Member {
     /// A folder with the configuration and the files that released commands name. Nothing runs.
     pub(crate) fn prepare() -> Result<Self> {
+        Self::prepare_with("files")
+    }
+
+    /// The same with the files of another folder of `tests/data/released`.
+    pub(crate) fn prepare_with(files: &str) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("quorate-released-").tempdir()?;
-        let files = data_dir().join("files");
+        let files = data_dir().join(files);
         for file in fs::read_dir(&files)? {
             let file = file?;
             fs::copy(file.path(), folder.path().join(file.file_name()))?;
@@ -89,6 +95,27 @@ impl Member {
         Ok(())
     }
 
+    /// Waits until the feature level is the highest that the coordinator knows.
+    pub(crate) fn wait_newest_level(&self) -> Result<()> {
+        eventually(|| {
+            let status = self.succeed("status")?.json()?;
+            ensure!(status[0]["level"] == status[0]["level_known"], "not raised: {status:?}");
+            Ok(())
+        })
+    }
+
+    /// Starts a worker in the member's folder.
+    pub(crate) fn worker(&self, name: &str) -> Result<WorkerProcess> {
+        WorkerProcess::start(self.command()?, name)
+    }
+
+    /// Runs a command that must succeed, with a generous timeout.
+    pub(crate) fn succeed(&self, line: &str) -> Result<Ran> {
+        let ran = self.run(&format!("{line} --timeout 60s"))?;
+        ensure!(ran.code == 0, "{line}: {ran:?}");
+        Ok(ran)
+    }
+
     /// Ends the coordinator as a crash does.
     pub(crate) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
@@ -99,8 +126,11 @@ impl Member {
     }
 
     /// Types a command with JSON output, to its end; one that shows a snapshot and would go on is
-    /// stopped after it.
+    /// stopped after it. A line that starts with `GET` or `POST` is an HTTP request.
     pub(crate) fn run(&self, line: &str) -> Result<Ran> {
+        if line.starts_with("GET ") || line.starts_with("POST ") {
+            return http::request(self.metrics, line);
+        }
         let mut command = self.command()?;
         command.args(["--output", "json"]).args(words(line));
         if !line.starts_with("watch --snapshot") {
@@ -120,13 +150,7 @@ impl Member {
     }
 
     fn command(&self) -> Result<Command> {
-        let mut command = Command::new(binary()?);
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
-            command.env_remove(name);
-        }
-        command.env("QUORATE_ENDPOINTS", self.client.to_string()).env_remove("RUST_LOG");
-        command.current_dir(self.folder());
-        Ok(command)
+        command_in(self.folder(), &binary()?, &self.client.to_string())
     }
 }
 

@@ -1,26 +1,37 @@
 //! Metrics: dashboards and alerts that read the released names and labels go on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
 use anyhow::Result;
 use quorate_tests::calls;
 
 use crate::{
+    Release,
     exceptions::{Broken, check},
-    member::Member,
-    released, store,
+    store,
 };
 
 /// Each metric's type and labels, of a coordinator on the stored data.
 pub(crate) const LIST: &str = "metrics.txt";
+/// The same of a worker that runs the stored job.
+pub(crate) const WORKER_LIST: &str = "worker-metrics.txt";
 
 #[tokio::test]
 async fn metrics_stay() -> Result<()> {
-    let mut member = Member::prepare()?;
-    store::unpack_data(&member)?;
-    member.start()?;
-    let today = today(&member).await?;
-    let broken = released(LIST).into_iter().filter_map(|(name, was)| {
+    for release in Release::ALL {
+        let member = store::open(release)?;
+        compare(release, LIST, member.metrics()).await?;
+    }
+    Ok(())
+}
+
+/// Fails unless `address` serves every metric of a list.
+pub(crate) async fn compare(release: Release, list: &str, address: SocketAddr) -> Result<()> {
+    let today = today(address).await?;
+    let broken = release.items(list)?.into_iter().filter_map(|(name, was)| {
         let item = format!("metric {name}");
         let Some(now) = today.get(&name) else { return Some(Broken::new(item, "it is gone")) };
         let words: BTreeSet<&str> = now.split(' ').collect();
@@ -28,6 +39,7 @@ async fn metrics_stay() -> Result<()> {
         (!kept).then(|| Broken::new(item, format!("{was} became {now}")))
     });
     check(
+        release,
         "metrics",
         "give the old name and labels back; a better name is one more metric.",
         broken.collect(),
@@ -36,8 +48,8 @@ async fn metrics_stay() -> Result<()> {
 }
 
 /// By name: the type, then the labels in order.
-pub(crate) async fn today(member: &Member) -> Result<BTreeMap<String, String>> {
-    let page = calls::metrics_page(member.metrics()).await?;
+pub(crate) async fn today(address: SocketAddr) -> Result<BTreeMap<String, String>> {
+    let page = calls::metrics_page(address).await?;
     let mut found: BTreeMap<String, String> = BTreeMap::new();
     let (mut family, mut labels) = (String::new(), BTreeSet::new());
     for line in page.lines().chain(["# TYPE  "]) {

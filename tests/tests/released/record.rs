@@ -1,13 +1,13 @@
-//! Makes `tests/data/released` again, from this source tree and a binary built from it:
+//! Records the last release of `Release::ALL`, from this source tree's protos and that release's binary:
 //!
 //! ```text
-//! QUORATE_BIN=target/release/quorate cargo test -p quorate-tests --test released -- --ignored
+//! QUORATE_BIN=$(tests/build-release) cargo test -p quorate-tests --test released -- --ignored
 //! ```
 //!
-//! For a new release only: it forgets what the one before promised. The lists of commands keep their
-//! commands and get the answers of that binary.
+//! The lists of commands keep their commands and get the answers of that binary. docs/testing.md has
+//! the steps for a new release.
 
-use std::{collections::BTreeMap, fs, time::Instant};
+use std::{fs, time::Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_core::MemberId;
@@ -22,11 +22,13 @@ use quorate_tests::{
 };
 
 use crate::{
-    answers, data_dir, flags, interface,
+    Release, answers, flags, http, interface, job, lines,
     member::{CONFIG, Member},
     metrics,
     store::{self, BACKUP, COMMANDS, DATA, RESTORED, STORED},
 };
+
+const RELEASE: Release = Release::ALL[Release::ALL.len() - 1];
 
 /// One command a line. Sessions, workers and loads are written between them, by calls.
 const FIRST: &str = "\
@@ -41,6 +43,11 @@ kv put packed --file bytes
 settings set history_age_ms_max 2592000000
 member add 2 --peer member-2.invalid:7202 --client member-2.invalid:7102
 member remove 2
+role set orders --allow 'write keys:orders/*' --allow 'read networks:clicks'
+role set operator --allow 'admin all'
+account set web --role orders
+account set ada --role operator,orders
+account token web --id ci --days 3650
 pool create batch --capacity cpu=4 --tenant reports --tenant 'ads weight=2 guarantee=cpu=1 limit=cpu=4 priority=1'";
 
 const SECOND: &str = "\
@@ -56,8 +63,15 @@ kv put tail/2 b";
 
 #[test]
 #[ignore = "makes the data of a release, see the module"]
-fn record_the_interface() {
-    write(interface::LIST, &interface::today());
+fn record_the_interface() -> Result<()> {
+    RELEASE.write(interface::LIST, &interface::today())
+}
+
+#[tokio::test]
+#[ignore = "makes the data of a release, see the module"]
+async fn record_the_workers() -> Result<()> {
+    job::record(RELEASE).await?;
+    lines::record(RELEASE)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,35 +79,36 @@ fn record_the_interface() {
 async fn record_the_stored_data() -> Result<()> {
     let mut member = Member::prepare()?;
     member.start()?;
+    member.wait_newest_level()?;
     fill(&member).await?;
     member.kill();
-    let packed = data_dir().join(DATA);
-    let _ = fs::remove_dir_all(&packed);
-    store::pack(&member.folder().join(DATA), &packed)?;
+    store::pack(&member.folder().join(DATA), &RELEASE.path(DATA))?;
 
     // Opened again, as the tests will.
     member.start()?;
-    write(metrics::LIST, &metrics::today(&member).await?);
-    write(flags::DEFAULTS, &flags::defaults(&member)?);
-    let stored = answers::record(&member, &store::list(STORED)?)?;
-    fs::write(data_dir().join(STORED), stored)?;
+    RELEASE.write(metrics::LIST, &metrics::today(member.metrics()).await?)?;
+    RELEASE.write(flags::DEFAULTS, &flags::defaults(RELEASE, &member)?)?;
+    let stored = answers::record(&member, &RELEASE.read(STORED)?)?;
+    fs::write(RELEASE.path(STORED), stored)?;
     type_all(&member, &format!("snapshot save {BACKUP}"), "")?;
-    store::pack(&member.folder().join(BACKUP), &data_dir().join(BACKUP))?;
-    let typed = answers::record(&member, &store::list(COMMANDS)?)?;
-    fs::write(data_dir().join(COMMANDS), typed)?;
+    store::pack(&member.folder().join(BACKUP), &RELEASE.path(BACKUP))?;
+    let typed = answers::record(&member, &RELEASE.read(COMMANDS)?)?;
+    fs::write(RELEASE.path(COMMANDS), typed)?;
+    let responses = answers::record(&store::open(RELEASE)?, &RELEASE.read(http::LIST)?)?;
+    fs::write(RELEASE.path(http::LIST), responses)?;
     record_the_restored().await
 }
 
 /// A cluster restored from the backup. Its id and epoch must be drawn for that backup: a first try does it.
 async fn record_the_restored() -> Result<()> {
     let mut member = Member::prepare()?;
-    store::unpack(&data_dir().join(BACKUP), &member.folder().join(BACKUP))?;
+    store::unpack(&RELEASE.path(BACKUP), &member.folder().join(BACKUP))?;
     let restore = format!("snapshot restore {BACKUP} --config {CONFIG} --data-dir");
     let tried = member.run(&format!("{restore} elsewhere"))?.json()?;
     let id = tried[0]["cluster_id"].as_str().context("a cluster has an id")?;
     let epoch = &tried[0]["restore_epoch"];
     let first = format!("{restore} {DATA} --cluster-id {id} --restore-epoch {epoch}");
-    let list = store::list(RESTORED)?;
+    let list = RELEASE.read(RESTORED)?;
     let typed = list.lines().map(|line| match line.starts_with("$ snapshot restore") {
         true => format!("$ {first}\n"),
         false => format!("{line}\n"),
@@ -104,7 +119,7 @@ async fn record_the_restored() -> Result<()> {
     ensure!(answers.contains("\"members\":[1]"), "nothing was restored: {answers}");
     member.start()?;
     answers += &answers::record(&member, online)?;
-    fs::write(data_dir().join(RESTORED), answers)?;
+    fs::write(RELEASE.path(RESTORED), answers)?;
     Ok(())
 }
 
@@ -197,9 +212,4 @@ async fn report_loads(coordinator: &Coordinator, session: SessionId) -> Result<(
     let taken = WorkerServiceClient::new(coordinator.channel()).report(timed(request)).await?;
     ensure!(taken.into_inner().taken == 2, "the loads of what the session holds are taken");
     Ok(())
-}
-
-fn write(list: &str, items: &BTreeMap<String, String>) {
-    let text: String = items.iter().map(|(name, what)| format!("{name} = {what}\n")).collect();
-    fs::write(data_dir().join(list), text).expect("the folder of the data");
 }

@@ -3,12 +3,12 @@
 //!
 //! `config.toml` has every key with its default. Settings of the cluster are in `store`'s lists.
 
-use quorate_node::config::{Advertise, Config, InitialSettings};
+use quorate_node::config::{Advertise, InitialSettings, SecurityMode, ServerConfig};
 use toml::{Table, Value};
 
 use crate::{
+    Release,
     exceptions::{Broken, check},
-    store,
 };
 
 const FILE: &str = "config.toml";
@@ -17,10 +17,14 @@ const NEEDED: &[&str] = &["node", "cluster"];
 
 #[test]
 fn configuration_keys_and_variables_are_read() -> anyhow::Result<()> {
-    let all: Table = store::list(FILE)?.parse()?;
+    Release::ALL.into_iter().try_for_each(check_keys)
+}
+
+fn check_keys(release: Release) -> anyhow::Result<()> {
+    let all: Table = release.read(FILE)?.parse()?;
     let needed: Table =
         all.iter().filter(|(name, _)| NEEDED.contains(&name.as_str())).map(owned).collect();
-    let plain = Config::from_toml(&needed.to_string())?;
+    let plain = ServerConfig::from_toml_with(&needed.to_string(), [])?;
     let mut broken = Vec::new();
     for (section, keys) in &all {
         for (key, value) in keys.as_table().into_iter().flatten() {
@@ -30,7 +34,7 @@ fn configuration_keys_and_variables_are_read() -> anyhow::Result<()> {
                 keys.insert(key.clone(), value.clone());
             }
             let item = format!("key {section}.{key}");
-            match Config::from_toml(&text.to_string()) {
+            match ServerConfig::from_toml_with(&text.to_string(), []) {
                 Err(error) => broken.push(Broken::new(item, one_line(&error))),
                 Ok(config) if common(config.clone()) != common(plain.clone()) => {
                     broken.push(Broken::new(item, format!("its default is not {value} any more")));
@@ -43,12 +47,13 @@ fn configuration_keys_and_variables_are_read() -> anyhow::Result<()> {
             let variable = format!("QUORATE_{}_{}", section.to_uppercase(), key.to_uppercase());
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             let set = [(variable.clone(), text)];
-            if let Err(error) = Config::from_toml_with(&needed.to_string(), set) {
+            if let Err(error) = ServerConfig::from_toml_with(&needed.to_string(), set) {
                 broken.push(Broken::new(format!("variable {variable}"), one_line(&error)));
             }
         }
     }
     check(
+        release,
         "configuration keys and variables",
         "read the old key too (`#[serde(alias = ...)]`), and put its default back.",
         broken,
@@ -61,8 +66,12 @@ fn owned((name, value): (&String, &Value)) -> (String, Value) {
 }
 
 /// Without what is no default: addresses follow from others, and settings are kept as given.
-fn common(config: Config) -> Config {
-    Config { advertise: Advertise::default(), settings: InitialSettings::default(), ..config }
+fn common(mut server: ServerConfig) -> ServerConfig {
+    server.config.advertise = Advertise::default();
+    server.config.settings = InitialSettings::default();
+    server.silence_ms_max.get_or_insert(server.config.raft.election_ms_min);
+    server.security.mode.get_or_insert(SecurityMode::Plain);
+    server
 }
 
 fn one_line(error: &impl ToString) -> String {

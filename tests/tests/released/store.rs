@@ -12,13 +12,13 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
-use quorate_core::{Level, MemberId, SessionId};
+use quorate_core::{MemberId, SessionId};
 use quorate_proto::v1::{self, store_service_client::StoreServiceClient};
 use quorate_tests::calls::{self, Coordinator, timed};
 
 use crate::{
+    Release,
     answers::{Compare, replay},
-    data_dir,
     exceptions::{Broken, check},
     member::Member,
 };
@@ -41,71 +41,76 @@ const REMEDY: &str = "an old shape on disk must still be read, and mean what it 
 
 #[test]
 fn a_released_data_directory_opens_whole() -> Result<()> {
-    let stored = list(STORED)?;
-    let broken = at_released_level(|member| {
-        unpack_data(member)?;
-        member.start().context(REMEDY)?;
-        replay(member, &stored, Compare::Values)
-    })?;
-    check("data directories", REMEDY, broken);
+    for release in Release::ALL {
+        let stored = release.read(STORED)?;
+        let broken = at_released_level(release, |member| {
+            unpack_data(release, member)?;
+            member.start().context(REMEDY)?;
+            replay(member, &stored, Compare::Values)
+        })?;
+        check(release, "data directories", REMEDY, broken);
+    }
     Ok(())
 }
 
 #[tokio::test]
 async fn a_released_session_goes_on() -> Result<()> {
-    let mut member = Member::prepare()?;
-    unpack_data(&member)?;
-    member.start()?;
-    // The last request of the session is sent again: its reply is there, and nothing is written.
-    let sessions = member.run("session list")?.json()?;
-    let id = sessions[0]["id"].as_str().and_then(SessionId::parse).context("a session")?;
-    let written = member.run("kv get once/2")?.json()?;
-    let coordinator = calls::connect(MemberId(1), member.client())?;
-    put_once(&coordinator, id.into(), 2).await?;
-    assert_eq!(member.run("kv get once/2")?.json()?, written, "a request was applied twice");
+    for release in Release::ALL {
+        let member = open(release)?;
+        // The last request of the session is sent again: its reply is there, and nothing is written.
+        let sessions = member.run("session list")?.json()?;
+        let id = sessions[0]["id"].as_str().and_then(SessionId::parse).context("a session")?;
+        let written = member.run("kv get once/2")?.json()?;
+        let coordinator = calls::connect(MemberId(1), member.client())?;
+        put_once(&coordinator, id.into(), 2).await?;
+        assert_eq!(member.run("kv get once/2")?.json()?, written, "a request was applied twice");
+    }
     Ok(())
 }
 
 #[test]
 fn released_commands_do_what_they_did() -> Result<()> {
-    let mut member = Member::prepare()?;
-    unpack_data(&member)?;
-    member.start()?;
-    let broken = replay(&member, &list(COMMANDS)?, Compare::Types)?;
-    let remedy = "scripts read the exit code and the JSON fields: put them back; a better name is \
+    for release in Release::ALL {
+        let mut member = open(release)?;
+        let broken = replay(&member, &release.read(COMMANDS)?, Compare::Types)?;
+        let remedy = "scripts read the exit code and the JSON fields: put them back; a better name is \
         one more field.";
-    check("answers of commands", remedy, broken);
-    member.kill();
-    let ran = member.run("kv get greeting --timeout 100ms")?;
-    assert_eq!(ran.code, 4, "the exit code when nobody answers: {ran:?}");
+        check(release, "answers of commands", remedy, broken);
+        member.kill();
+        let ran = member.run("kv get greeting --timeout 100ms")?;
+        assert_eq!(ran.code, 4, "the exit code when nobody answers: {ran:?}");
+    }
     Ok(())
 }
 
 #[test]
 fn a_released_backup_is_restored() -> Result<()> {
-    let lists = list(RESTORED)?;
-    let (offline, online) = offline_and_online(&lists)?;
-    let broken = at_released_level(|member| {
-        unpack(&data_dir().join(BACKUP), &member.folder().join(BACKUP))?;
-        let mut broken = replay(member, offline, Compare::Values)?;
-        member.start()?;
-        broken.extend(replay(member, online, Compare::Values)?);
-        Ok(broken)
-    })?;
-    check("backups", REMEDY, broken);
+    for release in Release::ALL {
+        let lists = release.read(RESTORED)?;
+        let (offline, online) = offline_and_online(&lists)?;
+        let broken = at_released_level(release, |member| {
+            unpack(&release.path(BACKUP), &member.folder().join(BACKUP))?;
+            let mut broken = replay(member, offline, Compare::Values)?;
+            member.start()?;
+            broken.extend(replay(member, online, Compare::Values)?);
+            Ok(broken)
+        })?;
+        check(release, "backups", REMEDY, broken);
+    }
     Ok(())
 }
 
 /// Compares answers of a member. It raises the level a second after it started, which changes the hash of its
 /// state: when something differs by then, a new member is asked.
 fn at_released_level(
+    release: Release,
     mut compare: impl FnMut(&mut Member) -> Result<Vec<Broken>>,
 ) -> Result<Vec<Broken>> {
     for _ in 0..10 {
         let mut member = Member::prepare()?;
         let broken = compare(&mut member)?;
         let status = member.run("status")?.json()?;
-        if broken.is_empty() || status[0]["level"] == Level::RELEASED.get() {
+        if broken.is_empty() || status[0]["level"] == release.level {
             return Ok(broken);
         }
     }
@@ -118,8 +123,12 @@ pub(crate) fn offline_and_online(list: &str) -> Result<(&str, &str)> {
     Ok(list.split_at(at))
 }
 
-pub(crate) fn list(name: &str) -> Result<String> {
-    fs::read_to_string(data_dir().join(name)).with_context(|| format!("cannot read {name}"))
+/// Starts a coordinator on the data directory of a release.
+pub(crate) fn open(release: Release) -> Result<Member> {
+    let mut member = Member::prepare()?;
+    unpack_data(release, &member)?;
+    member.start()?;
+    Ok(member)
 }
 
 /// A write with a serial, which acknowledges the one before; so the reply to the last one is kept. Each is
@@ -148,8 +157,8 @@ pub(crate) async fn put_once(
 }
 
 /// Lays the data directory where a member has it.
-pub(crate) fn unpack_data(member: &Member) -> Result<()> {
-    unpack(&data_dir().join(DATA), &member.folder().join(DATA))
+fn unpack_data(release: Release, member: &Member) -> Result<()> {
+    unpack(&release.path(DATA), &member.folder().join(DATA))
 }
 
 /// Writes what a packed file, or a folder of such files, holds.
@@ -171,6 +180,9 @@ pub(crate) fn unpack(packed: &Path, to: &Path) -> Result<()> {
 /// Packs a file, or each file of a folder; empty folders are left out.
 pub(crate) fn pack(from: &Path, packed: &Path) -> Result<()> {
     if from.is_dir() {
+        if packed.exists() {
+            fs::remove_dir_all(packed)?;
+        }
         for entry in fs::read_dir(from)? {
             let entry = entry?;
             pack(&entry.path(), &packed.join(entry.file_name()))?;

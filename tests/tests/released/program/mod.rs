@@ -4,6 +4,7 @@
 //! It uses no helper of these tests. Where it does not compile, a caller's program does not either: give back
 //! the old name as a `#[deprecated]` alias, or take what is new in a new type. Do not change the program.
 
+mod worker;
 mod world;
 
 use std::{

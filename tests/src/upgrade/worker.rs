@@ -1,0 +1,129 @@
+//! A `quorate worker run` process of any release, on loopback. Killed when it is dropped.
+
+use std::{
+    env,
+    fs::{self, File},
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, ensure};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use crate::cluster::POLL;
+
+/// Timeout of [`eventually`]. Generous, because it only elapses when a test fails.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// Number of log lines in an error message.
+const LOG_LINES: usize = 20;
+
+/// See the module.
+#[derive(Debug)]
+pub struct WorkerProcess {
+    child: Child,
+    log: PathBuf,
+}
+
+impl WorkerProcess {
+    /// Runs `quorate`, a command from [`command_in`], as a worker with the `components.toml` of its
+    /// directory and the label `host=NAME`. Waits until it has registered.
+    ///
+    /// # Errors
+    /// When it cannot be started, or does not register in time.
+    pub fn start(mut quorate: Command, name: &str) -> Result<Self> {
+        let folder = quorate.get_current_dir().context("a worker needs a directory")?;
+        let log = folder.join(format!("{name}.log"));
+        let file = File::create(&log)?;
+        quorate.args(["--output", "json", "worker", "run", "--name", name, "--ttl", "5s"]);
+        quorate.args(["--components", "components.toml", "--labels", &format!("host={name}")]);
+        quorate.args(["--listen", "127.0.0.1:0", "--metrics", "127.0.0.1:0"]);
+        quorate.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
+        let worker = Self { child: quorate.spawn()?, log };
+        eventually(|| worker.event("registered")).with_context(|| worker.log())?;
+        Ok(worker)
+    }
+
+    /// The address of its metrics.
+    ///
+    /// # Errors
+    /// When it has not printed one.
+    pub fn metrics(&self) -> Result<SocketAddr> {
+        Ok(self.event("shows_metrics")?["address"].as_str().context("no address")?.parse()?)
+    }
+
+    /// Stops it gracefully (SIGTERM).
+    ///
+    /// # Errors
+    /// When it does not exit successfully in time.
+    pub fn stop(mut self) -> Result<()> {
+        kill_process(Pid::from_child(&self.child), Signal::TERM)?;
+        let status = eventually(|| self.child.try_wait()?.context("the worker does not exit"));
+        let status = status.with_context(|| self.log())?;
+        ensure!(status.success(), "the worker exited with {status}\n{}", self.log());
+        Ok(())
+    }
+
+    /// Kills it (SIGKILL).
+    ///
+    /// # Errors
+    /// When it had already exited.
+    pub fn kill(mut self) -> Result<()> {
+        ensure!(self.child.try_wait()?.is_none(), "the worker had exited\n{}", self.log());
+        Ok(self.child.kill()?)
+    }
+
+    /// The end of its log, for an error message.
+    #[must_use]
+    pub fn log(&self) -> String {
+        let text = fs::read_to_string(&self.log).unwrap_or_default();
+        let lines: Vec<&str> = text.lines().collect();
+        let end = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n  ");
+        format!("{}:\n  {end}\n", self.log.display())
+    }
+
+    fn event(&self, name: &str) -> Result<Value> {
+        let text = fs::read_to_string(&self.log)?;
+        let mut events = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        events.find(|event| event["event"] == name).with_context(|| format!("no event {name}"))
+    }
+}
+
+impl Drop for WorkerProcess {
+    fn drop(&mut self) {
+        // Nothing can be done about a child that has already exited.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// A `quorate` command that runs in `folder`, uses `endpoints`, and inherits no `QUORATE_*` variable.
+///
+/// # Errors
+/// When the binary does not exist.
+pub fn command_in(folder: &Path, binary: &Path, endpoints: &str) -> Result<Command> {
+    let found = binary.canonicalize().with_context(|| format!("no binary {}", binary.display()))?;
+    let mut command = Command::new(found);
+    for (name, _) in env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
+        command.env_remove(name);
+    }
+    command.env("QUORATE_ENDPOINTS", endpoints).env_remove("RUST_LOG").current_dir(folder);
+    Ok(command)
+}
+
+/// Blocks until `attempt` succeeds.
+///
+/// # Errors
+/// The last attempt's error, after two minutes.
+pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let until = Instant::now() + TIMEOUT;
+    loop {
+        match attempt() {
+            Err(_) if Instant::now() < until => thread::sleep(4 * POLL),
+            result => return result.with_context(|| format!("timed out after {TIMEOUT:?}")),
+        }
+    }
+}
