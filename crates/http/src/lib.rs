@@ -1,1 +1,21 @@
 //! The HTTP client behind the HTTP sink and the alert webhook.
+//!
+//! Owns one attempt to POST a body: TLS, headers, credentials, redirects, and whether a failure is worth a retry.
+//!
+//! Invariants: errors and `Debug` output show only the scheme, host and port of a URL, and never a header value or a
+//! response body, since any of the rest may hold a secret. Every attempt is bounded in time and memory.
+//!
+//! Must not know what is sent. The caller schedules retries.
+
+mod endpoint;
+mod options;
+mod retry;
+mod secret;
+
+pub use endpoint::{Endpoint, redact_url};
+pub use options::{OptionsError, RequestOptions};
+pub use retry::PostError;
+pub use secret::Secret;
+
+#[cfg(test)]
+mod tests;

@@ -153,7 +153,7 @@ impl Node {
     }
 
     async fn start_followed(
-        ServerConfig { config, http, silence_ms_max, .. }: ServerConfig,
+        ServerConfig { config, http, silence_ms_max, webhook_request, .. }: ServerConfig,
         security: Security,
         listeners: Listeners,
         environment: Environment,
@@ -166,8 +166,8 @@ impl Node {
         let (stop_clients, stop_peers) = (CancellationToken::new(), CancellationToken::new());
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];
 
-        let replica =
-            Arc::new(open(config.clone(), environment).await?.with_silence(silence_ms_max));
+        let replica = open(config.clone(), environment).await?.with_silence(silence_ms_max);
+        let replica = Arc::new(replica.with_webhook_request(webhook_request));
         let peers = security.of_peers().map_err(security_error)?;
         let peers = serve_peers(&replica, listeners.peer, peers, stop_peers.clone());
         let (storage, tasks) = (replica.storage_metrics(), replica.tasks().clone());

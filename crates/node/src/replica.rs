@@ -11,6 +11,7 @@ mod assembly;
 use std::{sync::Arc, time::Duration};
 
 use quorate_core::{Level, MemberId};
+use quorate_http::RequestOptions;
 use quorate_plan::Strategies;
 use quorate_storage::{
     Disk, Executor, Fatal, MemberAddress, OpenError, Options, Published, SimulatedBarrier, Started,
@@ -113,6 +114,7 @@ pub struct Replica {
     heard: Arc<LeaderHeard>,
     /// How long its leader may be silent.
     silence_max: Duration,
+    webhook_request: RequestOptions,
     fatal: watch::Sender<Option<Fatal>>,
 }
 
@@ -168,6 +170,7 @@ impl Replica {
         environment.transport = Arc::new(Located::new(transport.clone(), directory.clone()));
         Ok(Self {
             silence_max: config.raft.silence_max(),
+            webhook_request: RequestOptions::default(),
             config,
             environment,
             transport,
@@ -183,6 +186,12 @@ impl Replica {
             heard: Arc::new(LeaderHeard::new()),
             fatal,
         })
+    }
+
+    /// With `[health.webhook_request]`.
+    pub(crate) fn with_webhook_request(mut self, options: RequestOptions) -> Self {
+        self.webhook_request = options;
+        self
     }
 
     /// With `raft.silence_ms_max`, where that is set.
@@ -284,7 +293,8 @@ impl Replica {
         let clock: Arc<dyn Clock> = self.clock.clone();
         controller::start(&coordinator, &clock, &self.tasks, &self.stop);
         let checks = (self.environment.checks.clone(), clock);
-        health::start(&coordinator, checks, Hook::of(&self.config), &self.tasks, &self.stop);
+        let hook = Hook::of(&self.config, &self.webhook_request);
+        health::start(&coordinator, checks, hook, &self.tasks, &self.stop);
         Ok(coordinator)
     }
 

@@ -44,9 +44,8 @@ pub(super) struct Layout {
 pub(super) struct Member {
     /// Its configuration.
     pub(super) config: Config,
-    /// How its connections are secured.
-    security: Security,
-    silence_ms_max: Option<u64>,
+    /// The rest of its file.
+    server: ServerConfig,
     /// The file that holds it.
     pub(super) file: PathBuf,
 }
@@ -90,7 +89,7 @@ impl Layout {
         }
         let members = (1..=MEMBERS).map(|id| Member::load(&dir, id)).collect::<Result<Vec<_>>>()?;
         members.iter().try_for_each(|member| check_free(&member.config.listen))?;
-        let has_tls = members.iter().any(|member| member.security.files().is_some());
+        let has_tls = members.iter().any(|member| member.server.security.files().is_some());
         if tls && !has_tls {
             let message = format!("the cluster in {} has no TLS", dir.display());
             return Err(Failure::usage(message).hint("start it without --tls").into());
@@ -136,21 +135,22 @@ impl Member {
         let text =
             fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
         let read = ServerConfig::from_toml_with(&text, []);
-        let ServerConfig { mut config, mut security, silence_ms_max, .. } =
-            read.with_context(|| file.display().to_string())?;
+        let mut server = read.with_context(|| file.display().to_string())?;
+        let mut config = server.config.clone();
         // The directory may have been moved since the file was written.
         config.node.data_dir = dir.join(format!("node{id}"));
-        if security.files().is_some() {
-            security = Secured::of(dir).server(id, MEMBERS);
+        if server.security.files().is_some() {
+            server.security = Secured::of(dir).server(id, MEMBERS);
         }
-        Ok(Self { config, security, silence_ms_max, file })
+        Ok(Self { config, server, file })
     }
 
     /// All of its configuration.
     pub(super) fn server(&self) -> ServerConfig {
         let mut server = ServerConfig::from(self.config.clone());
-        server.security = self.security.clone();
-        server.silence_ms_max = self.silence_ms_max;
+        server.security = self.server.security.clone();
+        server.silence_ms_max = self.server.silence_ms_max;
+        server.webhook_request = self.server.webhook_request.clone();
         server
     }
 

@@ -67,6 +67,11 @@ pub(super) fn overlay(
     let mut file = file;
     for ((section, field), variable, value) in fields {
         set(&mut table, section, &field, &value);
+        let value = if field.starts_with("webhook_") && field != "webhook_timeout_ms" {
+            "<redacted>"
+        } else {
+            &value
+        };
         file = File::deserialize(table.clone()).map_err(|error| ConfigError::Environment {
             variable,
             message: format!("{section}.{field} = {value:?}: {}", error.message()),

@@ -4,6 +4,7 @@
 use std::{net::SocketAddr, path::PathBuf};
 
 use quorate_core::MemberId;
+use quorate_http::RequestOptions;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
 use super::{
@@ -113,20 +114,35 @@ struct FileHealth {
     webhook_url: Option<String>,
     #[serde(default, deserialize_with = "some_millis")]
     webhook_timeout_ms: Option<u64>,
+    #[serde(default)]
+    webhook_request: RequestOptions,
     #[serde(flatten, deserialize_with = "values")]
     settings: Values,
 }
 
 impl File {
+    pub(super) fn webhook_request(&self) -> RequestOptions {
+        self.health.webhook_request.clone()
+    }
+
     /// What it says of HTTP.
     pub(super) fn http(&self) -> Http {
         Http { data: self.listen.http_data, names: self.listen.http_names.clone() }
     }
 }
 
-/// Reads the text. The error shows the line and the field.
+/// Reads the text. The error shows the line and the field, but quotes no line that may hold credentials.
 pub(super) fn parse(text: &str) -> Result<File, ConfigError> {
-    toml::from_str(text).map_err(|error| ConfigError::Syntax(error.to_string()))
+    toml::from_str(text).map_err(|error| {
+        let full = error.to_string();
+        let has_options =
+            text.lines().any(|it| !it.starts_with('#') && it.contains("webhook_request"));
+        if has_options || full.contains("://") {
+            let place = full.lines().next().unwrap_or_default();
+            return ConfigError::Syntax(format!("{place}: {}", error.message()));
+        }
+        ConfigError::Syntax(full)
+    })
 }
 
 impl From<File> for Config {

@@ -164,7 +164,7 @@ impl Config {
         Self::alone(ServerConfig::load(path)?)
     }
 
-    /// Refuses a file that asks for what only a [`ServerConfig`] holds: security, or a shorter silence.
+    /// Refuses a file that asks for what only a [`ServerConfig`] holds: security, a shorter silence, webhook options.
     fn alone(read: ServerConfig) -> Result<Self, ConfigError> {
         let mut check = validate::Check::default();
         if let Some(mode) = read.security.mode {
@@ -185,6 +185,9 @@ impl Config {
                 silence_ms,
             );
         }
+        let rule = "absent for a program that reads a Config: it should read a ServerConfig";
+        let is_absent = read.webhook_request == quorate_http::RequestOptions::default();
+        check.require(is_absent, "health.webhook_request", rule, "{ ... }");
         if check.problems.is_empty() {
             Ok(read.config)
         } else {

@@ -255,13 +255,22 @@ impl Default for Log {
 
 /// `[health]`: where alerts are told besides the change stream and the metrics. What is checked, and how
 /// often, are settings in the same section.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Health {
     /// Where this coordinator, leading, posts alerts that are raised or cleared:
     /// `http://host:port/path`. Empty: nowhere.
     pub webhook_url: String,
     /// How long one try to post may take, milliseconds.
     pub webhook_timeout_ms: u64,
+}
+
+impl std::fmt::Debug for Health {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Health")
+            .field("webhook_url", &quorate_http::redact_url(&self.webhook_url))
+            .field("webhook_timeout_ms", &self.webhook_timeout_ms)
+            .finish()
+    }
 }
 
 impl Default for Health {

@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use quorate_http::RequestOptions;
+
 use super::{Config, ConfigError, Http, environment, file, home, security::Security, validate};
 
 /// Everything that `quorate serve` reads from its file.
@@ -25,11 +27,19 @@ pub struct ServerConfig {
     /// `raft.silence_ms_max`: how long a leader may be silent before its followers ask for votes, milliseconds.
     /// From three heartbeats to `raft.election_ms_min`, which it is when None.
     pub silence_ms_max: Option<u64>,
+    /// `[health.webhook_request]`: headers, credentials and retry policy of the alert webhook.
+    pub webhook_request: RequestOptions,
 }
 
 impl From<Config> for ServerConfig {
     fn from(config: Config) -> Self {
-        Self { config, security: Security::default(), http: Http::default(), silence_ms_max: None }
+        Self {
+            config,
+            security: Security::default(),
+            http: Http::default(),
+            silence_ms_max: None,
+            webhook_request: RequestOptions::default(),
+        }
     }
 }
 
@@ -47,10 +57,11 @@ impl ServerConfig {
         let mut file = environment::overlay(file::parse(text)?, text, variables)?;
         let security = std::mem::take(&mut file.security).at_home(home.as_deref())?;
         let (http, silence_ms_max) = (file.http(), file.raft.silence_ms_max);
+        let webhook_request = file.webhook_request();
         let mut config = Config::from(file);
         config.node.data_dir =
             home::expand("node.data_dir", &config.node.data_dir, home.as_deref())?;
-        let server = Self { config, security, http, silence_ms_max };
+        let server = Self { config, security, http, silence_ms_max, webhook_request };
         server.validate()?;
         Ok(server)
     }
@@ -73,6 +84,7 @@ impl ServerConfig {
         if let Some(silence_ms) = self.silence_ms_max {
             validate::silence(&self.config, silence_ms, &mut check);
         }
+        validate::webhook_request(&self.config, &self.webhook_request, &mut check);
         self.security.check(&mut check);
         problems.extend(check.problems);
         if problems.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(problems)) }

@@ -217,27 +217,42 @@ fn a_webhook_is_a_url() {
         "http://alerts.example:80/a/b?c=d",
         "http://[::1]:9/",
         "https://a:443/",
+        "http://a/",
+        "https://u:p@a/",
         "https://alerts.example/hook",
     ] {
         assert_eq!(with(url), Ok(()), "{url}");
     }
     for url in [
-        "http://a/",
         "http://a:0/",
         "https://a:0/",
         "a:80",
         "/x",
-        "http://u:p@a:80/",
-        "https://u:p@a/",
+        "http://u:secret@a:0/secret",
+        "htp://u:secret@a/",
         "http://",
         "ftp://a:1/",
     ] {
-        let expected = format!(
-            "health.webhook_url = {url:?}: must be empty, or a URL such as \
-             http://10.0.0.9:8080/alerts (with a port) or https://alerts.example/hook"
-        );
-        assert_eq!(with(url), Err(expected));
+        let error = with(url).unwrap_err();
+        assert!(error.starts_with("health.webhook_url = ") && !error.contains("secret"), "{error}");
     }
+}
+
+#[test]
+fn webhook_options_are_checked_and_never_shown() {
+    let text = |options: &str| {
+        let url = "webhook_url = 'http://a/secret'";
+        format!("{MINIMAL}[health]\n{url}\n[health.webhook_request]\n{options}\n")
+    };
+    let read = |options| ServerConfig::from_toml_with(&text(options), []);
+    assert!(!format!("{:?}", read("password = 'secret'").unwrap()).contains("secret"));
+    for (options, why) in
+        [("pasword = 'secret'", "pasword"), ("password.file = '/absent'", "/absent")]
+    {
+        let error = read(options).unwrap_err().to_string();
+        assert!(error.contains(why) && !error.contains("secret"), "{error}");
+    }
+    assert!(Config::from_toml(&text("password = 'secret'")).is_err(), "it would be ignored");
 }
 
 #[test]

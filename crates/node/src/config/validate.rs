@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive};
 
+use quorate_http::{Endpoint, RequestOptions, redact_url};
+
 use super::{Config, section::Member};
 
 /// A field that breaks a rule.
@@ -195,9 +197,19 @@ fn storage(config: &Config, check: &mut Check) {
 fn health(config: &Config, check: &mut Check) {
     let (url, timeout_ms) = (&config.health.webhook_url, config.health.webhook_timeout_ms);
     let field = "health.webhook_url";
-    let rule = "empty, or a URL such as http://10.0.0.9:8080/alerts (with a port) or https://alerts.example/hook";
-    check.require(url.is_empty() || is_webhook(url), field, rule, format!("{url:?}"));
+    let rule = "empty, or a URL such as http://10.0.0.9:8080/alerts or https://alerts.example/hook";
+    check.require(url.is_empty() || is_webhook(url), field, rule, format!("{:?}", redact_url(url)));
     check.within("health.webhook_timeout_ms", timeout_ms, 10..=60_000);
+}
+
+/// Reads the secrets and the CA file, so that a mistake shows at startup rather than with the first alert.
+pub(super) fn webhook_request(config: &Config, options: &RequestOptions, check: &mut Check) {
+    let url = &config.health.webhook_url;
+    if is_webhook(url)
+        && let Err(error) = Endpoint::new(url, options.clone(), std::time::Duration::ZERO)
+    {
+        check.require(false, "health.webhook_request", format!("usable: {error}"), "{ ... }");
+    }
 }
 
 fn metrics(config: &Config, check: &mut Check) {
@@ -207,14 +219,10 @@ fn metrics(config: &Config, check: &mut Check) {
     check.within("metrics.resources_max", wide(metrics.resources_max), 0..=1_000);
 }
 
-/// Whether a text is http://host:port, with a path or without, or the same with https and perhaps without a port.
+/// Whether a text is an HTTP or HTTPS URL.
 fn is_webhook(text: &str) -> bool {
-    let Ok(url) = text.parse::<http::Uri>() else { return false };
-    let authority = url.authority().map_or("", http::uri::Authority::as_str);
-    let is_secured = url.scheme() == Some(&http::uri::Scheme::HTTPS);
-    (is_secured || url.scheme() == Some(&http::uri::Scheme::HTTP))
-        && !authority.contains('@')
-        && (is_address(authority) || is_secured && url.port().is_none() && !authority.is_empty())
+    let origin = redact_url(text);
+    origin.starts_with("http") && !origin.ends_with(":0")
 }
 
 fn wide(value: usize) -> u64 {

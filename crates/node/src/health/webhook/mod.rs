@@ -13,19 +13,15 @@
 
 mod message;
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http_body_util::Full;
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
-};
+use http::{HeaderMap, HeaderValue, header::CONTENT_TYPE};
 use quorate_core::State;
-use quorate_tls::{Connector, TlsError};
+use quorate_http::{Endpoint, PostError, RequestOptions};
 use tokio::{
     sync::mpsc::{self, error::TrySendError},
-    time::{sleep, timeout},
+    time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -36,28 +32,25 @@ use crate::{activity::HealthActivity, config::Config, coordinator::Coordinator};
 /// Maximum number of posts that wait.
 const QUEUE_MAX: usize = 1_000;
 /// How often one is tried.
-const TRIES_MAX: usize = 5;
+const TRIES_MAX: u32 = 8;
 /// The rest after the first try; twice as long after each further one.
 const REST: Duration = Duration::from_millis(250);
 
-/// Where to post, and how long one try may take.
-#[derive(Debug, Clone)]
+/// Where to post.
+#[derive(Debug)]
 pub(crate) struct Hook {
-    url: http::Uri,
-    timeout: Duration,
+    endpoint: Endpoint,
     cluster_name: String,
 }
 
 impl Hook {
     /// None: nowhere.
-    pub(crate) fn of(config: &Config) -> Option<Self> {
-        let health = &config.health;
-        let given = Some(&health.webhook_url).filter(|url| !url.is_empty());
-        Some(Self {
-            url: given?.parse().ok()?,
-            timeout: Duration::from_millis(health.webhook_timeout_ms),
-            cluster_name: config.cluster.name.to_string(),
-        })
+    pub(crate) fn of(config: &Config, options: &RequestOptions) -> Option<Self> {
+        let url = Some(&config.health.webhook_url).filter(|url| !url.is_empty())?;
+        let timeout = Duration::from_millis(config.health.webhook_timeout_ms);
+        let endpoint = Endpoint::new(url, options.clone(), timeout)
+            .inspect_err(|error| tracing::error!(%error, "no alert can be posted"));
+        Some(Self { endpoint: endpoint.ok()?, cluster_name: config.cluster.name.to_string() })
     }
 }
 
@@ -108,62 +101,31 @@ impl Follower {
 }
 
 async fn send(hook: Hook, mut waiting: mpsc::Receiver<Bytes>, activity: HealthActivity) {
-    let connector = match connector(&hook) {
-        Ok(connector) => connector,
-        Err(error) => {
-            tracing::error!(url = %hook.url, %error, "no alert can be posted");
-            return std::future::pending().await;
-        }
-    };
-    // Alerts are rare: a connection each, so that none is found broken.
-    let client = Client::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(connector);
     while let Some(body) = waiting.recv().await {
-        match post(&client, &hook, &body).await {
+        match post(&hook.endpoint, &body).await {
             Ok(()) => activity.webhook(|webhook| webhook.sent += 1),
             Err(error) => {
-                tracing::warn!(url = %hook.url, error, "an alert was not posted; it is given up");
+                tracing::warn!(%error, "an alert was not posted; it is given up");
                 activity.webhook(|webhook| webhook.failed += 1);
             }
         }
     }
 }
 
-/// Connects as the URL says.
-fn connector(hook: &Hook) -> Result<Connector, TlsError> {
-    let mut tcp = HttpConnector::new();
-    tcp.set_nodelay(true);
-    match hook.url.scheme() == Some(&http::uri::Scheme::HTTPS) {
-        true => Connector::of_system(tcp, hook.timeout),
-        false => Ok(Connector::plain(tcp)),
+/// Posts with exponential backoff. Returns the error of the last attempt.
+async fn post(endpoint: &Endpoint, body: &Bytes) -> Result<(), PostError> {
+    let json = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+    let (mut tries, mut rejections, mut rest) = (0, 0, REST);
+    while let Err(error) = endpoint.post(json.clone(), body.clone()).await {
+        tries += 1;
+        if tries == TRIES_MAX || !error.should_retry(&mut rejections) {
+            return Err(error);
+        }
+        tracing::warn!(%error, "an alert was not posted; retrying");
+        sleep(rest.max(error.retry_after().unwrap_or_default())).await;
+        rest *= 2;
     }
-}
-
-type Poster = Client<Connector, Full<Bytes>>;
-
-/// Posts, after a failure again after a while. The error of the last try.
-async fn post(client: &Poster, hook: &Hook, body: &Bytes) -> Result<(), String> {
-    let rests = (0..TRIES_MAX).map(|tried| REST * (1 << tried));
-    let mut rests: VecDeque<Duration> = rests.take(TRIES_MAX - 1).collect();
-    loop {
-        let error = match timeout(hook.timeout, once(client, hook, body)).await {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(error)) => error,
-            Err(_) => format!("no answer in {} ms", hook.timeout.as_millis()),
-        };
-        let Some(rest) = rests.pop_front() else { return Err(error) };
-        tracing::debug!(url = %hook.url, error, "an alert was not posted; once more");
-        sleep(rest).await;
-    }
-}
-
-async fn once(client: &Poster, hook: &Hook, body: &Bytes) -> Result<(), String> {
-    let request = http::Request::post(hook.url.clone())
-        .header(http::header::CONTENT_TYPE, "application/json")
-        .body(Full::new(body.clone()))
-        .map_err(|error| error.to_string())?;
-    let answer = client.request(request).await.map_err(|error| error.to_string())?;
-    let status = answer.status();
-    if status.is_success() { Ok(()) } else { Err(format!("the answer is {status}")) }
+    Ok(())
 }
 
 #[cfg(test)]

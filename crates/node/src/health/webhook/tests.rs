@@ -114,39 +114,39 @@ async fn request(stream: &mut TcpStream) -> String {
 
 async fn listen() -> (TcpListener, Hook) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/alerts", listener.local_addr().unwrap()).parse().unwrap();
-    let timeout = Duration::from_millis(200);
-    (listener, Hook { url, timeout, cluster_name: "quorate".into() })
+    let url = format!("http://{}/alerts", listener.local_addr().unwrap());
+    let endpoint = Endpoint::new(&url, RequestOptions::default(), Duration::from_secs(20)).unwrap();
+    (listener, Hook { endpoint, cluster_name: "quorate".into() })
 }
 
 #[tokio::test]
-async fn a_listener_that_refuses_twice_gets_it_the_third_time() {
+async fn transient_failures_are_retried_and_permanent_ones_are_not() {
     let (listener, hook) = listen().await;
-    let hook = Hook { timeout: Duration::from_secs(20), ..hook };
     let (queue, waiting) = mpsc::channel(10);
     let counted = HealthActivity::default();
     let sending = tokio::spawn(send(hook, waiting, counted.clone()));
-    for body in ["one", "two"] {
+    for body in ["one", "bad", "two"] {
         queue.send(Bytes::from(body)).await.unwrap();
     }
     drop(queue);
-    let answers = ["503 Busy", "500 Broken", "200 OK", "204 None"];
+    let answers = ["503 Busy\r\nretry-after: 1", "401 No", "200 OK", "400 Bad", "204 None"];
+    let began = tokio::time::Instant::now();
     let mut got = Vec::new();
     for answer in answers {
         let (mut stream, _) = listener.accept().await.unwrap();
         got.push(request(&mut stream).await);
-        let answer = format!("HTTP/1.1 {answer}\r\ncontent-length: 0\r\n\r\n");
+        let answer = format!("HTTP/1.1 {answer}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
         stream.write_all(answer.as_bytes()).await.unwrap();
     }
     sending.await.unwrap();
-    assert_eq!(got, ["one", "one", "one", "two"]);
-    assert_eq!(seen(&counted), [2, 0, 0]);
+    assert_eq!(got, ["one", "one", "one", "bad", "two"]);
+    assert!(began.elapsed() >= Duration::from_millis(1_500), "Retry-After, then the backoff");
+    assert_eq!(seen(&counted), [2, 1, 0]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_listener_that_never_answers_is_given_up() {
     let (listener, hook) = listen().await;
-    let hook = Hook { timeout: Duration::from_millis(20), ..hook };
     let (queue, waiting) = mpsc::channel(10);
     queue.send(Bytes::from("one")).await.unwrap();
     drop(queue);

@@ -1,0 +1,178 @@
+//! One attempt to POST to a URL.
+//!
+//! Redirects are followed here rather than by reqwest, which turns a POST into a GET without a body on 301 to 303,
+//! and forwards custom headers such as `X-Api-Key` to other hosts.
+
+use std::{
+    error::Error,
+    fmt,
+    time::{Duration, SystemTime},
+};
+
+use bytes::Bytes;
+use reqwest::{
+    Client, Response, Url,
+    header::{CONTENT_TYPE, HeaderMap, LOCATION},
+    redirect::Policy,
+};
+use tokio::{task::spawn_blocking, time::timeout};
+
+use crate::{OptionsError, PostError, RequestOptions, retry};
+
+const REDIRECTS_MAX: usize = 10;
+/// A response body is read only to reuse the connection, which is not worth more than this.
+const DRAIN_BYTES_MAX: usize = 64 << 10;
+const DRAIN_TIME_MAX: Duration = Duration::from_millis(5);
+/// Below the 5 s after which many servers close an idle connection.
+const IDLE_MAX: Duration = Duration::from_secs(4);
+
+/// A URL with its options and its connection pool.
+pub struct Endpoint {
+    client: Client,
+    url: Url,
+    options: RequestOptions,
+    timeout: Duration,
+}
+
+impl Endpoint {
+    /// Checks the URL and reads every secret once. `timeout` limits an attempt unless the options set their own.
+    ///
+    /// # Errors
+    /// When the URL, a secret or the CA file cannot be used.
+    pub fn new(
+        url: &str,
+        options: RequestOptions,
+        timeout: Duration,
+    ) -> Result<Self, OptionsError> {
+        let rule = || OptionsError("must be a URL that begins with http:// or https://".into());
+        let url = Url::parse(url).ok().filter(is_http).ok_or_else(rule)?;
+        options.headers(&url)?;
+        let client = Client::builder()
+            .tls_backend_preconfigured(options.tls()?)
+            .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
+            .redirect(Policy::none())
+            .no_proxy()
+            .pool_idle_timeout(IDLE_MAX)
+            .build()
+            .map_err(|error| OptionsError(root_cause(error)))?;
+        let timeout = options.timeout_ms.map_or(timeout, |ms| Duration::from_millis(ms.get()));
+        Ok(Self { client, url, options, timeout })
+    }
+
+    /// Posts once, following 307 and 308. Configured headers replace those in `headers`.
+    ///
+    /// # Errors
+    /// Unless the response is 2xx.
+    pub async fn post(&self, headers: HeaderMap, body: Bytes) -> Result<(), PostError> {
+        let late = || format!("no response within {} ms", self.timeout.as_millis());
+        let result = timeout(self.timeout, self.follow(headers, body)).await;
+        result.unwrap_or_else(|_| Err(PostError::transient(late()))).map_err(|error| PostError {
+            why: format!("POST to {}: {}", redact_url(self.url.as_str()), error.why),
+            ..error
+        })
+    }
+
+    async fn follow(&self, mut headers: HeaderMap, body: Bytes) -> Result<(), PostError> {
+        let mut private = self.configured_headers().await?;
+        headers.extend(private.remove(CONTENT_TYPE).map(|value| (CONTENT_TYPE, value)));
+        let mut url = self.url.clone();
+        for _ in 0..=REDIRECTS_MAX {
+            // Credentials travel as a header. These calls fail only for URLs without a host.
+            let _ = (url.set_username(""), url.set_password(None));
+            let request = self.client.post(url.clone()).headers(headers.clone());
+            // hyper omits the length of an empty body, which some servers refuse with 411.
+            let request = request.headers(private.clone()).header("content-length", body.len());
+            let response = request.body(body.clone()).send().await;
+            let mut response = response.map_err(|it| PostError::transient(root_cause(it)))?;
+            // The status decides, whatever becomes of the body.
+            let _ = timeout(DRAIN_TIME_MAX, drain(&mut response)).await;
+            if !matches!(response.status().as_u16(), 307 | 308) {
+                return self.judge(&response);
+            }
+            let next = redirect_target(&url, response.headers()).map_err(PostError::permanent)?;
+            if !keeps_credentials(&url, &next) {
+                private.clear();
+            }
+            url = next;
+        }
+        Err(PostError::permanent(format!("more than {REDIRECTS_MAX} redirects")))
+    }
+
+    /// Read for each attempt, so that a rotated token takes effect without a restart.
+    async fn configured_headers(&self) -> Result<HeaderMap, PostError> {
+        let headers = if self.options.reads_files() {
+            let (options, url) = (self.options.clone(), self.url.clone());
+            spawn_blocking(move || options.headers(&url)).await.map_err(PostError::transient)?
+        } else {
+            self.options.headers(&self.url)
+        };
+        headers.map_err(PostError::transient)
+    }
+
+    fn judge(&self, response: &Response) -> Result<(), PostError> {
+        let status = response.status();
+        if status.is_success() {
+            return Ok(());
+        }
+        let hint = if status.is_redirection() { " (only 307 and 308 are followed)" } else { "" };
+        Err(PostError {
+            why: format!("the response is {status}{hint}"),
+            attempts_max: retry::attempts_max(&self.options, status),
+            retry_after: retry::retry_after(response.headers(), SystemTime::now()),
+        })
+    }
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Endpoint").field(&redact_url(self.url.as_str())).finish()
+    }
+}
+
+/// The part of a URL that is safe to log: scheme, host and port.
+#[must_use]
+pub fn redact_url(url: &str) -> String {
+    match Url::parse(url) {
+        Ok(url) if is_http(&url) => url.origin().ascii_serialization(),
+        _ if url.is_empty() => String::new(),
+        _ => "<redacted>".to_owned(),
+    }
+}
+
+fn is_http(url: &Url) -> bool {
+    matches!(url.scheme(), "http" | "https")
+}
+
+fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url, &'static str> {
+    let location = headers.get(LOCATION).and_then(|it| str::from_utf8(it.as_bytes()).ok());
+    match location.and_then(|it| from.join(it).ok()).filter(is_http) {
+        None => Err("redirect without a valid Location"),
+        Some(to) if (from.scheme(), to.scheme()) == ("https", "http") => {
+            Err("refused a redirect from HTTPS to HTTP")
+        }
+        Some(to) => Ok(to),
+    }
+}
+
+/// The same origin, or the same host upgraded to HTTPS on the default ports.
+fn keeps_credentials(from: &Url, to: &Url) -> bool {
+    from.host() == to.host() && from.port() == to.port()
+}
+
+async fn drain(response: &mut Response) {
+    let mut bytes = 0;
+    while bytes < DRAIN_BYTES_MAX
+        && let Ok(Some(chunk)) = response.chunk().await
+    {
+        bytes += chunk.len();
+    }
+}
+
+/// The outer errors only say that a request failed.
+fn root_cause(error: reqwest::Error) -> String {
+    let mut cause: &dyn Error = &error.without_url();
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
+}

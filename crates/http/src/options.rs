@@ -1,0 +1,109 @@
+//! Request options as configuration files spell them, and the headers and TLS settings that follow from them.
+
+use std::{
+    collections::BTreeMap,
+    num::{NonZeroU32, NonZeroU64},
+    path::PathBuf,
+    sync::Arc,
+};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use percent_encoding::percent_decode_str;
+use reqwest::{
+    Url,
+    header::{
+        AUTHORIZATION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING,
+    },
+};
+use rustls::{
+    ClientConfig, RootCertStore,
+    pki_types::{CertificateDer, pem::PemObject as _},
+};
+use serde::Deserialize;
+
+use crate::{Secret, retry::Statuses};
+
+/// Headers, credentials and retry policy of an endpoint. `docs/http-components.md` lists the keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RequestOptions {
+    headers: BTreeMap<String, Secret>,
+    bearer_token: Option<Secret>,
+    username: Option<Secret>,
+    password: Option<Secret>,
+    ca_file: Option<PathBuf>,
+    pub(crate) timeout_ms: Option<NonZeroU64>,
+    pub(crate) retry_statuses: Option<Vec<Statuses>>,
+    pub(crate) conflict_attempts: Option<NonZeroU32>,
+}
+
+/// A URL or an option cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct OptionsError(pub(crate) String);
+
+impl RequestOptions {
+    /// Whether [`Self::headers`] blocks.
+    pub(crate) fn reads_files(&self) -> bool {
+        let credentials = [&self.bearer_token, &self.username, &self.password];
+        credentials.into_iter().flatten().chain(self.headers.values()).any(Secret::is_file)
+    }
+
+    /// The configured headers and credentials, with their current values.
+    pub(crate) fn headers(&self, url: &Url) -> Result<HeaderMap, OptionsError> {
+        let mut headers = HeaderMap::new();
+        let mut add = |name: HeaderName, text: String| {
+            let error = |why| OptionsError(format!("header {name} {why}"));
+            if name == CONTENT_LENGTH || name == TRANSFER_ENCODING {
+                return Err(error("cannot be configured"));
+            }
+            let mut value =
+                HeaderValue::try_from(text).map_err(|_| error("contains a control character"))?;
+            value.set_sensitive(true);
+            headers.insert(&name, value).map_or(Ok(()), |_| Err(error("is configured twice")))
+        };
+        for (name, value) in &self.headers {
+            let invalid = |_| OptionsError("headers: a name has an invalid character".into());
+            add(name.parse().map_err(invalid)?, value.read()?)?;
+        }
+        if let Some(token) = &self.bearer_token {
+            add(AUTHORIZATION, format!("Bearer {}", token.read()?))?;
+        }
+        let part = |option: &Option<Secret>, in_url: &str| match option {
+            Some(secret) => secret.read().map(String::into_bytes),
+            None => Ok(percent_decode_str(in_url).collect()),
+        };
+        let username = part(&self.username, url.username())?;
+        let password = part(&self.password, url.password().unwrap_or_default())?;
+        if !username.is_empty() || !password.is_empty() {
+            let encoded = STANDARD.encode([username, password].join(&b':'));
+            add(AUTHORIZATION, format!("Basic {encoded}"))?;
+        }
+        Ok(headers)
+    }
+
+    /// Trusts `ca_file`, or else the system's CAs. A system without any can still use plain HTTP.
+    pub(crate) fn tls(&self) -> Result<ClientConfig, OptionsError> {
+        let mut roots = RootCertStore::empty();
+        if let Some(file) = &self.ca_file {
+            let error = |why| OptionsError(format!("ca_file {}: {why}", file.display()));
+            let certificates: Result<Vec<_>, _> =
+                CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
+            roots.add_parsable_certificates(certificates.map_err(|it| error(it.to_string()))?);
+            if roots.is_empty() {
+                return Err(error("contains no PEM certificate".to_owned()));
+            }
+        } else {
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        }
+        #[expect(deprecated, reason = "ring is the only provider in this workspace")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| OptionsError(error.to_string()))?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Ok(config)
+    }
+}

@@ -1,0 +1,64 @@
+//! Configuration values that must not be logged: inline, from a file, or from the environment.
+
+use std::{env, fmt, fs::File, io::Read as _, path::PathBuf};
+
+use serde::Deserialize;
+
+use crate::OptionsError;
+
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// A value written as `"text"`, `{ file = "PATH" }` or `{ env = "NAME" }`.
+#[derive(Clone, PartialEq, Eq, Deserialize)]
+#[serde(transparent)]
+pub struct Secret(Source);
+
+#[derive(Clone, PartialEq, Eq, Deserialize)]
+#[serde(untagged, deny_unknown_fields)]
+#[serde(expecting = "expected a string, or a table with either `file` or `env`")]
+enum Source {
+    Inline(String),
+    File { file: PathBuf },
+    Environment { env: String },
+}
+
+impl Secret {
+    /// The current value, without a trailing line break. Blocks while it reads a file.
+    ///
+    /// # Errors
+    /// When the file or variable is missing, empty, too large or not UTF-8.
+    pub fn read(&self) -> Result<String, OptionsError> {
+        let (place, text) = match &self.0 {
+            Source::Inline(text) => return Ok(text.clone()),
+            Source::Environment { env } => {
+                let text = env::var(env).map_err(|_| "not set, or not UTF-8".to_owned());
+                (format!("environment variable {env}"), text)
+            }
+            Source::File { file } => {
+                let mut text = String::new();
+                let read = File::open(file)
+                    .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
+                (file.display().to_string(), read.map(|_| text).map_err(|it| it.to_string()))
+            }
+        };
+        let error = |why: &str| OptionsError(format!("{place}: {why}"));
+        let text = text.map_err(|why| error(&why))?;
+        if text.len() as u64 > FILE_BYTES_MAX {
+            return Err(error("larger than 64 KiB"));
+        }
+        match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+            "" => Err(error("empty")),
+            value => Ok(value.to_owned()),
+        }
+    }
+
+    pub(crate) fn is_file(&self) -> bool {
+        matches!(self.0, Source::File { .. })
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("<redacted>")
+    }
+}

@@ -1,0 +1,193 @@
+//! The client against scripted servers on loopback.
+
+use std::{
+    fs,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use quorate_tls::{Authority, Purpose};
+use reqwest::{StatusCode, header::HeaderMap};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
+    net::TcpListener,
+    task::JoinHandle,
+};
+
+use super::*;
+
+const BODY: &str = "<body>";
+
+fn endpoint(url: &str, options: &str) -> Result<Endpoint, String> {
+    let options = toml::from_str(options).map_err(|error| error.message().to_owned())?;
+    Endpoint::new(url, options, Duration::from_secs(60)).map_err(|error| error.to_string())
+}
+
+async fn post(endpoint: &Endpoint) -> Result<(), PostError> {
+    endpoint.post(HeaderMap::new(), BODY.into()).await
+}
+
+async fn listen() -> (String, TcpListener) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    (listener.local_addr().unwrap().to_string(), listener)
+}
+
+/// Responds with an endless body, and returns the request.
+async fn respond(mut stream: impl AsyncRead + AsyncWrite + Unpin, head: &str) -> String {
+    let mut request = Vec::new();
+    while !request.ends_with(BODY.as_bytes()) {
+        assert!(stream.read_buf(&mut request).await.unwrap() > 0);
+    }
+    stream.write_all(format!("HTTP/1.1 {head}\r\n\r\n").as_bytes()).await.unwrap();
+    while stream.write_all(&[b'x'; 8192]).await.is_ok() {}
+    String::from_utf8(request).unwrap()
+}
+
+async fn server(heads: &[&str]) -> (String, JoinHandle<Vec<String>>) {
+    let (address, listener) = listen().await;
+    let heads: Vec<_> = heads.iter().map(ToString::to_string).collect();
+    let serve = async move {
+        let mut requests = Vec::new();
+        for head in heads {
+            requests.push(respond(listener.accept().await.unwrap().0, &head).await);
+        }
+        requests
+    };
+    (address, tokio::spawn(serve))
+}
+
+#[tokio::test]
+async fn redirects_keep_the_body_and_credentials_stay_with_their_origin() {
+    let (other, at_other) = server(&["200 OK"]).await;
+    let away = format!("307 Moved\r\nlocation: http://{other}/c");
+    let (own, at_own) = server(&["308 Moved\r\nlocation: b", &away]).await;
+    let options = "headers = { X-Api-Key = 'key', Content-Type = 'text/csv' }";
+    post(&endpoint(&format!("http://u:p%40@{own}/a"), options).unwrap()).await.unwrap();
+    let (own, other) = (at_own.await.unwrap().remove(1), at_other.await.unwrap().remove(0));
+    for part in ["POST /b ", "x-api-key: key\r", "authorization: Basic dTpwQA==\r"] {
+        assert!(own.contains(part), "{own}");
+    }
+    assert!(other.starts_with("POST /c ") && other.contains("text/csv"), "{other}");
+    assert!(!other.contains("x-api-key") && !other.contains("authorization"), "{other}");
+}
+
+#[tokio::test]
+async fn redirects_that_cannot_deliver_are_permanent_failures() {
+    for (heads, why) in [
+        (&["302 Found\r\nlocation: /login"][..], "302"),
+        (&["307 Moved"], "Location"),
+        (&["308 Moved\r\nlocation: /"; 11], "10 redirects"),
+    ] {
+        let (address, _) = server(heads).await;
+        let error = post(&endpoint(&format!("http://{address}"), "").unwrap()).await.unwrap_err();
+        assert!(error.to_string().contains(why) && !error.should_retry(&mut 0), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_rotated_token_is_used_by_the_next_attempt() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "old\n").unwrap();
+    let (address, requests) = server(&["401 No", "200 OK"]).await;
+    let options = format!("bearer_token.file = {:?}\nheaders.path.env = 'PATH'", file.path());
+    let endpoint = endpoint(&format!("http://{address}"), &options).unwrap();
+    for next in ["", "new\r\n"] {
+        assert!(post(&endpoint).await.unwrap_err().should_retry(&mut 0));
+        fs::write(&file, next).unwrap();
+    }
+    post(&endpoint).await.unwrap();
+    let requests = requests.await.unwrap();
+    assert!(requests[0].contains("Bearer old\r\n") && requests[1].contains("Bearer new\r\n"));
+    assert!(requests[0].contains(&std::env::var("PATH").unwrap()));
+}
+
+#[tokio::test]
+async fn failures_show_no_secret() {
+    let (silent, _listener) = listen().await;
+    let (broken, _) = server(&["nonsense"]).await;
+    let (busy, _) = server(&["503 Busy"]).await;
+    for (address, options) in [(silent, "timeout_ms = 20"), (broken, ""), (busy, "")] {
+        let url = format!("http://secret:secret@{address}/secret?secret");
+        let endpoint = endpoint(&url, options).unwrap();
+        let error = post(&endpoint).await.unwrap_err();
+        assert!(error.should_retry(&mut 0) && error.to_string().contains(&address), "{error}");
+        assert!(!format!("{error:?} {endpoint:?}").contains("secret"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn https_verifies_the_server_and_is_never_downgraded() {
+    let valid = Duration::from_secs(3600);
+    let authority = Authority::new("ca", valid).unwrap();
+    let own = authority.sign(Purpose::Member, "server", &["127.0.0.1".into()], valid).unwrap();
+    let chain = vec![CertificateDer::from_pem_slice(own.certificate.as_bytes()).unwrap()];
+    let key = PrivateKeyDer::from_pem_slice(own.key.as_bytes()).unwrap();
+    #[expect(deprecated, reason = "ring is the only provider in this workspace")]
+    let config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+    let (address, listener) = listen().await;
+    let url = format!("https://{address}");
+    tokio::spawn(async move {
+        for head in ["200 OK", "200 OK", &format!("307 Moved\r\nlocation: http://{address}")] {
+            if let Ok(stream) = acceptor.accept(listener.accept().await.unwrap().0).await {
+                respond(stream, head).await;
+            }
+        }
+    });
+    let error = post(&endpoint(&url, "").unwrap()).await.unwrap_err();
+    assert!(error.to_string().contains("certificate") && error.should_retry(&mut 0), "{error}");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, authority.issued().certificate).unwrap();
+    let trusting = endpoint(&url, &format!("ca_file = {:?}", file.path())).unwrap();
+    post(&trusting).await.unwrap();
+    assert!(post(&trusting).await.unwrap_err().to_string().contains("HTTPS to HTTP"));
+}
+
+#[test]
+fn invalid_options_are_named_without_their_values() {
+    for (options, why) in [
+        ("bearer_token = 'secret'\npassword = 'secret'", "authorization is configured twice"),
+        ("headers.a = \"secret\\nb\"", "control character"),
+        ("headers.content-length = '1'", "cannot be configured"),
+        ("password.env = 'QUORATE_TEST_UNSET'", "QUORATE_TEST_UNSET: not set"),
+        ("password.file = '/dev/zero'", "larger than"),
+        ("password.text = 'secret'", "`file` or `env`"),
+        ("ca_file = '/dev/null'", "no PEM certificate"),
+        ("retry_statuses = [200]", "300 to 599"),
+    ] {
+        let error = endpoint("http://127.0.0.1", options).unwrap_err();
+        assert!(error.contains(why) && !error.contains("secret"), "{options}: {error}");
+    }
+}
+
+#[test]
+fn statuses_are_retried_as_configured() {
+    let attempts = |options, code| {
+        retry::attempts_max(&toml::from_str(options).unwrap(), StatusCode::from_u16(code).unwrap())
+    };
+    assert_eq!([401, 403, 408, 429, 500, 599].map(|it| attempts("", it)), [None; 6]);
+    assert_eq!([400, 404, 409].map(|it| attempts("", it)), [1, 1, 5].map(Some));
+    let own = "retry_statuses = [404, '5xx']\nconflict_attempts = 2";
+    assert_eq!([401, 404, 409, 503].map(|it| attempts(own, it)), [Some(1), None, Some(2), None]);
+}
+
+#[test]
+fn retry_after_is_seconds_or_a_date_on_the_servers_clock() {
+    for (value, millis) in [
+        ("5", Some(5_000)),
+        ("0.5", Some(500)),
+        ("99999999999999999999999", Some(600_000)),
+        ("Sun, 06 Nov 1994 08:49:37 GMT", Some(7_000)),
+        ("Sun, 06 Nov 1994 08:00:00 GMT", None),
+        ("-1", None),
+        ("NaN", None),
+        ("soon", None),
+    ] {
+        let mut headers = HeaderMap::new();
+        headers.insert("date", "Sun, 06 Nov 1994 08:49:30 GMT".parse().unwrap());
+        headers.insert("retry-after", value.parse().unwrap());
+        let expected = millis.map(Duration::from_millis);
+        assert_eq!(retry::retry_after(&headers, UNIX_EPOCH), expected, "{value}");
+    }
+}
