@@ -17,6 +17,7 @@ mod network;
 mod offline;
 mod plan;
 mod pool;
+mod programs;
 mod secured;
 mod serve;
 mod session;

@@ -5,7 +5,12 @@ use std::sync::Arc;
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::io::AsyncWriteExt as _;
 
-use super::{CommandSpec, guarded::GuardedCommand};
+use super::{
+    CommandSpec, OUTPUTS_MAX,
+    guarded::{Event, GuardedCommand, describe_exit},
+    output_bytes_max,
+    reader::Line,
+};
 use crate::{
     directory::PORT,
     guard::How,
@@ -36,45 +41,52 @@ impl BatchCommand {
             input.extend_from_slice(&message.data);
             input.push(b'\n');
         }
-        let mut running = GuardedCommand::start(&self.spec, &self.context)?;
+        let mut running =
+            GuardedCommand::start(&self.spec, &self.context, self.context.message_bytes_max)?;
         let stdin = running.stdin.take();
         let write = async {
             if let Some(mut stdin) = stdin {
                 // A program may end without reading everything: its exit code counts.
                 let _ = stdin.write_all(&input).await;
             }
+            std::future::pending().await
         };
-        let stdout = &mut running.stdout;
-        let read = async {
-            let mut lines = Vec::new();
-            while let Some(line) = stdout.next_line().await? {
-                lines.push(line);
-            }
-            Ok::<_, std::io::Error>(lines)
-        };
-        let ((), lines) = tokio::join!(write, read);
-        let (lines, ended) = (lines?, running.ended.await);
-        match ended {
-            Ok(Ok(ended)) if ended.ran_out => {
-                Err(Failure::retry("the worker may not act any more"))
-            }
-            Ok(Ok(ended)) => match ended.how {
-                How::Exit(code) if self.spec.ok.contains(&code) => {
-                    for line in lines {
-                        output.send(PORT, line);
-                    }
-                    Ok(())
-                }
-                How::Exit(code) => {
-                    Err(Failure::refuse(format!("{component} ended with exit code {code}")))
-                }
-                How::Signal(signal) => {
-                    Err(Failure::crash(format!("{component} was ended by signal {signal}")))
-                }
-            },
-            Ok(Err(why)) => Err(Failure::retry(format!("{component}: {why}"))),
-            Err(_) => Err(Failure::retry(format!("{component} ended unheard"))),
+        tokio::select! {
+            result = self.collect(&mut running, output) => result,
+            never = write => never,
         }
+    }
+
+    /// Reads the output until the program exits or exceeds a limit.
+    async fn collect(
+        &self,
+        running: &mut GuardedCommand,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
+        let (component, bytes_max) = (&self.spec.component, output_bytes_max(&self.context));
+        let (mut lines, mut bytes) = (0, 0);
+        while lines <= OUTPUTS_MAX && bytes <= bytes_max {
+            match running.next().await? {
+                Event::Line(Line::Complete(line) | Line::Unterminated(line)) => {
+                    (lines, bytes) = (lines + 1, bytes + line.len());
+                    output.send(PORT, line);
+                }
+                Event::Line(Line::TooLong(_)) => {
+                    let max = self.context.message_bytes_max;
+                    return Err(Failure::refuse(format!(
+                        "{component} wrote a line longer than message_bytes_max ({max} bytes)"
+                    )));
+                }
+                Event::Exit(How::Exit(code)) if self.spec.ok.contains(&code) => return Ok(()),
+                Event::Exit(how @ How::Exit(_)) => {
+                    return Err(Failure::refuse(describe_exit(component, how)));
+                }
+                Event::Exit(how) => return Err(Failure::crash(describe_exit(component, how))),
+            }
+        }
+        Err(Failure::refuse(format!(
+            "{component} wrote more than {OUTPUTS_MAX} lines or {bytes_max} bytes"
+        )))
     }
 }
 

@@ -4,15 +4,17 @@ use std::{
     ffi::OsString,
     io::{self, PipeWriter},
     os::fd::AsFd as _,
+    pin::pin,
     process::Stdio,
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use quorate_client::session::{BootClock, Clock as _};
-use rustix::process::Signal;
+use rustix::{io::ioctl_fionread, process::Signal};
 use serde_json::Value;
 use tokio::{
-    io::{AsyncBufReadExt as _, BufReader, Lines},
+    io::{AsyncReadExt as _, Take},
     net::unix::pipe,
     process::ChildStdout,
     sync::oneshot,
@@ -20,38 +22,61 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::CommandSpec;
+use super::{
+    CommandSpec,
+    reader::{Line, LineReader},
+};
 use crate::{
-    guard::{Ended, Guard, Guarded, News, Pace},
+    guard::{Guard, Guarded, How, News, Pace},
     process::{Failure, ProcessContext},
 };
 
 /// How long a command has to end when it is asked to. Less if the worker's session is short.
 const GRACE: Duration = Duration::from_secs(2);
+/// Without it, Python holds its output back until 8 KiB have accumulated.
+const UNBUFFERED: &str = "PYTHONUNBUFFERED";
 
 /// See the module. When it is dropped, the command is asked to end, and killed after the grace.
 #[derive(Debug)]
 pub(super) struct GuardedCommand {
     /// Its standard input. None: it was closed.
     pub(super) stdin: Option<pipe::Sender>,
-    pub(super) stdout: Lines<BufReader<ChildStdout>>,
-    /// How it ended. An error: it could not be started, or its time was over.
-    pub(super) ended: oneshot::Receiver<Result<Ended, String>>,
-    _stop: DropGuard,
+    stdout: LineReader<Take<ChildStdout>>,
+    ending: oneshot::Receiver<Exit>,
+    exit: Option<Exit>,
+    stop: Option<DropGuard>,
+}
+
+/// How a command ended. An error is no fault of any message: it could not be started, or its time was over.
+type Exit = Result<How, String>;
+
+/// What a command did next.
+#[derive(Debug)]
+pub(super) enum Event {
+    Line(Line),
+    /// It has ended, and all of its output was read.
+    Exit(How),
 }
 
 impl GuardedCommand {
-    pub(super) fn start(spec: &CommandSpec, context: &ProcessContext) -> Result<Self, Failure> {
+    pub(super) fn start(
+        spec: &CommandSpec,
+        context: &ProcessContext,
+        line_bytes_max: usize,
+    ) -> Result<Self, Failure> {
         let (reader, writer): (_, PipeWriter) = io::pipe()?;
         let command: Vec<OsString> = spec.command.iter().map(OsString::from).collect();
         let partition = context.partition.borrow().clone();
-        let environment = [
+        let mut environment = vec![
             ("QUORATE_CONFIG", config_text(&context.config)),
             ("QUORATE_NETWORK", context.name.network.to_string()),
             ("QUORATE_PROCESS", context.name.process.to_string()),
             ("QUORATE_PARTITION", partition.id().to_string()),
             ("QUORATE_EPOCH", partition.epoch().to_string()),
         ];
+        if spec.is_streaming && std::env::var_os(UNBUFFERED).is_none() {
+            environment.push((UNBUFFERED, "1".to_owned()));
+        }
         let groups = context.groups.as_ref().map(|groups| groups.of(&context.name)).transpose();
         let groups = groups.map_err(|error| {
             Failure::retry(format!("its control group cannot be made: {error}"))
@@ -68,15 +93,56 @@ impl GuardedCommand {
         })?;
         let stdout = guard.stdout().ok_or_else(|| Failure::retry("its output cannot be read"))?;
         let stop = CancellationToken::new();
-        let (tell, ended) = oneshot::channel();
+        let (tell, ending) = oneshot::channel();
+        let program = spec.command.first().cloned().unwrap_or_default();
         // Whoever stops the process waits for this.
-        context.tasks.spawn(keep(guard, context.clone(), stop.clone(), tell));
+        context.tasks.spawn(keep(guard, program, context.clone(), stop.clone(), tell));
         Ok(Self {
             stdin: Some(pipe::Sender::from_owned_fd(writer.into())?),
-            stdout: BufReader::new(stdout).lines(),
-            ended,
-            _stop: stop.drop_guard(),
+            stdout: LineReader::new(stdout.take(u64::MAX), line_bytes_max),
+            ending,
+            exit: None,
+            stop: Some(stop.drop_guard()),
         })
+    }
+
+    /// The next line of its output, and after the last one its exit. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Event, Failure> {
+        loop {
+            if let Some(exit) = &self.exit {
+                return match self.stdout.next().await? {
+                    Some(line) => Ok(Event::Line(line)),
+                    None => exit.clone().map(Event::Exit).map_err(Failure::retry),
+                };
+            }
+            let exit = tokio::select! {
+                biased;
+                exit = &mut self.ending => exit,
+                Some(line) = self.stdout.next().map(Result::transpose) => return Ok(Event::Line(line?)),
+            };
+            self.exit = Some(exit.unwrap_or_else(|_| Err("the worker is stopping".to_owned())));
+            // A daemon that left the process group may hold the pipe open: read only what is in it now.
+            let pipe = self.stdout.input();
+            pipe.set_limit(ioctl_fionread(pipe.get_ref())?);
+        }
+    }
+
+    /// What it has written of its next line.
+    pub(super) fn partial_line(&mut self) -> &mut Vec<u8> {
+        &mut self.stdout.partial
+    }
+
+    /// Sends SIGTERM, and SIGKILL after the grace. Its output stays readable.
+    pub(super) fn terminate(&mut self) {
+        self.stop = None;
+    }
+}
+
+/// Says how a component's command ended.
+pub(super) fn describe_exit(component: &str, how: How) -> String {
+    match how {
+        How::Exit(code) => format!("{component} ended with exit code {code}"),
+        How::Signal(signal) => format!("{component} was ended by signal {signal}"),
     }
 }
 
@@ -98,28 +164,27 @@ fn until(context: &ProcessContext) -> Duration {
 /// Keeps a guard until its command has ended.
 async fn keep(
     mut guard: Guard,
+    program: String,
     context: ProcessContext,
     stop: CancellationToken,
-    tell: oneshot::Sender<Result<Ended, String>>,
+    tell: oneshot::Sender<Exit>,
 ) {
     let mut ticks = interval(Pace::of(context.session_ttl).told_every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut is_asked = false;
+    let mut term = pin!(stop.cancelled().fuse());
+    let mut kill = pin!(stop.cancelled().then(|()| sleep(GRACE)).fuse());
     let ended = loop {
         tokio::select! {
             news = guard.news() => match news {
-                Some(News::Ended(ended)) => break Ok(ended),
-                Some(News::Failed(why)) => break Err(why),
-                Some(News::Late) => break Err("the worker may not act any more".to_owned()),
+                Some(News::Ended(ended)) if !ended.ran_out => break Ok(ended.how),
+                Some(News::Failed(why)) => break Err(format!("cannot start {program}: {why}")),
+                Some(News::Late | News::Ended(_)) => break Err("the worker may not act any more".to_owned()),
                 None => break Err("its guard was killed".to_owned()),
                 Some(News::Started(_) | News::Stopped(_)) => {}
             },
             _ = ticks.tick() => guard.extend(until(&context)),
-            () = stop.cancelled(), if !is_asked => {
-                is_asked = true;
-                guard.signal(Signal::TERM);
-            }
-            () = sleep(GRACE), if is_asked => guard.signal(Signal::KILL),
+            () = &mut term => guard.signal(Signal::TERM),
+            () = &mut kill => guard.signal(Signal::KILL),
         }
     };
     // Nobody may be waiting for it.

@@ -1,83 +1,114 @@
-//! Messages as lines of JSON.
+//! Payloads as JSON values of the line protocol. No IO.
 //!
-//! ```text
-//! {"id": 7, "key": "k", "data": ...}                                  a message
-//! {"done": 7, "out": [{"data": ..., "key": "k", "port": "out"}]}      it is handled; answer and save are possible, too
-//! {"failed": 7, "why": "..."}                                         it can never be handled
-//! {"retry": 7, "why": "..."}                                          it is to come again
-//! ```
+//! A JSON object or array is passed as such, other text as a string, and binary data as `{"base64": "..."}`.
 //!
-//! Data that is a JSON object or array arrives as such, other text as a string, and what is no text as `{"base64": "..."}`.
+//! Invariant: payloads are copied token by token and never parsed into numbers or maps, so digits and member order
+//! survive, at any depth. Only whitespace and the spelling of string escapes are normalized.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::de::IgnoredAny;
+use serde_json::{Value, value::RawValue};
 
 use crate::message::Message;
 
-/// What a command says of a message.
-#[derive(Debug, Default, PartialEq, Deserialize)]
-#[serde(default)]
-pub(super) struct Reply {
-    pub(super) done: Option<u64>,
-    pub(super) failed: Option<u64>,
-    pub(super) retry: Option<u64>,
-    pub(super) why: String,
-    pub(super) out: Vec<Sending>,
-    pub(super) answer: Option<Value>,
-    pub(super) save: Option<Value>,
+/// Deeper input is passed as a string, because it would crash recursive parsers such as Python's.
+const DEPTH_MAX: usize = 500;
+
+/// A message as a line. Shell scripts rely on the order of the fields.
+pub(super) fn request(id: u64, message: &Message, state: Option<&Bytes>) -> String {
+    let (data, key) = (encode(&message.data, DEPTH_MAX), encode(&message.key, DEPTH_MAX));
+    let state = state.map(|state| format!(",\"state\":{}", encode(state, usize::MAX)));
+    format!("{{\"data\":{data},\"id\":{id},\"key\":{key}{}}}\n", state.unwrap_or_default())
 }
 
-/// What a command sends.
-#[derive(Debug, Default, PartialEq, Deserialize)]
-#[serde(default)]
-pub(super) struct Sending {
-    pub(super) data: Value,
-    pub(super) key: Option<Value>,
-    pub(super) port: Option<String>,
+/// Whether a text is a valid JSON object or array.
+pub(super) fn is_document(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
-impl Reply {
-    /// Reads a line. None: it is no reply, but something that the program wants to say.
-    pub(super) fn parse(line: &str) -> Option<Self> {
-        let reply: Self = serde_json::from_str(line).ok()?;
-        (reply.done.or(reply.failed).or(reply.retry)).is_some().then_some(reply)
+/// The payload that a value in a reply stands for. `input` is the payload that the program received.
+pub(super) fn payload(value: &RawValue, input: &[u8]) -> serde_json::Result<Bytes> {
+    if value.get().starts_with('"') {
+        return serde_json::from_str::<String>(value.get()).map(Bytes::from);
     }
+    let text = compact(value.get());
+    // A document that merely looks like encoded bytes stays a document when it is passed on.
+    let is_input = || str::from_utf8(input).is_ok_and(|input| compact(input) == text);
+    let encoded = text.strip_prefix("{\"base64\":\"").and_then(|it| it.strip_suffix("\"}"));
+    let decoded = encoded.and_then(|it| STANDARD.decode(it).ok()).filter(|_| !is_input());
+    Ok(decoded.map_or_else(|| text.into(), Bytes::from))
 }
 
-/// A message as a line.
-pub(super) fn line(id: u64, message: &Message, state: Option<&Bytes>) -> Vec<u8> {
-    let mut object = json!({ "id": id, "key": value(&message.key), "data": value(&message.data) });
-    if let Some(state) = state {
-        object["state"] = value(state);
-    }
-    let mut line = object.to_string().into_bytes();
-    line.push(b'\n');
-    line
-}
-
-fn value(bytes: &Bytes) -> Value {
-    let Ok(text) = std::str::from_utf8(bytes) else {
-        return json!({ "base64": STANDARD.encode(bytes) });
+/// The message key that a value stands for. Equal values must find the same instance and the same saved state, so
+/// keys are canonical, with sorted members, unless that would round a number.
+pub(super) fn key(value: &RawValue) -> serde_json::Result<Bytes> {
+    let is_big_integer = |token: &str| {
+        token.bytes().all(|it| it.is_ascii_digit() || it == b'-')
+            && token.parse::<i64>().is_err()
+            && token.parse::<u64>().is_err()
     };
-    let is_nested = text.trim_start().starts_with(['{', '[']);
-    let nested = is_nested.then(|| serde_json::from_str(text).ok()).flatten();
-    nested.unwrap_or_else(|| Value::from(text))
+    if !value.get().starts_with('"')
+        && !tokens(value.get()).any(|(_, token)| is_big_integer(token))
+        && let Ok(parsed) = serde_json::from_str::<Value>(value.get())
+    {
+        return payload(&serde_json::value::to_raw_value(&parsed)?, b"");
+    }
+    payload(value, b"")
 }
 
-/// The bytes that a value stands for.
-pub(super) fn bytes(value: &Value) -> Bytes {
-    match value {
-        Value::String(text) => Bytes::copy_from_slice(text.as_bytes()),
-        Value::Null => Bytes::new(),
-        Value::Object(object) if object.len() == 1 => {
-            let encoded = object.get("base64").and_then(Value::as_str);
-            let decoded = encoded.and_then(|encoded| STANDARD.decode(encoded).ok());
-            decoded.map_or_else(|| value.to_string().into(), Into::into)
-        }
-        other => other.to_string().into(),
+/// JSON as release 0.1 rewrote it, with sorted members.
+pub(super) fn canonical(json: &[u8]) -> Option<Bytes> {
+    serde_json::from_slice::<Value>(json).ok().map(|value| value.to_string().into())
+}
+
+/// Splits JSON, valid or not, into strings, punctuation and bare words, each with the number of brackets around it.
+pub(super) fn tokens(mut rest: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut depth = 0_usize;
+    std::iter::from_fn(move || {
+        rest = rest.trim_ascii_start();
+        let (&first, after) = rest.as_bytes().split_first()?;
+        let is_punctuation = |byte| matches!(byte, b'{' | b'}' | b'[' | b']' | b':' | b',');
+        let length = if first == b'"' {
+            let mut is_escaped = false;
+            let ends = |&byte: &u8| {
+                let ends = byte == b'"' && !is_escaped;
+                is_escaped = byte == b'\\' && !is_escaped;
+                ends
+            };
+            after.iter().position(ends).map(|at| at + 2)
+        } else if is_punctuation(first) {
+            Some(1)
+        } else {
+            rest.bytes().position(|it| is_punctuation(it) || it == b'"' || it.is_ascii_whitespace())
+        };
+        let token;
+        (token, rest) = rest.split_at(length.unwrap_or(rest.len()));
+        let own = depth.saturating_sub(usize::from(matches!(first, b'}' | b']')));
+        depth = own + usize::from(matches!(first, b'{' | b'['));
+        Some((own, token))
+    })
+}
+
+fn encode(bytes: &[u8], depth_max: usize) -> String {
+    let is_shallow = |text| bytes.len() <= depth_max || tokens(text).all(|it| it.0 <= depth_max);
+    match str::from_utf8(bytes) {
+        Ok(text) if is_document(text) && is_shallow(text) => compact(text),
+        Ok(text) => Value::from(text).to_string(),
+        Err(_) => format!("{{\"base64\":\"{}\"}}", STANDARD.encode(bytes)),
     }
+}
+
+fn compact(text: &str) -> String {
+    let mut compact = String::with_capacity(text.len());
+    for (_, token) in tokens(text) {
+        // Python escapes all non-ASCII text, which would hide it from a `grep` downstream.
+        match token.contains('\\').then(|| serde_json::from_str::<Value>(token)) {
+            Some(Ok(string)) => compact.push_str(&string.to_string()),
+            _ => compact.push_str(token),
+        }
+    }
+    compact
 }
 
 #[cfg(test)]
@@ -85,25 +116,44 @@ mod tests {
     use super::*;
     use crate::message::{MessageId, Origin};
 
-    #[test]
-    fn data_arrives_as_what_it_is() {
-        for data in [&b"text"[..], b"12", b"{\"a\":[1,2]}", b"[1]", b"", b"{no json", &[0xff, 1]] {
-            let data = Bytes::copy_from_slice(data);
-            assert_eq!(bytes(&value(&data)), data);
-        }
-        let (id, key, origin) = (MessageId(1), Bytes::from("k"), Origin::default());
-        let message = Message { id, key, data: "{\"a\": 1}".into(), origin, hops: 1 };
-        let text = String::from_utf8(line(7, &message, None)).unwrap();
-        assert_eq!(text, "{\"data\":{\"a\":1},\"id\":7,\"key\":\"k\"}\n");
+    fn raw(text: &str) -> &RawValue {
+        serde_json::from_str(text).unwrap()
     }
 
     #[test]
-    fn what_is_no_reply_is_something_that_it_says() {
-        let reply = Reply::parse(r#"{"done": 7, "out": [{"data": "x", "key": "k"}]}"#).unwrap();
-        assert_eq!((reply.done, reply.out[0].data.as_str()), (Some(7), Some("x")));
-        assert_eq!(Reply::parse(r#"{"failed": 8, "why": "no"}"#).unwrap().why, "no");
-        for line in ["starting", "{\"level\": \"info\"}", "7", "{"] {
-            assert_eq!(Reply::parse(line), None, "{line}");
+    fn payloads_survive_a_round_trip() {
+        let deep = [200, 100_000].map(|depth| "[".repeat(depth) + &"]".repeat(depth));
+        let texts = [
+            r#"{"z":1.10,"a":[25000000000000000001,1e400,-0,945.2706955539223],"z":null}"#,
+            r#"["a \" b\\"," é ","\ud800"]"#,
+            r#"{"base64":"aGk="}"#,
+            "text",
+            "12",
+            "null",
+            "",
+            "{no json",
+            "[NaN]",
+            &deep[0],
+            &deep[1],
+        ];
+        for data in texts.map(str::as_bytes).into_iter().chain([&[0xff, 1][..]]) {
+            assert_eq!(payload(raw(&encode(data, DEPTH_MAX)), data).unwrap(), data);
         }
+        assert_eq!(payload(raw(&deep[1]), b"").unwrap(), deep[1]);
+        assert_eq!(payload(raw(r#"{"base64": "aGk="}"#), b"").unwrap(), "hi");
+    }
+
+    #[test]
+    fn a_request_is_one_compact_line() {
+        let (id, key, origin) = (MessageId(1), Bytes::from("k"), Origin::default());
+        let message = Message { id, key, data: "{\"\\u00e9\":\r\n 1}".into(), origin, hops: 1 };
+        let expected = "{\"data\":{\"é\":1},\"id\":7,\"key\":\"k\",\"state\":\"5\"}\n";
+        assert_eq!(request(7, &message, Some(&"5".into())), expected);
+    }
+
+    #[test]
+    fn keys_are_canonical_but_never_rounded() {
+        assert_eq!(key(raw(r#"{"b": 1.50, "a": 2}"#)).unwrap(), r#"{"a":2,"b":1.5}"#);
+        assert_eq!(key(raw("25000000000000000001")).unwrap(), "25000000000000000001");
     }
 }

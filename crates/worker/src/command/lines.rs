@@ -1,93 +1,152 @@
 //! A long-lived command that gets one message a line and answers each with a line.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
-use tokio::io::AsyncWriteExt as _;
+use tokio::{
+    io::AsyncWriteExt as _,
+    time::{Instant, timeout},
+};
 
 use super::{
     CommandSpec,
-    guarded::GuardedCommand,
-    json::{Reply, bytes, line},
+    guarded::{Event, GuardedCommand, describe_exit},
+    json, output_bytes_max,
+    reader::{Line, excerpt},
+    reply::{Classified, Done, classify},
 };
 use crate::{
+    flow::ProcessName,
+    guard::How,
     message::Message,
+    problems::ProblemKind,
     process::{AnyProcess, Failure, Output, ProcessContext},
 };
+
+/// After this long without a line, the output is checked for a reply that lacks its newline.
+const IDLE: Duration = Duration::from_millis(100);
+/// How long a proper reply may take to follow a line that resembles one.
+const DOUBT: Duration = Duration::from_secs(5);
 
 /// See the module. Started with its first message, and anew after it has ended.
 pub(super) struct LineCommand {
     spec: Arc<CommandSpec>,
     context: ProcessContext,
     keeps_state: bool,
+    /// Invariant: between messages, its input ends with a whole line.
     running: Option<GuardedCommand>,
     last_id: u64,
+    /// Whether its last reply followed other text on the same line. The next such reply counts without a wait.
+    prefixes_replies: bool,
+}
+
+/// What ends the wait for a reply.
+enum Outcome {
+    Reply(Result<Done, Failure>),
+    /// The program has ended, perhaps after a reply, or must be replaced.
+    Restart(Result<Done, Failure>),
 }
 
 impl LineCommand {
     pub(super) fn new(spec: Arc<CommandSpec>, context: ProcessContext, keeps_state: bool) -> Self {
-        Self { spec, context, keeps_state, running: None, last_id: 0 }
+        Self { spec, context, keeps_state, running: None, last_id: 0, prefixes_replies: false }
     }
 
     async fn ask(&mut self, message: &Message, output: &mut Output) -> Result<(), Failure> {
-        let running = match self.running.take() {
+        let mut running = match self.running.take() {
             Some(running) => running,
-            None => GuardedCommand::start(&self.spec, &self.context)?,
-        };
-        let running = self.running.insert(running);
-        self.last_id += 1;
-        let id = self.last_id;
-        let line = line(id, message, output.state().filter(|_| self.keeps_state));
-        let sent = match &mut running.stdin {
-            Some(stdin) => stdin.write_all(&line).await,
-            None => Ok(()),
-        };
-        // A program that does not read may have said something before it ended.
-        while let Ok(Some(line)) = running.stdout.next_line().await {
-            let Some(reply) = Reply::parse(&line) else {
-                tracing::info!(component = self.spec.component, line, "a command says");
-                continue;
-            };
-            if let Some(result) = obey(id, reply, output) {
-                return result;
+            None => {
+                GuardedCommand::start(&self.spec, &self.context, output_bytes_max(&self.context))?
             }
-        }
-        let ended = (&mut running.ended).await;
-        self.running = None;
-        let how = match ended {
-            Ok(Ok(ended)) => format!("{:?}", ended.how),
-            Ok(Err(why)) => return Err(Failure::retry(format!("{}: {why}", self.spec.component))),
-            Err(_) => "unknown".to_owned(),
         };
-        let sent = sent.err().map(|error| format!(": {error}")).unwrap_or_default();
-        Err(Failure::crash(format!(
-            "{} ended before it answered ({how}){sent}",
-            self.spec.component
-        )))
+        self.last_id += 1;
+        let line =
+            json::request(self.last_id, message, output.state().filter(|_| self.keeps_state));
+        let (mut stdin, mut is_written) = (running.stdin.take(), false);
+        // Concurrent with reading: a program may fill its output pipe before it has read a large message.
+        let write = async {
+            if let Some(stdin) = &mut stdin {
+                is_written = stdin.write_all(line.as_bytes()).await.is_ok();
+            }
+            std::future::pending().await
+        };
+        let outcome = tokio::select! {
+            biased;
+            never = write => never,
+            outcome = self.await_reply(&mut running, &message.data) => outcome?,
+        };
+        if is_written && matches!(outcome, Outcome::Reply(_)) {
+            running.stdin = stdin;
+            self.running = Some(running);
+        }
+        let (Outcome::Reply(result) | Outcome::Restart(result)) = outcome;
+        result.map(|done| done.apply(message.id, output))
     }
-}
 
-/// Does what a reply says. None: it is about another message.
-fn obey(id: u64, reply: Reply, output: &mut Output) -> Option<Result<(), Failure>> {
-    if reply.failed == Some(id) {
-        return Some(Err(Failure::refuse(reply.why)));
-    } else if reply.retry == Some(id) {
-        return Some(Err(Failure::retry(reply.why)));
-    } else if reply.done != Some(id) {
-        return None;
+    async fn await_reply(
+        &mut self,
+        running: &mut GuardedCommand,
+        input: &[u8],
+    ) -> Result<Outcome, Failure> {
+        let (id, component) = (self.last_id, &self.spec.component);
+        let mut doubtful: Option<(Instant, Result<Done, Failure>)> = None;
+        let (mut near_miss, mut checked_bytes) = (None, 0);
+        loop {
+            let is_due = |since: Instant| since.elapsed() >= DOUBT;
+            if let Some((_, result)) = doubtful.take_if(|it| is_due(it.0)) {
+                self.prefixes_replies = result.is_ok();
+                self.warn("a reply had a wrong id, or other text before it on its line");
+                return Ok(Outcome::Reply(result));
+            }
+            if let Some((_, line)) = near_miss.take_if(|it: &mut (_, String)| is_due(it.0)) {
+                self.warn(&format!("no reply to message {id} yet; this line is not one: {line}"));
+            }
+            let line = match timeout(IDLE, running.next()).await.ok().transpose()? {
+                Some(Event::Line(Line::Complete(line) | Line::Unterminated(line))) => line,
+                Some(Event::Line(Line::TooLong(_))) => {
+                    let max = output_bytes_max(&self.context);
+                    let why = format!("{component} wrote a line longer than {max} bytes");
+                    return Ok(Outcome::Restart(Err(Failure::refuse(why))));
+                }
+                Some(Event::Exit(how)) => {
+                    let why = format!("{} before it replied", describe_exit(component, how));
+                    let reply = doubtful.filter(|_| how == How::Exit(0));
+                    return Ok(Outcome::Restart(reply.map_or(Err(Failure::crash(why)), |it| it.1)));
+                }
+                None => {
+                    let partial = running.partial_line();
+                    let is_new =
+                        std::mem::replace(&mut checked_bytes, partial.len()) != partial.len();
+                    if !(is_new
+                        && partial.ends_with(b"}")
+                        && str::from_utf8(partial).is_ok_and(json::is_document))
+                    {
+                        continue;
+                    }
+                    std::mem::take(partial)
+                }
+            };
+            checked_bytes = 0;
+            match classify(&line, id, input) {
+                Classified::Reply(result) => {
+                    self.prefixes_replies = false;
+                    return Ok(Outcome::Reply(result));
+                }
+                Classified::Doubtful(Ok(done)) if self.prefixes_replies => {
+                    return Ok(Outcome::Reply(Ok(done)));
+                }
+                Classified::Doubtful(result) => doubtful = Some((Instant::now(), result)),
+                Classified::NearMiss => near_miss = Some((Instant::now(), excerpt(&line))),
+                Classified::Log => {}
+            }
+            let ProcessName { network, process } = &self.context.name;
+            tracing::info!(%network, %process, component, line = excerpt(&line), "a command says");
+        }
     }
-    for sending in &reply.out {
-        let port = sending.port.as_deref().unwrap_or(crate::directory::PORT);
-        let key = sending.key.as_ref().map(bytes).unwrap_or_default();
-        output.send(port, bytes(&sending.data)).key(key);
+
+    fn warn(&self, text: &str) {
+        self.context.problems.note(ProblemKind::Output, text);
     }
-    if let Some(answer) = &reply.answer {
-        output.answer(bytes(answer));
-    }
-    if let Some(value) = &reply.save {
-        output.save(bytes(value));
-    }
-    Some(Ok(()))
 }
 
 impl AnyProcess for LineCommand {

@@ -7,34 +7,38 @@ mod batch;
 mod guarded;
 mod json;
 mod lines;
+mod reader;
 mod ready;
+mod reply;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
-use axum::http::Uri;
 use quorate_core::text_file;
+use quorate_http::{RequestOptions, Secret};
 use serde::Deserialize;
 
 use self::{
     batch::BatchCommand,
     lines::LineCommand,
-    ready::{FileSink, HttpSink, ReadySource},
+    ready::{FileSink, HttpSink, Respond},
 };
 use crate::{
     components::Components,
     process::{BatchOptions, ProcessContext, ProcessMaker},
-    source::SourceMaker,
+    source::{Resume, SourceMaker},
 };
 
 /// How many messages a batch has at most, and how long it waits for them, unless its table says otherwise.
 const BATCH_MESSAGES: usize = 1_000;
 const BATCH_WAIT_MS: u64 = 50;
+/// Maximum number of messages from one reply or one batch.
+const OUTPUTS_MAX: usize = 1_000_000;
 
 /// A file of components cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ComponentsError {
-    /// It is not TOML, or has an unknown, missing or mistyped field.
+    /// It is not TOML, or has an unknown, missing or mistyped field, or a URL or credential that cannot be used.
     #[error("{0}")]
     Syntax(String),
     /// A component breaks a rule.
@@ -58,6 +62,8 @@ struct Table {
     state: bool,
     source: Option<SourceTable>,
     sink: Option<SinkTable>,
+    respond: Option<Respond>,
+    request: Option<RequestOptions>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -92,7 +98,7 @@ enum SinkTable {
     /// At the end of a file, a line each.
     File(String),
     /// To a URL, a post each.
-    Http(String),
+    Http(Secret),
 }
 
 /// A program with its arguments.
@@ -100,8 +106,51 @@ enum SinkTable {
 struct CommandSpec {
     component: String,
     command: Vec<String>,
-    /// Exit codes that finish a batch.
+    /// Exit codes that finish a batch or a source.
     ok: Vec<i32>,
+    /// Whether its output is needed before it exits.
+    is_streaming: bool,
+}
+
+/// Maximum size of one reply, or of the output of one batch.
+fn output_bytes_max(context: &ProcessContext) -> usize {
+    context.message_bytes_max.saturating_mul(8).max(64 << 20)
+}
+
+/// Gives the place and the cause, without quoting the line: it may hold credentials.
+fn syntax_error(error: &toml::de::Error) -> ComponentsError {
+    let full = error.to_string();
+    let place = full.lines().next().unwrap_or_default();
+    ComponentsError::Syntax(format!("{place}: {}", error.message()))
+}
+
+impl Table {
+    fn broken_rule(&self) -> Option<&'static str> {
+        let Self { command, batch, ok, state, source, sink, respond, request } = self;
+        let given = [command.is_some(), source.is_some(), sink.is_some()];
+        Some(if given.iter().filter(|it| **it).count() != 1 {
+            "needs one of command, source and sink"
+        } else if command.as_ref().is_some_and(|it| it.first().is_none_or(String::is_empty)) {
+            "command: needs a program"
+        } else if ok.is_some()
+            && batch.is_none()
+            && !matches!(source, Some(SourceTable::Command(_)))
+        {
+            "ok: only with batch or source.command"
+        } else if batch.is_some() && (command.is_none() || *state) {
+            "batch: only with command, and without state"
+        } else if batch.as_ref().is_some_and(|batch| batch.messages == Some(0)) {
+            "batch.messages: at least 1"
+        } else if matches!(source, Some(SourceTable::EveryMs(0))) {
+            "source.every_ms: at least 1"
+        } else if respond.is_some() && !matches!(source, Some(SourceTable::Http(_))) {
+            "respond: only with source.http"
+        } else if request.is_some() && !matches!(sink, Some(SinkTable::Http(_))) {
+            "request: only with sink.http"
+        } else {
+            return None;
+        })
+    }
 }
 
 impl Components {
@@ -113,7 +162,7 @@ impl Components {
         let text =
             text_file::decode(text).map_err(|error| ComponentsError::Syntax(error.to_string()))?;
         let tables: BTreeMap<String, Table> =
-            toml::from_str(&text).map_err(|error| ComponentsError::Syntax(error.to_string()))?;
+            toml::from_str(&text).map_err(|error| syntax_error(&error))?;
         for (component, table) in tables {
             self = self.with_table(component, table)?;
         }
@@ -121,47 +170,34 @@ impl Components {
     }
 
     fn with_table(self, component: String, table: Table) -> Result<Self, ComponentsError> {
-        let error = |rule| Err(ComponentsError::Rule { component: component.clone(), rule });
-        let Table { command, batch, ok, state, source, sink } = table;
-        let given = [command.is_some(), source.is_some(), sink.is_some()];
-        if given.iter().filter(|it| **it).count() != 1 {
-            return error("needs one of command, source and sink");
-        } else if command
-            .as_ref()
-            .is_some_and(|command| command.first().is_none_or(String::is_empty))
-        {
-            return error("command: needs a program");
-        } else if batch.is_none() && ok.is_some() {
-            return error("ok: only with batch");
-        } else if batch.is_some() && (command.is_none() || state) {
-            return error("batch: only with command, and without state");
-        } else if batch.as_ref().is_some_and(|batch| batch.messages == Some(0)) {
-            return error("batch.messages: at least 1");
-        } else if matches!(source, Some(SourceTable::EveryMs(0))) {
-            return error("source.every_ms: at least 1");
+        if let Some(rule) = table.broken_rule() {
+            return Err(ComponentsError::Rule { component, rule });
         }
+        let Table { command, batch, ok, state, source, sink, respond, request } = table;
+        let spec = CommandSpec {
+            component: component.clone(),
+            command: command.unwrap_or_default(),
+            ok: ok.unwrap_or(vec![0]),
+            is_streaming: batch.is_none(),
+        };
         if let Some(source) = source {
-            let name = component.clone();
-            let open = move |context: &ProcessContext, position: Option<&[u8]>| {
-                ReadySource::open(&name, &source, context, position)
+            let open = move |context: &ProcessContext, resume: &Resume| {
+                ready::open(&source, &spec, respond.unwrap_or_default(), context, resume)
             };
-            return Ok(self.with_source(component, SourceMaker::new(open)));
+            return Ok(self.with_source(component, SourceMaker::of_items(open)));
         }
         match sink {
             Some(SinkTable::File(path)) => {
                 return Ok(self.process(component, move || FileSink::new(path.clone())));
             }
             Some(SinkTable::Http(url)) => {
-                let url = url.parse().ok().filter(|url: &Uri| url.scheme_str() == Some("http"));
-                let Some(url) = url else {
-                    return error("sink.http: must be a URL that begins with http://");
-                };
-                return Ok(self.process(component, move || HttpSink::new(url.clone())));
+                let sink = HttpSink::new(&url, request.unwrap_or_default()).map_err(|error| {
+                    ComponentsError::Syntax(format!("[{component}] sink.http: {error}"))
+                })?;
+                return Ok(self.process(component, move || sink.clone()));
             }
             None => {}
         }
-        let command = command.unwrap_or_default();
-        let spec = CommandSpec { component: component.clone(), command, ok: ok.unwrap_or(vec![0]) };
         let spec = Arc::new(spec);
         let maker = match batch {
             None => ProcessMaker::with_context(state, None, move |context| {
@@ -222,12 +258,15 @@ mod tests {
             ("[a]\ncommand = []", "[a] command: needs a program"),
             ("[a]\ncommand = ['x']\nok = [1]", "[a] ok: only with batch"),
             ("[a]\nsource = { every_ms = 0 }", "[a] source.every_ms: at least 1"),
-            ("[a]\nsink = { http = 'https://x' }", "[a] sink.http: must be a URL that begins"),
+            ("[a]\nsink = { http = 'ftp://secret' }", "[a] sink.http: must be a URL that begins"),
             ("[a]\ncomand = ['x']", "unknown field `comand`"),
+            ("[a]\nsink = { htp = 'http://u:secret@x' }", "line 2"),
+            ("[a]\ncommand = ['x']\nrespond = 'finished'", "[a] respond: only with"),
+            ("[a]\ncommand = ['x']\nrequest.password = 'secret'", "[a] request: only with"),
             ("[a\n", "line 1"),
         ] {
             let error = names(text).unwrap_err();
-            assert!(error.contains(why), "{text}: {error}");
+            assert!(error.contains(why) && !error.contains("secret"), "{text}: {error}");
         }
     }
 }

@@ -26,6 +26,8 @@ pub struct Sent {
     pub(super) port: Arc<str>,
     pub(super) key: Bytes,
     pub(super) data: Bytes,
+    /// What its id is derived from, if not `data`. Not stored.
+    pub(crate) id_data: Option<Bytes>,
 }
 
 /// What leaves when a message was handled.
@@ -47,7 +49,7 @@ impl From<&Sent> for StoredOutput {
 
 impl From<StoredOutput> for Sent {
     fn from(StoredOutput(port, key, data): StoredOutput) -> Self {
-        Self { port: port.into(), key, data }
+        Self { port: port.into(), key, data, id_data: None }
     }
 }
 
@@ -67,7 +69,12 @@ impl Output {
 
     /// Sends a message from a port; `"out"` is the port of edges that name none. Where no edge begins, it is dropped.
     pub fn send(&mut self, port: &str, data: impl Into<Bytes>) -> &mut Sent {
-        self.sent.push(Sent { port: port.into(), key: Bytes::new(), data: data.into() });
+        self.sent.push(Sent {
+            port: port.into(),
+            key: Bytes::new(),
+            data: data.into(),
+            id_data: None,
+        });
         self.sent.last_mut().expect("it was pushed")
     }
 
@@ -142,8 +149,8 @@ fn with_ids<'a>(
 ) -> Vec<Outgoing> {
     let mut repeats: BTreeMap<MessageId, u32> = BTreeMap::new();
     let output = |one: &'a Sent| {
-        let Sent { port, key, data } = one;
-        let hashed = if hashes_data(one) { &data[..] } else { &[] };
+        let Sent { port, key, data, id_data } = one;
+        let hashed = if hashes_data(one) { &id_data.as_ref().unwrap_or(data)[..] } else { &[] };
         let id = |repeats| MessageId::of_output(parent.id, name, port, key, hashed, repeats);
         let first = id(0);
         // One message needs no count.
@@ -164,6 +171,17 @@ fn with_ids<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_id_can_be_derived_from_other_data() {
+        let (key, data, origin) = Default::default();
+        let parent = Message { id: MessageId(7), key, data, origin, hops: 1 };
+        let mut output = Output::default();
+        output.send("out", "new").id_data = Some("old".into());
+        let sent = outgoing("p", "p", &parent, &output.sent).remove(0).message;
+        assert_eq!(sent.id, MessageId::of_output(parent.id, "p", "out", b"", b"old", 0));
+        assert_eq!(sent.data, "new");
+    }
 
     #[test]
     fn equal_outputs_are_told_apart_in_any_order() {

@@ -225,7 +225,8 @@ mod tests {
     fn a_message_is_in_the_value_once_and_its_id_goes_with_the_position() {
         let (state, first) = (state(), message(1, 1, 0));
         assert_eq!((state.counted(&first), state.value(&"k".into())), (None, None));
-        let sent = vec![Sent { port: "out".into(), key: "k2".into(), data: "d".into() }];
+        let sent =
+            vec![Sent { port: "out".into(), key: "k2".into(), data: "d".into(), id_data: None }];
         let outcome = Outcome { sent, answer: Some("a".into()) };
         let save = state.save(&first, "1".into(), &outcome).unwrap();
         let counted = Counted::With(outcome);

@@ -1,96 +1,85 @@
-//! Sources and sinks that need no program.
+//! The built-in sources and sinks.
 
+mod command;
 mod directory;
 mod file;
-mod http;
+mod http_sink;
+mod http_source;
 
 use std::time::Duration;
 
-use tokio::{
-    io::AsyncBufReadExt as _,
-    time::{Interval, MissedTickBehavior, interval},
-};
+use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use self::{
-    directory::DirectorySource,
-    file::{LineFile, without_end},
-    http::HttpSource,
+    command::CommandSource, directory::DirectorySource, file::LineFile, http_source::HttpSource,
 };
-pub(super) use self::{file::FileSink, http::HttpSink};
-use super::{CommandSpec, SourceTable, guarded::GuardedCommand};
+pub(super) use self::{file::FileSink, http_sink::HttpSink, http_source::Respond};
+use super::{CommandSpec, SourceTable};
 use crate::{
     process::{Failure, ProcessContext},
-    source::{Record, Source},
+    source::{AnySource, Record, Resume, Source},
 };
 
+/// The HTTP header with a message's key.
+const KEY_HEADER: &str = "message-key";
 /// How often it is looked for more in files and folders.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// A ready source.
-pub(super) enum ReadySource {
-    File(LineFile),
-    Directory(DirectorySource),
-    /// With what was read of the next line.
-    Command(GuardedCommand, Vec<u8>),
-    Timer(Interval, u64),
-    Http(HttpSource),
+/// Opens a source. `spec` and `respond` hold the keys that stand beside `source` in its table.
+pub(super) fn open(
+    table: &SourceTable,
+    spec: &CommandSpec,
+    respond: Respond,
+    context: &ProcessContext,
+    resume: &Resume,
+) -> Result<Box<dyn AnySource>, Failure> {
+    let position = resume.position.as_deref().filter(|it| !it.is_empty());
+    let number =
+        || position.map_or(Ok(0), |it| Ok::<u64, Failure>(std::str::from_utf8(it)?.parse()?));
+    Ok(match table {
+        SourceTable::File(path) => Box::new(LineFile::new(path.into(), number()?, false)),
+        SourceTable::Follow(path) => Box::new(LineFile::new(path.into(), number()?, true)),
+        SourceTable::Directory(path) => Box::new(DirectorySource::new(path.into(), position)?),
+        SourceTable::EveryMs(every) => {
+            let mut ticks = interval(Duration::from_millis(*every));
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+            Box::new(Timer { ticks, number: number()? })
+        }
+        SourceTable::Command(command) => {
+            let spec = CommandSpec { command: command.clone(), ..spec.clone() };
+            Box::new(CommandSource::open(spec, context)?)
+        }
+        SourceTable::Http(address) => {
+            let (listener, bytes_max) = (http_source::listen(*address)?, context.message_bytes_max);
+            Box::new(HttpSource::serve(listener, respond, bytes_max, &context.tasks))
+        }
+    })
 }
 
-impl ReadySource {
-    pub(super) fn open(
-        component: &str,
-        table: &SourceTable,
-        context: &ProcessContext,
-        position: Option<&[u8]>,
-    ) -> Result<Self, Failure> {
-        let position = position.filter(|it| !it.is_empty());
-        let number =
-            || position.map_or(Ok(0), |it| Ok::<u64, Failure>(std::str::from_utf8(it)?.parse()?));
-        Ok(match table {
-            SourceTable::File(path) => Self::File(LineFile::new(path.into(), number()?, false)),
-            SourceTable::Follow(path) => Self::File(LineFile::new(path.into(), number()?, true)),
-            SourceTable::Directory(path) => {
-                Self::Directory(DirectorySource::new(path.into(), position)?)
-            }
-            SourceTable::EveryMs(every) => {
-                let mut ticks = interval(Duration::from_millis(*every));
-                ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-                Self::Timer(ticks, number()?)
-            }
-            SourceTable::Command(command) => {
-                let (component, command) = (component.to_owned(), command.clone());
-                let spec = CommandSpec { component, command, ok: Vec::new() };
-                let mut running = GuardedCommand::start(&spec, context)?;
-                // It has nothing to read.
-                running.stdin = None;
-                Self::Command(running, Vec::new())
-            }
-            SourceTable::Http(address) => Self::Http(HttpSource::open(*address)?),
-        })
+/// Emits the next number at every tick.
+struct Timer {
+    ticks: Interval,
+    number: u64,
+}
+
+impl Source for Timer {
+    async fn next(&mut self) -> Result<Option<Record>, Failure> {
+        self.ticks.tick().await;
+        self.number += 1;
+        let number = self.number.to_string();
+        Ok(Some(Record::new(number.clone()).position(number)))
     }
 }
 
-impl Source for ReadySource {
+impl Source for LineFile {
     async fn next(&mut self) -> Result<Option<Record>, Failure> {
-        match self {
-            Self::File(file) => {
-                let line = file.next().await?;
-                Ok(line.map(|line| Record::new(line).position(file.position().to_string())))
-            }
-            Self::Directory(directory) => directory.next().await.map(Some),
-            Self::Timer(ticks, number) => {
-                ticks.tick().await;
-                *number += 1;
-                let number = number.to_string();
-                Ok(Some(Record::new(number.clone()).position(number)))
-            }
-            Self::Command(command, line) => {
-                // What was read before this was given up is kept.
-                command.stdout.get_mut().read_until(b'\n', line).await?;
-                let line = std::mem::take(line);
-                Ok((!line.is_empty()).then(|| Record::new(without_end(line))))
-            }
-            Self::Http(http) => Ok(http.next().await),
-        }
+        let line = LineFile::next(self).await?;
+        Ok(line.map(|line| Record::new(line).position(self.position().to_string())))
+    }
+}
+
+impl Source for DirectorySource {
+    async fn next(&mut self) -> Result<Option<Record>, Failure> {
+        DirectorySource::next(self).await.map(Some)
     }
 }

@@ -1,0 +1,216 @@
+//! Misbehaving programs and HTTP posts on a real worker: each message is delivered, or fails alone with a reason.
+
+use std::{
+    fs,
+    io::{Read as _, Write as _},
+    net::TcpStream,
+};
+
+use quorate_node::config::ReservedPort;
+
+use crate::harness::{Cluster, Ran, Running, command, eventually, runs};
+
+const COMPONENTS: &str = r#"
+[out]
+sink = { file = "out" }
+
+[lines]
+state = true
+command = ["sh", "-c", '''
+seq 30000
+while read -r line; do
+  data=${line%,\"id\":*}; data=${data#*:}
+  id=$(printf %s "$line" | sed 's/.*,"id":\([0-9]*\).*/\1/')
+  case $data in
+    '"latin"') printf 'caf\351\n' ;;
+    '"prefix"') printf 'working... ' ;;
+    '"nan"') data=NaN ;;
+    '"wrong"') id=999 ;;
+    '"endless"') cat /dev/zero ;;
+    '"daemon"') setsid sh -c 'while echo; do sleep 1; done' & sleep 0.2; exit 3 ;;
+    '"stubborn"') trap '' TERM; echo $$ > pid; sleep 300 ;;
+  esac
+  printf '{"done": %s, "answer": %s, "save": %s}' "$id" "$data" "$data"
+  [ "$data" = '"bare"' ] || echo
+done''']
+
+[batch]
+batch = { messages = 1 }
+command = ["sh", "-c", '''
+read -r line
+case $line in
+  wide) cat /dev/zero ;;
+  long) yes "$(printf %09999d 0)" ;;
+  daemon) setsid sh -c 'while [ -e components.toml ]; do sleep 1; done' & sleep 0.2 ;;
+esac
+printf '%s\351\n' "$line"''']
+
+[dies]
+source.command = ["sh", "-c", '''
+[ -e ran ] && { printf last; exit; }
+touch ran; head -c 40000000 /dev/zero; printf '\nfirst\nhal'; exit 3''']
+
+[counts]
+source.command = ["sh", "-c", "trap 'echo 3001; exit' TERM; seq 3000; echo > ran; while :; do sleep 1; done"]
+
+[gate]
+batch = {}
+command = ["sh", "-c", "until [ -e open ]; do sleep 0.1; done; cat"]
+"#;
+
+/// A cluster with the network `n`: a chain of processes that are named as their components.
+struct Chain(Cluster);
+
+impl Chain {
+    fn start(chain: &[&str], more_components: &str) -> Self {
+        let this = Self(Cluster::start());
+        let mut network = "[policy]\npartitions = 1\n".to_owned();
+        for name in chain {
+            network += &format!("[[processes]]\nid = '{name}'\ncomponent = '{name}'\n");
+        }
+        for pair in chain.windows(2) {
+            network += &format!("[[connections]]\nfrom = '{}'\nto = '{}'\n", pair[0], pair[1]);
+        }
+        this.write("n.toml", &network);
+        this.write("components.toml", &format!("{COMPONENTS}{more_components}"));
+        this.0.run(&["network", "apply", this.0.dir().join("n.toml").to_str().unwrap()]).text(0);
+        this
+    }
+
+    fn worker(&self) -> Running {
+        let mut worker = command();
+        worker.current_dir(self.0.dir()).args(["--endpoints", &self.0.endpoints]);
+        worker.args([
+            "--output",
+            "json",
+            "worker",
+            "run",
+            "--name",
+            "w",
+            "--listen",
+            "127.0.0.1:0",
+        ]);
+        worker.args(["--components", "components.toml", "--limits", "move_max=1s"]);
+        let worker = Running::start(&mut worker);
+        worker.json_where(|line| line["event"] == "started");
+        worker
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.0.dir().join(file), text).unwrap();
+    }
+
+    fn lines(&self, file: &str, at_least: usize) -> Vec<String> {
+        eventually(file, || {
+            let text = fs::read_to_string(self.0.dir().join(file)).ok()?;
+            (text.matches('\n').count() >= at_least).then(|| text.lines().map(Into::into).collect())
+        })
+    }
+
+    fn request(&self, data: &str) -> Ran {
+        self.0.run(&["network", "request", "n", "lines", data, "--message-key", "k"])
+    }
+
+    #[track_caller]
+    fn assert_failed(&self, reasons: &[&str]) {
+        let failed = eventually("dead letters", || {
+            Some(self.0.json(&["network", "failed", "n"])).filter(|it| it.len() >= reasons.len())
+        });
+        let found: Vec<_> = failed.iter().map(|row| row["why"].as_str().unwrap()).collect();
+        let has = |reason: &&str| found.iter().any(|why| why.contains(reason));
+        assert!(found.len() == reasons.len() && reasons.iter().all(has), "{found:?}");
+    }
+}
+
+#[test]
+fn sloppy_replies_are_understood_and_json_is_unchanged() {
+    let chain = Chain::start(&["lines"], "");
+    let _worker = chain.worker();
+    let json = r#"{"z":945.2706955539223,"a":[25000000000000000001,1.10]}"#;
+    // The first is larger than a pipe, and so is what the program writes before it reads.
+    for data in [&"x".repeat(70_000), "latin", "prefix", "prefix", "bare", json] {
+        assert_eq!(chain.request(data).text(0).trim_end(), data);
+    }
+    assert_eq!(chain.0.run(&["kv", "get", "networks/n/state/lines/k"]).text(0).trim_end(), json);
+}
+
+#[test]
+fn a_bad_reply_fails_only_its_message() {
+    let chain = Chain::start(&["lines"], "");
+    let _worker = chain.worker();
+    for data in ["nan", "wrong", "endless", "daemon"] {
+        assert_ne!(chain.request(data).code, Some(0), "{data}");
+        assert_eq!(chain.request("good").text(0), "good\n");
+    }
+    chain.assert_failed(&["NaN", "expected \"done\"", "longer than", "exit code 3"]);
+}
+
+#[test]
+fn a_program_that_ignores_sigterm_is_killed() {
+    let chain = Chain::start(&["one", "lines"], "[one]\nsource.file = 'in'");
+    chain.write("in", "stubborn\n");
+    let _worker = chain.worker();
+    let pid = chain.lines("pid", 1)[0].parse().unwrap();
+    chain.0.run(&["worker", "drain", "w"]).text(0);
+    eventually("it is killed", || (!runs(pid)).then_some(()));
+}
+
+#[test]
+fn batch_output_is_bounded_and_need_not_be_utf8() {
+    let chain = Chain::start(&["batch", "out"], "");
+    let _worker = chain.worker();
+    chain.0.run_with(&["network", "send", "n", "batch"], b"wide\nlong\ndaemon\ncaf\n");
+    chain.assert_failed(&["message_bytes_max", "wrote more than"]);
+    assert_eq!(fs::read(chain.0.dir().join("out")).unwrap(), b"daemon\xe9\ncaf\xe9\n");
+}
+
+#[test]
+fn a_source_command_that_dies_is_restarted() {
+    let chain = Chain::start(&["dies", "out"], "");
+    let mut worker = chain.worker();
+    chain.lines("out", 2);
+    chain.assert_failed(&["message_bytes_max", "incomplete line"]);
+    assert!(worker.stop().success());
+    assert_eq!(chain.lines("out", 2), ["first", "last"]);
+}
+
+#[test]
+fn a_graceful_stop_loses_no_line_in_the_pipe() {
+    let chain = Chain::start(&["counts", "gate", "out"], "");
+    let mut worker = chain.worker();
+    chain.lines("ran", 1);
+    assert!(worker.stop().success());
+    chain.write("open", "");
+    let _worker = chain.worker();
+    let expected: Vec<_> = (1..=3001).map(|it| it.to_string()).collect();
+    assert_eq!(chain.lines("out", 3001)[..3001], expected);
+}
+
+#[test]
+fn a_graceful_stop_loses_no_accepted_post() {
+    let port = ReservedPort::new().unwrap();
+    let address = port.address();
+    let chain =
+        Chain::start(&["posts", "gate", "out"], &format!("[posts]\nsource.http = '{address}'"));
+    let post = |number: usize| {
+        let mut stream = eventually("it listens", || TcpStream::connect(address).ok());
+        stream.set_read_timeout(Some(crate::harness::PATIENCE)).unwrap();
+        write!(stream, "POST / HTTP/1.0\r\ncontent-length: 2\r\n\r\n{number}").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(response.contains(" 202 "), "{response}");
+    };
+    for numbers in [10..20, 20..30] {
+        let mut worker = chain.worker();
+        numbers.for_each(post);
+        assert!(worker.stop().success());
+    }
+    chain.write("open", "");
+    for last in [30, 31] {
+        let mut worker = chain.worker();
+        post(last);
+        let expected: Vec<_> = (10..=last).map(|it| it.to_string()).collect();
+        assert_eq!(chain.lines("out", expected.len()), expected);
+        assert!(worker.stop().success());
+    }
+}
