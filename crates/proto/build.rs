@@ -4,6 +4,9 @@ use std::{error::Error, fs, path::PathBuf};
 
 use prost::Message;
 
+/// Files whose messages can gain fields, because other crates cannot write them as struct literals.
+const EXTENSIBLE: [&str; 1] = ["quorate/v1/definition.proto"];
+
 fn main() -> Result<(), Box<dyn Error>> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
     let folder = root.join("quorate/v1");
@@ -18,6 +21,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     // Ordered maps, so that equal messages are equal bytes.
-    tonic_prost_build::configure().bytes(".").btree_map(".").compile_fds(descriptors)?;
+    let mut builder = tonic_prost_build::configure().bytes(".").btree_map(".");
+    for file in descriptors.file.iter().filter(|file| EXTENSIBLE.contains(&file.name())) {
+        for message in &file.message_type {
+            let path = format!(".{}.{}", file.package(), message.name());
+            builder = builder.message_attribute(path, "#[non_exhaustive]");
+        }
+    }
+    builder.compile_fds(descriptors)?;
     Ok(())
 }

@@ -10,6 +10,7 @@
 mod args;
 mod bench;
 mod commands;
+mod compat;
 mod descriptors;
 mod dev;
 mod failure;

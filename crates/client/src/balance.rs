@@ -9,6 +9,9 @@ use crate::{
     plan::part,
 };
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::Balanced;
+
 impl Client {
     /// What [`Client::balance`] would do now.
     pub fn plan_balance(&self) -> Call<PlanBalance> {
@@ -79,7 +82,3 @@ impl Operation for Balance {
         Ok(BalanceOutcome { plan: part(answer.plan, "plan")?, changed: answer.changed })
     }
 }
-
-/// The former name of [`BalanceOutcome`].
-#[deprecated(note = "use `BalanceOutcome`")]
-pub type Balanced = BalanceOutcome;

@@ -194,6 +194,11 @@ impl<O: Operation> Call<O> {
         Self { client: client.clone(), operation, options: Options::default() }
     }
 
+    /// Gives another call this one's timeout, endpoint, consistency and reason.
+    pub(crate) fn step<S>(&self, step: Call<S>) -> Call<S> {
+        Call { options: self.options.clone(), ..step }
+    }
+
     /// How long it may take with all its retries; the coordinator is told too.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = Some(timeout);

@@ -23,12 +23,13 @@ pub mod balance;
 pub mod call;
 pub mod client;
 pub mod cluster;
+mod compat;
 pub mod config;
 pub mod connections;
+pub mod definition;
 mod endpoint_pool;
 pub mod error;
 mod exactly_once;
-pub mod flow_options;
 pub mod locks;
 pub mod network;
 pub mod network_file;
@@ -59,7 +60,6 @@ pub use cluster::{Member, MemberContact, MemberState, MemberStatus, Members, Rem
 pub use config::{Backoff, ClientConfig, Endpoint, FirstEndpoint};
 pub use connections::{FoundConnection, ReportedConnections};
 pub use error::{Error, ErrorKind};
-pub use flow_options::FlowOptions;
 pub use locks::{Leader, LeaderWatch, Leadership, Lock, LockError, LockLoss};
 pub use network::{AppliedNetwork, DeletedNetwork, FoundNetwork, FoundPartition};
 pub use ownership::{OwnedPartition, Ownership, OwnershipEvent};
@@ -78,30 +78,6 @@ pub use transaction::{Previous, TransactionBuilder, entries};
 pub use watch::{Position, Watch, WatchOptions};
 pub use workers::{FoundWorker, WorkerProfile};
 
-/// The former name of [`locks`].
-#[deprecated(note = "use `locks`")]
-pub mod recipe {
-    pub use crate::locks::{
-        Leader, LeaderWatch, Leadership, Lock, LockError as NotTaken, LockLoss as Gone,
-    };
-}
-
-/// The former name of [`BalanceOutcome`].
-#[deprecated(note = "use `BalanceOutcome`")]
-pub type Balanced = BalanceOutcome;
-
-/// The former name of [`DeletedRecords`].
-#[deprecated(note = "use `DeletedRecords`")]
-pub type Deleted = DeletedRecords;
-
-/// The former name of [`LockLoss`].
-#[deprecated(note = "use `LockLoss`")]
-pub type Gone = LockLoss;
-
-/// The former name of [`SessionLoss`].
-#[deprecated(note = "use `SessionLoss`")]
-pub type Lost = SessionLoss;
-
-/// The former name of [`LockError`].
-#[deprecated(note = "use `LockError`")]
-pub type NotTaken = LockError;
+pub use compat::flow_options::{self, FlowOptions};
+#[expect(deprecated, reason = "released paths")]
+pub use compat::{Balanced, Deleted, Gone, Lost, NotTaken, recipe};

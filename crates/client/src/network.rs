@@ -16,12 +16,16 @@ use crate::{
     client::Client,
 };
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::Apply;
+
 /// A partition as it is stored.
 pub type FoundPartition = (PartitionId, Versioned<Arc<Partition>>);
 
 impl Client {
     /// Creates or updates a network: it is validated, partitioned and committed with its
     /// partitions and their connections at one revision. The same spec again changes nothing.
+    /// Its options stay as they are; [`Client::apply_definition`] replaces both.
     ///
     /// ```no_run
     /// # async fn example(
@@ -48,7 +52,8 @@ impl Client {
         Call::new(self, ListNetworks)
     }
 
-    /// Deletes a network with its partitions and their connections, at one revision.
+    /// Deletes a network with its partitions and their connections, at one revision. From feature
+    /// level 8, that includes its options.
     pub fn delete_network(&self, name: &Name) -> Call<DeleteNetwork> {
         Call::new(self, DeleteNetwork { name: name.clone() })
     }
@@ -260,7 +265,7 @@ fn listed<T>(
     records.into_iter().map(read).collect()
 }
 
-fn numbers(
+pub(crate) fn numbers(
     summary: Option<v1::NetworkSummary>,
     field: &str,
 ) -> Result<NetworkNumbers, ConvertError> {
@@ -270,7 +275,3 @@ fn numbers(
 fn required<T>(value: Option<T>, field: &str) -> Result<T, ConvertError> {
     value.ok_or_else(|| ConvertError::new(field, "required"))
 }
-
-/// The former name of [`ApplyNetwork`].
-#[deprecated(note = "use `ApplyNetwork`")]
-pub type Apply = ApplyNetwork;

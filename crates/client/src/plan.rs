@@ -62,8 +62,8 @@ pub struct SupposedWorker {
 /// Asks what applying a network would do.
 #[derive(Debug, Clone)]
 pub struct PlanNetwork {
-    name: Name,
-    spec: Arc<NetworkSpec>,
+    pub(crate) name: Name,
+    pub(crate) spec: Arc<NetworkSpec>,
     workers: Arc<[SupposedWorker]>,
 }
 

@@ -22,6 +22,9 @@ use crate::{
     client::Client,
 };
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{ReleaseOne, RequestOne};
+
 impl Client {
     /// Creates or replaces a pool. An error with reason `CAPACITY_EXCEEDED` when more is granted of it
     /// than there would be.
@@ -370,11 +373,3 @@ pub fn allocation_of(key: &Key, record: &Versioned<Record>) -> Option<FoundAlloc
         _ => None,
     }
 }
-
-/// The former name of [`AllocationRequest`].
-#[deprecated(note = "use `AllocationRequest`")]
-pub type RequestOne = AllocationRequest;
-
-/// The former name of [`ReleaseAllocation`].
-#[deprecated(note = "use `ReleaseAllocation`")]
-pub type ReleaseOne = ReleaseAllocation;

@@ -20,6 +20,9 @@ use crate::{
     error::Error,
 };
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::Deleted;
+
 /// A record that was found.
 pub type FoundRecord = Arc<Versioned<Record>>;
 
@@ -454,7 +457,3 @@ impl Call<Delete> {
         self
     }
 }
-
-/// The former name of [`DeletedRecords`].
-#[deprecated(note = "use `DeletedRecords`")]
-pub type Deleted = DeletedRecords;

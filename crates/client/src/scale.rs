@@ -8,6 +8,9 @@ use crate::{
     client::Client,
 };
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::Scaled;
+
 impl Client {
     /// What [`Client::scale_network`] would do now, for each process whose bounds leave a choice. An error of
     /// kind `NotFound` when there is no such network.
@@ -90,7 +93,3 @@ fn decisions(found: Vec<v1::ProcessScaling>) -> Result<Vec<ProcessScaling>, Conv
     });
     decisions.collect()
 }
-
-/// The former name of [`ScaleOutcome`].
-#[deprecated(note = "use `ScaleOutcome`")]
-pub type Scaled = ScaleOutcome;

@@ -17,6 +17,9 @@ use crate::{
     client::Client,
 };
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{Register, Release};
+
 impl Client {
     /// Registers a worker under a session that the caller holds, or changes what it says of
     /// itself. An error with reason `ALREADY_EXISTS` while another session that lives has the name.
@@ -390,11 +393,3 @@ impl Operation for ReleasePartition {
         Ok(())
     }
 }
-
-/// The former name of [`WorkerRegistration`].
-#[deprecated(note = "use `WorkerRegistration`")]
-pub type Register = WorkerRegistration;
-
-/// The former name of [`ReleasePartition`].
-#[deprecated(note = "use `ReleasePartition`")]
-pub type Release = ReleasePartition;

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{name::Name, state::State};
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::Raised;
+
 /// Something that is not as it should be.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
@@ -39,10 +42,6 @@ pub struct AlertContent {
     /// What was measured, in the check's unit. 0 where nothing is.
     pub value: u64,
 }
-
-/// The old name of [`AlertContent`].
-#[deprecated = "use AlertContent"]
-pub type Raised = AlertContent;
 
 impl AlertContent {
     /// Most bytes of a message.

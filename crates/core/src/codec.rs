@@ -3,7 +3,7 @@
 //!
 //! The version is the lowest level at which the value is known ([`crate::level`]), [`FORMAT`] for all that
 //! the first release knows. Fields and variants are stored by position: new variants go to the end of
-//! their enum and name their level, and nothing else may change. A test holds the bytes of each.
+//! their enum and name their level, and only `extensible!` structs gain fields. A test holds the bytes of each.
 //!
 //! Invariant: decoding never panics and allocates in proportion to what it was given, whatever
 //! the bytes claim.

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     access::AccessChange,
     alert::{AlertContent, AlertId},
+    apply::definition::DefineNetwork,
     codec,
     connection::{ConnectionReport, ConnectionStep},
     described::DescribedPartitions,
@@ -33,7 +34,7 @@ pub enum Command {
     Transaction(Transaction),
     /// Creates or replaces a network with its partitions and their connections.
     ApplyNetwork(ApplyNetwork),
-    /// Deletes a network with its partitions and their connections.
+    /// Deletes a network with its options, its partitions and their connections.
     DeleteNetwork {
         /// The network.
         name: Name,
@@ -199,6 +200,8 @@ pub enum Command {
     },
     /// Applies a network with other partitions than its author asked for.
     ReshapeNetwork(ReshapeNetwork),
+    /// Creates or replaces a network together with its options.
+    DefineNetwork(Box<DefineNetwork>),
 }
 
 /// A network whose partitions the leader splits or merges.

@@ -29,6 +29,9 @@ use crate::{
     setting::{self, Settings},
 };
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{Due, Seen};
+
 /// Most bytes of what is kept of an error.
 pub const CONNECTION_ERROR_BYTES_MAX: usize = 128;
 
@@ -233,14 +236,6 @@ pub struct ConnectionReport {
     /// What was seen.
     pub seen: ConnectionObservation,
 }
-
-/// The old name of [`ConnectionObservation`].
-#[deprecated = "use ConnectionObservation"]
-pub type Seen = ConnectionObservation;
-
-/// The old name of [`ConnectionAction`].
-#[deprecated = "use ConnectionAction"]
-pub type Due = ConnectionAction;
 
 /// What was seen of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

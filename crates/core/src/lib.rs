@@ -41,12 +41,15 @@ pub mod apply;
 pub mod checkpoint;
 pub mod codec;
 pub mod command;
+mod compat;
 pub mod component;
 pub mod connection;
 pub mod constraint;
+pub mod definition;
 mod described;
 pub mod duration;
 pub mod event;
+mod extensible;
 pub mod filter;
 #[doc(hidden)]
 pub mod fixtures;
@@ -54,6 +57,8 @@ mod hash;
 
 pub mod history;
 pub mod id;
+#[doc(hidden)]
+pub mod internal;
 pub mod invariant;
 pub mod key;
 pub mod kind;
@@ -83,10 +88,7 @@ pub mod text_file;
 mod throughput;
 
 #[expect(deprecated, reason = "the old names stay at their paths")]
-pub use {
-    alert::Raised,
-    connection::{Due, Seen},
-};
+pub use compat::{Due, Raised, Seen};
 
 pub use access::{
     AccessChange, Account, AccountName, Area, Attribution, Need, Permission, Right, Role, Token,

@@ -70,6 +70,16 @@ pub enum Reply {
         /// Which it is.
         id: AllocationId,
     },
+    /// Of a network that was applied with its options.
+    #[non_exhaustive]
+    DefineNetwork {
+        /// What happened to its spec.
+        outcome: ApplyOutcome,
+        /// The network's generation now.
+        generation: Generation,
+        /// Whether its options changed.
+        options_changed: bool,
+    },
 }
 
 named_enums! {

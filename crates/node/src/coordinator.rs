@@ -119,13 +119,6 @@ impl Coordinator {
         self.parts.planner.panics()
     }
 
-    /// The same as [`Self::health_activity`].
-    #[deprecated(note = "use `health_activity`")]
-    #[must_use]
-    pub fn health_seen(&self) -> &HealthActivity {
-        self.health_activity()
-    }
-
     /// The level that it knows. The one in force is in the state.
     #[must_use]
     pub fn level_known(&self) -> Level {

@@ -13,6 +13,7 @@
 //!
 //! | module | what it holds |
 //! | --- | --- |
+//! | `exports` | the public parts of `core`, `plan`, `proto` and `storage` |
 //! | `clock` | the time of day, as a trait |
 //! | `tasks` | the tasks of a coordinator, of which some must not end before it |
 //! | `config` | configuration: shape, defaults, file, environment, rules |
@@ -29,6 +30,7 @@
 //! | `consensus` | openraft and the ways in and out of it: proposals, read indexes, members, leadership |
 //! | `session` | keep-alives on their way to the leader, and the end of sessions that are not heard |
 //! | `coordinator` | [`Coordinator`], the handle through which everything below reads and writes |
+//! | `compat` | adapters for released APIs, and deprecated names |
 //! | `other_members` | what the other members say of themselves |
 //! | `vitals` | how all members are doing |
 //! | `periodic` | what is done periodically, with an interval that is a setting |
@@ -65,7 +67,9 @@ pub mod watch;
 
 mod activity;
 mod bootstrap;
+mod compat;
 mod consensus;
+mod exports;
 mod identity;
 mod initial_settings;
 mod node;
@@ -82,11 +86,8 @@ mod vitals;
 
 pub use bootstrap::BootstrapError;
 pub use coordinator::Coordinator;
+pub use exports::{core, plan, proto, storage};
 #[cfg(feature = "mutations")]
 pub use node::Fault;
 pub use node::Node;
-pub use quorate_core as core;
-pub use quorate_plan as plan;
-pub use quorate_proto as proto;
-pub use quorate_storage as storage;
 pub use replica::{Environment, Replica, StartError};

@@ -19,6 +19,7 @@ mod affinity_units;
 pub mod allocate;
 mod assignment;
 pub mod cluster;
+mod compat;
 pub mod drawing;
 mod facts;
 mod load_based;

@@ -209,9 +209,9 @@ impl Client {
     ) -> PyResult<Py<PyAny>> {
         let read = AppliedNetwork::read(text, is_path);
         let read = read.map_err(|trouble| trouble.into_exception(py))?;
-        let (client, of, (spec, options)) = (self.client.clone(), name(of)?, read);
+        let (client, of, definition) = (self.client.clone(), name(of)?, read);
         self.face.run(py, async move {
-            let (applied, _) = client.apply_network_with(&of, spec, &options).await?;
+            let applied = client.apply_definition(&of, definition).or_in_steps().await?;
             Ok(AppliedNetwork::new(&applied))
         })
     }

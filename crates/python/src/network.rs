@@ -4,10 +4,11 @@ use std::path::Path;
 
 use pyo3::prelude::*;
 use quorate_client::{
-    Client, FlowOptions, Response,
-    network_file::{Format, parse_with_options, read_with_options},
+    Client, Response,
+    definition::{AppliedDefinition, NetworkDefinition},
+    network_file::{Format, parse_definition, read_definition},
 };
-use quorate_core::{Name, NetworkSpec};
+use quorate_core::Name;
 use quorate_worker::{CallerOptions, RequestError};
 use tokio::time::timeout;
 
@@ -33,16 +34,16 @@ pub(crate) struct AppliedNetwork {
 
 impl AppliedNetwork {
     /// Reads the text of a network file, or the file at a path.
-    pub(crate) fn read(text: &str, is_path: bool) -> Result<(NetworkSpec, FlowOptions), Trouble> {
+    pub(crate) fn read(text: &str, is_path: bool) -> Result<NetworkDefinition, Trouble> {
         let read = match is_path {
-            true => read_with_options(Path::new(text)),
-            false => parse_with_options(text, Format::Toml, Path::new("network")),
+            true => read_definition(Path::new(text)),
+            false => parse_definition(text, Format::Toml, Path::new("network")),
         };
         read.map_err(|error| Trouble::new("Rejected", error))
     }
 
-    pub(crate) fn new(applied: &Response<quorate_client::AppliedNetwork>) -> Self {
-        let quorate_client::AppliedNetwork { outcome, network } = &applied.value;
+    pub(crate) fn new(applied: &Response<AppliedDefinition>) -> Self {
+        let AppliedDefinition { outcome, network, .. } = &applied.value;
         Self {
             name: network.name.to_string(),
             outcome: outcome.as_str(),

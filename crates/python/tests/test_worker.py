@@ -11,6 +11,7 @@ import tomllib
 import pytest
 
 import quorate
+import quorate.sync
 
 # Generous: waited for only when something is wrong.
 PATIENCE_S = 180
@@ -197,6 +198,7 @@ def test_a_function_without_a_mark_is_named():
 
 FILE = """
 import quorate
+import quorate.sync
 
 tried = []
 
@@ -225,3 +227,16 @@ def test_a_file_is_a_whole_worker(client, quorate_cluster, tmp_path):
         process.send_signal(signal.SIGINT)
     assert process.wait(PATIENCE_S) == 0
     assert "Traceback" not in process.stderr.read()
+
+
+def test_options_are_applied_with_the_network(client: quorate.sync.Client) -> None:
+    @quorate.process
+    def step(message: quorate.Message) -> None:
+        pass
+
+    client.apply_network(quorate.Network("optioned", dead_letter_overflow="block").add(step, timeout_ms=500))
+    with pytest.raises(quorate.Rejected, match="timeout_ms"):
+        client.apply_network(quorate.Network("optioned").add(step, timeout_ms=0))
+    stored = [it.text for it in client.entries("networks/optioned/options")]
+    assert stored == ['{"processes":{"step":{"timeout_ms":500}},"dead_letter_overflow":"block"}']
+    client.delete_network("optioned")

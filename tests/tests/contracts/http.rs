@@ -107,7 +107,7 @@ async fn health_is_good_only_while_it_can_serve() {
 }
 
 /// Makes a call; the status code, and the answer or error.
-async fn call(
+pub(crate) async fn call(
     node: &Node,
     security: &Security,
     path: &str,

@@ -12,6 +12,7 @@ mod cluster;
 mod common;
 mod connections;
 mod consistency;
+mod definitions;
 mod errors;
 mod http;
 mod interface;

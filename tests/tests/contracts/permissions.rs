@@ -92,6 +92,10 @@ fn of_people(all: &mut Requests) {
 /// Networks, partitions and connections.
 fn of_networks(all: &mut Requests) {
     requests! { all:
+        // On the wire, these requests begin with the same fields as NetworkService's.
+        "Definition/Apply": ApplyNetworkRequest { name: n(), spec: Some(v1::NetworkSpec::default()) };
+        "Definition/Get": GetNetworkRequest { name: n() };
+        "Definition/Plan": PlanNetworkRequest { name: n(), spec: Some(v1::NetworkSpec::default()) };
         "Connection/Get": GetConnectionRequest { connection: "n/0->n/1".into() };
         "Connection/List": ListConnectionsRequest {};
         "Connection/Report": ReportConnectionsRequest { session: session(), reports: vec![v1::ConnectionReport {

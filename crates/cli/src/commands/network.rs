@@ -4,11 +4,12 @@ use std::{io::Write as _, path::Path};
 
 use anyhow::Result;
 use quorate_client::{
-    FlowOptions, NetworkNumbers, SupposedWorker,
-    flow_options::{NotApplied, options_key},
+    NetworkNumbers, SupposedWorker,
+    definition::{NetworkDefinition, NetworkOptions, options_key},
+    flow_options::NotApplied,
     network_file::{self, FileError},
 };
-use quorate_core::{Name, NetworkSpec, PartitionId};
+use quorate_core::{ApplyOutcome, Name, PartitionId, Record};
 use quorate_json::values::{PartitionRow, ProcessRow, network_value};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 use super::{Context, follow, messages, plan, reshape, scale, top, unlimited};
 use crate::{
     args::{Follow, NetworkCommand, NetworkFile, PartitionCommand},
+    compat,
     failure::{Exit, Failure},
     output::{Format, cluster::NetworkRow, text},
 };
@@ -98,18 +100,18 @@ struct ApplyRow {
     options_changed: bool,
 }
 
-/// The network of a file, with its name and what only workers must know.
-pub(super) fn read(args: NetworkFile) -> Result<(Name, NetworkSpec, FlowOptions)> {
+/// The network of a file, with its name.
+pub(super) fn read(args: NetworkFile) -> Result<(Name, NetworkDefinition)> {
     let name = match args.name {
         Some(name) => name,
         None => name_of(&args.file)?,
     };
-    let read = network_file::read_with_options(&args.file);
-    let (mut spec, options) = read.map_err(|error| refused(&error))?;
+    let read = network_file::read_definition(&args.file);
+    let mut definition = read.map_err(|error| refused(&error))?;
     if let Some(partitions) = args.partitions {
-        spec.policy.partitions = partitions;
+        definition.spec.policy.partitions = partitions;
     }
-    Ok((name, spec, options))
+    Ok((name, definition))
 }
 
 /// The hypothetical workers of a file.
@@ -118,25 +120,32 @@ pub(super) fn read_workers(file: &Path) -> Result<Vec<SupposedWorker>> {
 }
 
 async fn apply(context: &Context, args: NetworkFile) -> Result<()> {
-    let (name, spec, options) = read(args)?;
+    let (name, definition) = read(args)?;
     let client = context.client()?;
-    let applied = client.apply_network_with(&name, spec.clone(), &options).await;
-    let (applied, options_changed) =
-        applied.map_err(|NotApplied { error, options_stay, .. }| {
-            if let Some(why) = options_stay {
-                // Nobody may be there to read it.
-                let _ = writeln!(
-                    std::io::stderr(),
-                    "warning: workers keep the options of the refused file: {why}"
-                );
-            }
-            context.explain(&error)
-        })?;
-    unlimited::warn_of_cluster(context, &spec).await;
+    let applied = client.apply_definition(&name, definition.clone()).or_in_steps().await;
+    let applied = applied.map_err(|NotApplied { error, options_stay, .. }| {
+        if let Some(why) = options_stay {
+            // Nobody may be there to read it.
+            let _ = writeln!(
+                std::io::stderr(),
+                "warning: workers keep the options of the refused file: {why}"
+            );
+        }
+        context.explain(&error)
+    })?;
+    if !applied.value.atomic {
+        let _ = writeln!(
+            std::io::stderr(),
+            "warning: the cluster is below feature level 8, so the options were written separately"
+        );
+    }
+    unlimited::warn_of_cluster(context, &definition.spec).await;
+    let options_changed = applied.value.options_changed;
+    let existed = applied.value.outcome != ApplyOutcome::Created;
     let outcome = applied.value.outcome.as_str();
     let revision = applied.revision().get();
     let network = row(applied.value.network);
-    let options = if options_changed { "; workers have new options" } else { "" };
+    let options = if options_changed && existed { "; workers have new options" } else { "" };
     let line = format!(
         "network {} {outcome} at revision {revision}: generation {}, {} processes in {} \
          partitions, {} connections{options}",
@@ -168,14 +177,14 @@ fn refused(error: &FileError) -> Failure {
 }
 
 async fn get(context: &Context, name: &Name) -> Result<()> {
+    if context.output.format == Format::Toml {
+        let found = context.client()?.get_definition(name).or_in_steps().await;
+        let definition = found.map_err(|error| context.explain(&error))?.value;
+        return context.output.text(&network_file::definition_to_toml(&definition));
+    }
     let call = context.client()?.get_network(name);
     let found = call.await.map_err(|error| context.explain(&error))?.value;
     let network = &found.network.value;
-    if context.output.format == Format::Toml {
-        let options = context.client()?.flow_options(name).await;
-        let options = options.map_err(|error| context.explain(&error))?;
-        return context.output.text(&network_file::to_toml_with_options(&network.spec, &options));
-    }
     let summary = row(found.numbers);
     if context.output.is_json() {
         let mut value = json!(summary);
@@ -188,6 +197,7 @@ async fn get(context: &Context, name: &Name) -> Result<()> {
                 "version": found.network.version,
             }),
         );
+        value["options"] = json!(options(context, name).await?);
         return context.output.one("", &value);
     }
     let numbers = context.output.table(&[summary]);
@@ -204,6 +214,16 @@ async fn get(context: &Context, name: &Name) -> Result<()> {
     });
     let source = source.unwrap_or_default();
     context.output.text(&format!("{numbers}{source}\n{processes}\n{edges}"))
+}
+
+/// A network's options. None: a direct write has made the entry invalid.
+async fn options(context: &Context, name: &Name) -> Result<Option<NetworkOptions>> {
+    let call = context.client()?.get(options_key(name));
+    let found = call.await.map_err(|error| context.explain(&error))?.value;
+    Ok(match found.as_ref().map(|found| &found.value) {
+        Some(Record::Entry(entry)) => NetworkOptions::decode(&entry.value).ok(),
+        _ => Some(NetworkOptions::default()),
+    })
 }
 
 /// Adds the fields of one JSON object to another.
@@ -230,7 +250,7 @@ struct DeletedRow {
 async fn delete(context: &Context, name: &Name) -> Result<()> {
     let client = context.client()?;
     let deleted = client.delete_network(name).await.map_err(|error| context.explain(&error))?;
-    let forgotten = client.delete(options_key(name)).await;
+    let forgotten = compat::delete_leftover_options(&client, name, deleted.revision()).await;
     forgotten.map_err(|error| context.explain(&error))?;
     let row = DeletedRow {
         name: name.to_string(),

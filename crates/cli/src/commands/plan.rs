@@ -19,27 +19,34 @@ use crate::{
 
 /// `network plan`.
 pub(super) async fn plan_network(context: &Context, args: NetworkPlan) -> Result<()> {
-    let (name, spec, _) = network::read(args.apply)?;
+    let (name, definition) = network::read(args.apply)?;
     let workers = args.workers.map(|file| network::read_workers(&file)).transpose()?;
     let supposed = workers.clone().unwrap_or_default();
-    let call = context.client()?.plan_network(&name, spec.clone(), supposed);
+    let call = context.client()?.plan_definition(&name, definition.clone(), supposed).or_in_steps();
     let planned = call.await.map_err(|error| context.explain(&error))?.value;
     match workers {
         Some(workers) => {
             let workers = workers.into_iter().map(|worker| (worker.name, worker.capacity));
-            unlimited::warn(&spec, &workers.collect::<Vec<_>>());
+            unlimited::warn(&definition.spec, &workers.collect::<Vec<_>>());
         }
-        None => unlimited::warn_of_cluster(context, &spec).await,
+        None => unlimited::warn_of_cluster(context, &definition.spec).await,
     }
     let outcome = planned.plan.outcome.as_str();
     let row = network::row(planned.numbers);
     if context.output.is_json() {
         let mut value = json!(row);
-        network::merge(&mut value, json!({ "outcome": outcome }));
+        network::merge(
+            &mut value,
+            json!({ "outcome": outcome, "options_changed": planned.options_changed }),
+        );
         network::merge(&mut value, network_json(&planned.plan));
         return context.output.one("", &value);
     }
     let would = match planned.plan.outcome {
+        ApplyOutcome::Unchanged if planned.options_changed => "get new options".to_owned(),
+        ApplyOutcome::Updated if planned.options_changed => {
+            "be updated, with new options".to_owned()
+        }
         ApplyOutcome::Unchanged => "not change".to_owned(),
         _ => format!("be {outcome}"),
     };

@@ -111,8 +111,10 @@ pub(super) async fn apply_sample(client: &Client, workers: u16, patience: Durati
         return Ok(());
     }
     let file = Path::new("visits.toml");
-    let spec = network_file::parse(sample::SPEC, network_file::Format::Toml, file)?;
-    client.apply_network(&Name::new(sample::NETWORK)?, spec).timeout(patience).await?;
+    let definition =
+        network_file::parse_definition(sample::SPEC, network_file::Format::Toml, file)?;
+    let apply = client.apply_definition(&Name::new(sample::NETWORK)?, definition);
+    apply.timeout(patience).or_in_steps().await?;
     Ok(())
 }
 

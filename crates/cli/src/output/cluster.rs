@@ -74,6 +74,7 @@ impl Row for StatusRow {
         Right("REVISION"),
         Right("RECORDS"),
         Left("STATE HASH"),
+        Left("VERSION"),
     ];
     const SPARE: &'static [&'static str] = &["RECORDS", "TERM"];
 
@@ -89,6 +90,7 @@ impl Row for StatusRow {
             number(self.revision),
             number(self.records),
             self.state_hash.clone().unwrap_or_else(dash),
+            self.version.clone().unwrap_or_else(dash),
         ]
     }
 }

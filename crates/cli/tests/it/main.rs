@@ -4,6 +4,7 @@
 
 mod certificate;
 mod cluster;
+mod definition;
 mod dev;
 mod follow;
 mod guard;

@@ -9,6 +9,7 @@
 //! tenant = "reports"            # for whom that counts; both or neither
 //! wait_for_grant = true         # partitions start once the pool has granted what they need; absent: at once
 //! scale_target_ppm = 600_000    # the load to which processes are scaled; absent: as the settings say
+//! dead_letter_overflow = "block"   # wait when a dead-letter queue is full; absent: "drop"
 //!
 //! [connection]                  # optional, and so are all of its keys: the settings say what is absent
 //! attempts_max = 5              # retries in a row; then it has failed
@@ -31,6 +32,7 @@
 //! config = { least = 3 }        # handed to the component; absent: nothing
 //! attempts = 5                  # for a message that makes it crash; absent: as the worker has it
 //! scale_target_ppm = 500_000    # the load to which it is scaled; absent: as the policy says
+//! timeout_ms = 30_000           # time limit for one call of its handler, or "30s"; absent: none
 //!
 //! [[connections]]               # optional; at most one per ordered pair
 //! from = "ingest"
@@ -46,6 +48,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, Parallelism, PartitionPolicy, Process, Resources,
+    internal::{ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, TIMEOUT_MS_MAX, validate_config},
     label::{LABEL_BYTES_MAX, LABELS_MAX},
     network::{COMPONENT_BYTES_MAX, PARALLELISM_MAX},
 };
@@ -54,23 +57,23 @@ use super::{
     canonical::Processes,
     field::{Field, Invalid},
 };
-use crate::flow_options::{EdgeOptions, EdgeShare, FlowOptions, ProcessOptions};
+use crate::definition::{
+    DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions, ProcessOptions,
+};
 
-/// Longest configuration of a process, bytes as JSON: commands get it in their environment.
-const CONFIG_BYTES_MAX: usize = 64 << 10;
 /// Whether partitions wait for what they need of the pool.
 const WAIT_FOR_GRANT: &str = "wait_for_grant";
 /// The load to which something is scaled.
 const SCALE_TARGET: &str = "scale_target_ppm";
-/// Most tries of a message that makes its process crash.
-const ATTEMPTS_MAX: u32 = 1_000;
+/// What happens when a dead-letter queue is full.
+const OVERFLOW: &str = "dead_letter_overflow";
 
-/// The network that a document describes, with what only workers must know.
-pub(super) fn network(root: &Field<'_, '_>) -> Result<(NetworkSpec, FlowOptions), Invalid> {
+/// The network that a document describes, with its options.
+pub(super) fn network(root: &Field<'_, '_>) -> Result<NetworkDefinition, Invalid> {
     root.only(&["policy", "connection", "processes", "connections"])?;
     let list = root.required("processes")?;
     let mut processes = Processes::default();
-    let mut options = FlowOptions::default();
+    let mut options = NetworkOptions::default();
     for field in list.items()? {
         let process = process(&field)?;
         let of_it = process_options(&field)?;
@@ -82,6 +85,7 @@ pub(super) fn network(root: &Field<'_, '_>) -> Result<(NetworkSpec, FlowOptions)
     let policy = match root.optional("policy")? {
         Some(field) => {
             options.scale_target_ppm = scale_target(&field)?;
+            options.dead_letter_overflow = overflow(&field)?;
             let policy = policy(&field, list.items()?.len())?;
             if let Some(waits) = field.optional(WAIT_FOR_GRANT)? {
                 options.wait_for_grant = waits.bool()?;
@@ -102,7 +106,7 @@ pub(super) fn network(root: &Field<'_, '_>) -> Result<(NetworkSpec, FlowOptions)
         None => ConnectionPolicy::default(),
     };
     let spec = processes.into_spec(connections, policy, &list)?;
-    Ok((NetworkSpec { connection, ..spec }, options))
+    Ok(NetworkDefinition::new(NetworkSpec { connection, ..spec }, options))
 }
 
 fn connection(field: &Field<'_, '_>) -> Result<ConnectionPolicy, Invalid> {
@@ -137,6 +141,7 @@ fn policy(field: &Field<'_, '_>, processes: usize) -> Result<PartitionPolicy, In
         "tenant",
         WAIT_FOR_GRANT,
         SCALE_TARGET,
+        OVERFLOW,
     ])?;
     let mut policy = PartitionPolicy::default();
     if let Some(partitions) = field.optional("partitions")? {
@@ -189,6 +194,7 @@ fn process(field: &Field<'_, '_>) -> Result<Process, Invalid> {
         "config",
         "attempts",
         SCALE_TARGET,
+        "timeout_ms",
     ])?;
     let group = |key| field.optional(key)?.map(|group| group.name()).transpose();
     let component = field.required("component")?.bounded_text(COMPONENT_BYTES_MAX)?.to_owned();
@@ -213,15 +219,11 @@ fn process(field: &Field<'_, '_>) -> Result<Process, Invalid> {
 fn process_options(field: &Field<'_, '_>) -> Result<ProcessOptions, Invalid> {
     let mut options = ProcessOptions::default();
     if let Some(config) = field.optional("config")? {
-        options.config = config.json()?;
-        if options.config.as_str().is_some_and(|text| text.contains('\0')) {
-            return Err(config.invalid("must have no zero byte"));
-        }
-        let bytes = options.config.to_string().len();
-        if bytes > CONFIG_BYTES_MAX {
-            let rule = format!("must have at most {CONFIG_BYTES_MAX} bytes as JSON, has {bytes}");
-            return Err(config.invalid(rule));
-        }
+        options.config = (&config.json()?).into();
+        validate_config(&options.config).map_err(|rule| config.invalid(rule))?;
+    }
+    if let Some(timeout) = field.optional("timeout_ms")? {
+        options.timeout_ms = Some(timeout.millis(1, TIMEOUT_MS_MAX)?);
     }
     if let Some(attempts) = field.optional("attempts")? {
         options.attempts = Some(attempts.integer_u32(1, ATTEMPTS_MAX)?);
@@ -231,12 +233,25 @@ fn process_options(field: &Field<'_, '_>) -> Result<ProcessOptions, Invalid> {
 }
 
 fn scale_target(field: &Field<'_, '_>) -> Result<Option<u32>, Invalid> {
-    field.optional(SCALE_TARGET)?.map(|target| target.integer_u32(1, 1_000_000)).transpose()
+    field
+        .optional(SCALE_TARGET)?
+        .map(|target| target.integer_u32(1, SCALE_TARGET_PPM_MAX))
+        .transpose()
+}
+
+fn overflow(policy: &Field<'_, '_>) -> Result<DeadLetterOverflow, Invalid> {
+    let Some(field) = policy.optional(OVERFLOW)? else { return Ok(DeadLetterOverflow::default()) };
+    match field.text()? {
+        "drop" => Ok(DeadLetterOverflow::Drop),
+        "block" => Ok(DeadLetterOverflow::Block),
+        _ => Err(field.invalid("must be \"drop\" or \"block\"")),
+    }
 }
 
 fn edge_options(field: &Field<'_, '_>) -> Result<EdgeOptions, Invalid> {
-    let port = field.optional("port")?.map(|port| port.name()).transpose()?;
-    let share = match field.optional("share")? {
+    let mut options = EdgeOptions::default();
+    options.port = field.optional("port")?.map(|port| port.name()).transpose()?;
+    options.share = match field.optional("share")? {
         None => EdgeShare::Copy,
         Some(share) => match share.text()? {
             "copy" => EdgeShare::Copy,
@@ -244,7 +259,7 @@ fn edge_options(field: &Field<'_, '_>) -> Result<EdgeOptions, Invalid> {
             _ => return Err(share.invalid("must be \"copy\" or \"key\"")),
         },
     };
-    Ok(EdgeOptions { port, share })
+    Ok(options)
 }
 
 pub(super) fn labels(field: &Field<'_, '_>) -> Result<BTreeMap<String, String>, Invalid> {
@@ -299,7 +314,7 @@ const RATES_OVERFLOW: &str = "the sum of all rates must be below 2^64";
 fn connections(
     list: &Field<'_, '_>,
     processes: &Processes,
-    options: &mut FlowOptions,
+    options: &mut NetworkOptions,
 ) -> Result<BTreeMap<(Name, Name), u64>, Invalid> {
     let mut rates = BTreeMap::new();
     let mut total = 0_u64;

@@ -30,12 +30,18 @@ use std::{fs::File, io::Read, path::Path};
 use quorate_core::{NetworkSpec, text_file};
 
 pub use error::{FileError, Position};
-pub use to_toml::{to_toml, to_toml_with_options};
+pub use to_toml::{definition_to_toml, to_toml};
 
 use document::Node;
 use field::{Field, Invalid};
 
-use crate::{FlowOptions, SupposedWorker};
+pub use crate::compat::network_file::{
+    parse_with_options, read_with_options, to_toml_with_options,
+};
+use crate::{
+    SupposedWorker,
+    definition::{NetworkDefinition, NetworkOptions},
+};
 
 /// The largest network file that is read: 256 MiB, some millions of processes.
 pub const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -64,21 +70,21 @@ impl Format {
     }
 }
 
-/// Reads a network file, without what only workers must know ([`read_with_options`]).
+/// Reads a network file, without its options ([`read_definition`]).
 ///
 /// # Errors
 /// [`FileError`], which names the file, and the line or field with the rule that is broken.
 pub fn read(file: &Path) -> Result<NetworkSpec, FileError> {
-    Ok(read_with_options(file)?.0)
+    Ok(read_definition(file)?.spec)
 }
 
-/// Reads a network file, with what only workers must know.
+/// Reads a network file, with its options.
 ///
 /// # Errors
 /// [`FileError`], which names the file, and the line or field with the rule that is broken.
-pub fn read_with_options(file: &Path) -> Result<(NetworkSpec, FlowOptions), FileError> {
+pub fn read_definition(file: &Path) -> Result<NetworkDefinition, FileError> {
     let text = read_text(file)?;
-    parse_with_options(&text, Format::detect(file, &text), file)
+    parse_definition(&text, Format::detect(file, &text), file)
 }
 
 /// Reads a file of hypothetical workers.
@@ -113,23 +119,23 @@ fn read_text(file: &Path) -> Result<String, FileError> {
 /// # Errors
 /// [`FileError`], which names the line or field with the rule that is broken.
 pub fn parse(text: &str, format: Format, file: &Path) -> Result<NetworkSpec, FileError> {
-    Ok(parse_with_options(text, format, file)?.0)
+    Ok(parse_definition(text, format, file)?.spec)
 }
 
-/// The same, with what only workers must know.
+/// The same, with its options.
 ///
 /// # Errors
 /// [`FileError`], which names the line or field with the rule that is broken.
-pub fn parse_with_options(
+pub fn parse_definition(
     text: &str,
     format: Format,
     file: &Path,
-) -> Result<(NetworkSpec, FlowOptions), FileError> {
+) -> Result<NetworkDefinition, FileError> {
     match format {
         Format::Toml => read_document(text, format, file, from_toml::network),
         Format::WfFormat => {
             let spec = read_document(text, format, file, from_wfformat::network)?;
-            Ok((spec, FlowOptions::default()))
+            Ok(NetworkDefinition::new(spec, NetworkOptions::default()))
         }
     }
 }

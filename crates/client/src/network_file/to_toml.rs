@@ -8,24 +8,30 @@ use quorate_core::{
     ConnectionPolicy, NetworkSpec, Parallelism, PartitionPolicy, Process, ProcessEdge,
 };
 
-use crate::flow_options::{EdgeOptions, EdgeShare, FlowOptions, ProcessOptions};
+use crate::definition::{
+    DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions, ProcessOptions,
+};
 
 /// Writes a network in Quorate's own format.
 #[must_use]
 pub fn to_toml(spec: &NetworkSpec) -> String {
-    to_toml_with_options(spec, &FlowOptions::default())
+    render(spec, &NetworkOptions::default())
 }
 
-/// The same, with what only workers must know.
+/// The same, with its options.
 #[must_use]
-pub fn to_toml_with_options(spec: &NetworkSpec, options: &FlowOptions) -> String {
+pub fn definition_to_toml(definition: &NetworkDefinition) -> String {
+    render(&definition.spec, &definition.options)
+}
+
+fn render(spec: &NetworkSpec, options: &NetworkOptions) -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = write_network(&mut text, spec, options);
     text
 }
 
-fn write_network(out: &mut String, spec: &NetworkSpec, options: &FlowOptions) -> fmt::Result {
+fn write_network(out: &mut String, spec: &NetworkSpec, options: &NetworkOptions) -> fmt::Result {
     write_policy(out, &spec.policy, options)?;
     write_connection(out, &spec.connection)?;
     for process in &spec.processes {
@@ -40,7 +46,7 @@ fn write_network(out: &mut String, spec: &NetworkSpec, options: &FlowOptions) ->
         if *rate != 0 {
             writeln!(out, "rate = {rate}")?;
         }
-        let EdgeOptions { port, share } = options.edge(from, to);
+        let EdgeOptions { port, share, .. } = options.edge(from, to);
         if let Some(port) = port {
             writeln!(out, "port = \"{port}\"")?;
         }
@@ -52,10 +58,13 @@ fn write_network(out: &mut String, spec: &NetworkSpec, options: &FlowOptions) ->
 }
 
 fn write_process_options(out: &mut String, options: &ProcessOptions) -> fmt::Result {
-    let ProcessOptions { config, attempts, scale_target_ppm } = options;
+    let ProcessOptions { config, attempts, scale_target_ppm, timeout_ms, .. } = options;
     // TOML has no null; a file cannot have led to one.
-    if let Ok(config) = toml::Value::try_from(config) {
+    if let Ok(config) = toml::Value::try_from(config.to_value()) {
         writeln!(out, "config = {config}")?;
+    }
+    if let Some(timeout_ms) = timeout_ms {
+        writeln!(out, "timeout_ms = {timeout_ms}")?;
     }
     if let Some(attempts) = attempts {
         writeln!(out, "attempts = {attempts}")?;
@@ -74,9 +83,14 @@ fn begin(out: &mut String, header: &str) {
     out.push('\n');
 }
 
-fn write_policy(out: &mut String, policy: &PartitionPolicy, options: &FlowOptions) -> fmt::Result {
-    let FlowOptions { scale_target_ppm, wait_for_grant, .. } = options;
-    let has_options = scale_target_ppm.is_some() || *wait_for_grant;
+fn write_policy(
+    out: &mut String,
+    policy: &PartitionPolicy,
+    options: &NetworkOptions,
+) -> fmt::Result {
+    let NetworkOptions { scale_target_ppm, wait_for_grant, .. } = options;
+    let blocks = options.dead_letter_overflow == DeadLetterOverflow::Block;
+    let has_options = blocks || scale_target_ppm.is_some() || *wait_for_grant;
     if *policy == PartitionPolicy::default() && !has_options {
         return Ok(());
     }
@@ -94,6 +108,9 @@ fn write_policy(out: &mut String, policy: &PartitionPolicy, options: &FlowOption
         if let Some(name) = name {
             writeln!(out, "{key} = \"{name}\"")?;
         }
+    }
+    if blocks {
+        writeln!(out, "dead_letter_overflow = \"block\"")?;
     }
     if *wait_for_grant {
         writeln!(out, "wait_for_grant = true")?;

@@ -42,6 +42,9 @@ use crate::{
     watermark::Watermark,
 };
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::Lost;
+
 /// The shortest margin that is chosen when none is given.
 const MARGIN_MIN: Duration = Duration::from_millis(50);
 
@@ -224,7 +227,3 @@ fn has_ended(error: &Error) -> bool {
     error.kind() == ErrorKind::Rejected
         && error.reason() == Some(quorate_proto::Reason::SessionExpired)
 }
-
-/// The former name of [`SessionLoss`].
-#[deprecated(note = "use `SessionLoss`")]
-pub type Lost = SessionLoss;

@@ -114,7 +114,7 @@ fn unknown_keys_at_every_level() {
     assert_eq!(
         at_end("need = {}"),
         "net.toml:4:1: processes[0].need: unknown key; known: id, component, needs, parallelism, \
-         requires, affinity, anti_affinity, config, attempts, scale_target_ppm"
+         requires, affinity, anti_affinity, config, attempts, scale_target_ppm, timeout_ms"
     );
     assert_eq!(
         at_end("parallelism = { mni = 1 }"),
@@ -122,7 +122,7 @@ fn unknown_keys_at_every_level() {
     );
     assert_eq!(
         at_end("[policy]\npartition = 1"),
-        "net.toml:5:1: policy.partition: unknown key; known: partitions, strategy, shares, pool, tenant, wait_for_grant, scale_target_ppm"
+        "net.toml:5:1: policy.partition: unknown key; known: partitions, strategy, shares, pool, tenant, wait_for_grant, scale_target_ppm, dead_letter_overflow"
     );
     assert_eq!(
         at_end("[[connections]]\nfrom = \"a\"\nto = \"a\"\nspeed = 1"),

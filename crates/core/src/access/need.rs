@@ -7,7 +7,7 @@ use std::iter;
 
 use super::{Area, Permission, Right};
 use crate::{
-    command::{Command, Guard, Operation, ReshapeNetwork, Transaction},
+    command::{ApplyNetwork, Command, Guard, Operation, ReshapeNetwork, Transaction},
     filter::Filter,
     id::SessionId,
     key::{Key, KeyRange, Kind, LoadId},
@@ -108,11 +108,9 @@ impl Command {
             Self::Transaction(transaction) => (transaction.needs(), transaction.sessions()),
             Self::ApplyNetwork(command)
             | Self::ReshapeNetwork(ReshapeNetwork { network: command, described: _ }) => {
-                let pool = command.spec.policy.pool.as_ref();
-                let pool = pool.map(|pool| Need::of(Write, Key::pool(pool)));
-                let network = Need::of(Admin, Key::network(&command.name));
-                (iter::once(network).chain(pool).collect(), vec![])
+                (command.needs(), vec![])
             }
+            Self::DefineNetwork(command) => (command.network.needs(), vec![]),
             Self::DeleteNetwork { name } => one(Admin, Key::network(name)),
             Self::ScaleProcesses(command) => one(Admin, Key::network(&command.network)),
             Self::MovePartitions { moves, basis: _ } => {
@@ -169,6 +167,14 @@ impl Command {
             | Self::RaiseLevel { .. }
             | Self::SetClockBack { .. } => (vec![Need::of_area(Admin, Area::Members)], vec![]),
         }
+    }
+}
+
+impl ApplyNetwork {
+    fn needs(&self) -> Vec<Need> {
+        let pool = self.spec.policy.pool.as_ref();
+        let pool = pool.map(|pool| Need::of(Right::Write, Key::pool(pool)));
+        iter::once(Need::of(Right::Admin, Key::network(&self.name))).chain(pool).collect()
     }
 }
 

@@ -350,3 +350,39 @@ fn a_permission_that_is_not_whole_is_refused() {
         assert!(refused.contains(why), "{refused}");
     }
 }
+
+#[test]
+fn changing_options_needs_what_applying_needs() {
+    let key = || Key::entry("networks/n/options");
+    let write = |session| Operation::Put {
+        key: key(),
+        record: Record::Entry(crate::Entry { value: "{}".into(), session }),
+        return_previous: false,
+    };
+    let delete = |range| Operation::Delete { range, return_previous: false };
+    let prefix = |prefix: &'static str| delete(KeyRange::Prefix(Kind::Entry, prefix.into()));
+    let attempt = |state: &State, operation| {
+        let transaction = Transaction { success: vec![operation], ..Transaction::default() };
+        let applied = ask(&mut state.clone(), "alice", Command::Transaction(transaction), None);
+        applied.outcome.result.err().map(|rejection| rejection.rule)
+    };
+    let mut state = state(&[]);
+    let session = open_session(&mut state, "shared");
+    accept(&mut state, &put(key(), Record::Entry("{}".into())));
+    accept(&mut state, &put(Key::entry("networks/n/state/p/options"), Record::Entry("1".into())));
+    let (start, end) = ("networks/n/a".into(), "networks/n/z".into());
+    let bounds = delete(KeyRange::Bounds { kind: Kind::Entry, start, end });
+    let single = delete(KeyRange::Single(key()));
+    for operation in [write(None), write(Some(session)), single, prefix("networks/n/"), bounds] {
+        for weak in ["write networks:n", "write all", "admin keys"] {
+            allow(&mut state, &[weak, "admin networks:other"]);
+            assert_eq!(attempt(&state, operation.clone()).as_deref(), Some("admin networks:n"));
+            assert_eq!(attempt(&state, prefix("networks/n/state/")), None);
+            let mut older = state.clone();
+            older.level = Level::new(7);
+            assert_eq!(attempt(&older, operation.clone()), None, "old members apply the old rule");
+        }
+        allow(&mut state, &["admin networks:n"]);
+        assert_eq!(attempt(&state, operation), None);
+    }
+}

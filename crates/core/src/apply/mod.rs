@@ -16,6 +16,7 @@ mod allocation;
 mod apart;
 mod clock;
 mod connection;
+pub(crate) mod definition;
 mod draft;
 mod exactly_once;
 mod member;
@@ -169,9 +170,12 @@ fn evaluate(
         Command::Transaction(transaction) => {
             Reply::Transaction(transaction::run(&mut draft, transaction)?)
         }
-        Command::ApplyNetwork(command) => network::apply(&mut draft, command)?,
-        Command::ReshapeNetwork(command) => network::reshape(&mut draft, command)?,
-        Command::DeleteNetwork { name } => network::delete(&mut draft, name)?,
+        Command::ApplyNetwork(command) => network::apply(&mut draft, command, None)?,
+        Command::ReshapeNetwork(it) => {
+            network::apply(&mut draft, &it.network, Some(&it.described))?
+        }
+        Command::DefineNetwork(command) => definition::define(&mut draft, command)?,
+        Command::DeleteNetwork { name } => definition::delete(&mut draft, name)?,
         Command::OpenSession { ttl_ms, label } => {
             session::open(&mut draft, *ttl_ms, label, origin)?
         }
@@ -211,8 +215,11 @@ fn evaluate(
     };
     connection::follow(&mut draft);
     let changes = draft.into_changes();
+    if matches!(command, Command::Transaction(_)) {
+        definition::authorize(state, origin, &changes)?;
+    }
     if is_bounded(command) {
-        within_limits(&changes, state.settings())?;
+        within_limits(command, &changes, state.settings())?;
         session::within_limits(state, &changes)?;
     }
     Ok((reply, changes))
@@ -235,10 +242,17 @@ fn is_bounded(command: &Command) -> bool {
 
 /// A revision is never split over messages, so what one command changes is bounded.
 /// What was seen of partitions, and asked for before they were split, ends with them and does not count: else a network could
-/// become too large to be deleted.
-fn within_limits(changes: &[Change], settings: &Settings) -> Result<(), Rejection> {
-    let is_beside =
-        |change: &&Change| matches!(change.key.kind, Kind::Throughput | Kind::Described);
+/// become too large to be deleted. Nor does the options entry of a deleted network.
+fn within_limits(
+    command: &Command,
+    changes: &[Change],
+    settings: &Settings,
+) -> Result<(), Rejection> {
+    let is_beside = |change: &&Change| match change.key.kind {
+        Kind::Throughput | Kind::Described => true,
+        Kind::Entry => matches!(command, Command::DeleteNetwork { .. }),
+        _ => false,
+    };
     let counted = || changes.iter().filter(|change| !is_beside(change));
     let (count, count_max) = (counted().count() as u64, settings.command_changes_max);
     if count > count_max {

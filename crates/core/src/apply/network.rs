@@ -14,7 +14,7 @@ use std::{
 
 use super::{draft::Draft, ownership, pool, requirement};
 use crate::{
-    command::{ApplyNetwork, ReshapeNetwork},
+    command::ApplyNetwork,
     connection::Connection,
     constraint,
     described::DescribedPartitions,
@@ -35,28 +35,38 @@ use crate::{
     size,
 };
 
-/// A network as its author describes it.
-pub(super) fn apply(draft: &mut Draft<'_>, command: &ApplyNetwork) -> Result<Reply, Rejection> {
-    let reply = make(draft, command)?;
-    draft.delete(&Key::of::<DescribedPartitions>(&command.name));
-    Ok(reply)
+/// Applies a network and leaves its options as they are.
+pub(super) fn apply(
+    draft: &mut Draft<'_>,
+    network: &ApplyNetwork,
+    described: Option<&DescribedPartitions>,
+) -> Result<Reply, Rejection> {
+    let (outcome, generation) = store(draft, network, described)?;
+    Ok(Reply::ApplyNetwork { outcome, generation })
 }
 
-/// A network with other partitions than its author asked for, which stay known until those are in force again.
-pub(super) fn reshape(draft: &mut Draft<'_>, command: &ReshapeNetwork) -> Result<Reply, Rejection> {
-    let ReshapeNetwork { network, described } = command;
-    let reply = make(draft, network)?;
+/// Stores a network. `described`, the partitions that its author asked for, is kept while others are in force.
+pub(super) fn store(
+    draft: &mut Draft<'_>,
+    network: &ApplyNetwork,
+    described: Option<&DescribedPartitions>,
+) -> Result<(ApplyOutcome, Generation), Rejection> {
+    let made = make(draft, network)?;
     let key = Key::of::<DescribedPartitions>(&network.name);
-    let described = Record::Described(Arc::new(described.clone()));
-    if command.described == DescribedPartitions::from_policy(&network.spec.policy) {
-        draft.delete(&key);
-    } else if draft.get(&key).is_none_or(|known| known.value != described) {
-        draft.put(&key, described);
+    let in_force = DescribedPartitions::from_policy(&network.spec.policy);
+    match described.filter(|it| **it != in_force).map(|it| Record::Described(Arc::new(it.clone())))
+    {
+        Some(record) if draft.get(&key).is_some_and(|known| known.value == record) => {}
+        Some(record) => draft.put(&key, record),
+        None => draft.delete(&key),
     }
-    Ok(reply)
+    Ok(made)
 }
 
-fn make(draft: &mut Draft<'_>, command: &ApplyNetwork) -> Result<Reply, Rejection> {
+fn make(
+    draft: &mut Draft<'_>,
+    command: &ApplyNetwork,
+) -> Result<(ApplyOutcome, Generation), Rejection> {
     let ApplyNetwork { name, spec, assignment, basis } = command;
     spec.validate(draft.settings())?;
     spec.validate_chosen()?;
@@ -71,8 +81,7 @@ fn make(draft: &mut Draft<'_>, command: &ApplyNetwork) -> Result<Reply, Rejectio
     validate_basis(name, *basis, existing.as_ref().map(|(modified, _)| *modified))?;
     let (outcome, generation) = match &existing {
         Some((_, Record::Network(old))) if old.spec == spec => {
-            let (outcome, generation) = (ApplyOutcome::Unchanged, old.generation);
-            return Ok(Reply::ApplyNetwork { outcome, generation });
+            return Ok((ApplyOutcome::Unchanged, old.generation));
         }
         Some((_, Record::Network(old))) => (ApplyOutcome::Updated, old.generation.next()),
         _ => (ApplyOutcome::Created, Generation(1)),
@@ -95,7 +104,7 @@ fn make(draft: &mut Draft<'_>, command: &ApplyNetwork) -> Result<Reply, Rejectio
     partitions.extend(leaving);
     replace(draft, &KeyRange::in_network(Kind::Partition, name), partitions);
     replace(draft, &KeyRange::in_network(Kind::Connection, name), connections);
-    Ok(Reply::ApplyNetwork { outcome, generation })
+    Ok((outcome, generation))
 }
 
 pub(super) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {

@@ -19,7 +19,7 @@
 //! 1. Add a level to [`LEVELS`], unless the newest one is not released yet.
 //! 2. Name it where the compiler asks: `since.rs` for commands and what they hold, the definition of a
 //!    record kind or a setting. What is stored keeps its shape: new variants go to the end of their
-//!    enum, and a new field needs a new variant, or a record of its own.
+//!    enum, and only a struct declared with `extensible!` (`extensible.rs`) can gain a field.
 //! 3. A rule of apply that changes looks at [`State::level`] and keeps the old rule below.
 //!
 //! The default and the bounds of a setting never change: what is not set means the same in every
@@ -60,6 +60,11 @@ pub const LEVELS: &[(Level, &str)] = &[
          processes; how many partitions were asked for where the leader has split some; grants follow what their partitions \
          need",
     ),
+    (
+        Level(8),
+        "a network and its options are applied and deleted atomically; writing the options entry needs the permissions that \
+         applying needs",
+    ),
 ];
 
 /// Since when workers say which components they have, and are asked for them.
@@ -79,6 +84,9 @@ pub const WITH_THROUGHPUT: Level = Level(7);
 pub const WITH_DESCRIPTIONS: Level = Level(7);
 /// Since when a grant follows what its partition needs, as far as the pool has it.
 pub const WITH_RESIZED_GRANTS: Level = Level(7);
+
+/// Since when a network and its options are one definition.
+pub(crate) const WITH_DEFINITIONS: Level = Level(8);
 
 impl Level {
     /// What the first release knows. A member or a client that does not say its level knows this one.

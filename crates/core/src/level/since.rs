@@ -2,11 +2,14 @@
 //!
 //! Invariant: no match here has a wildcard, so that whoever adds a variant is asked for its level.
 
-use super::{Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DESCRIPTIONS, WITH_THROUGHPUT};
+use super::{
+    Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_THROUGHPUT,
+};
 use crate::{
     alert::{AlertContent, Severity},
     command::{Command, EndReason, Guard, Operation, Precondition, Test, Transaction},
     connection::{ConnectionAction, ConnectionObservation},
+    extensible::Since as _,
     key::{Key, Kind, LoadId},
     plan::Basis,
     pool::Holder,
@@ -70,6 +73,7 @@ impl Command {
             Self::SetAccess(_) => WITH_ACCESS,
             Self::ReportThroughput { seen: _ } => WITH_THROUGHPUT,
             Self::ReshapeNetwork(_) => WITH_DESCRIPTIONS,
+            Self::DefineNetwork(command) => command.options.since().max(WITH_DEFINITIONS),
         }
     }
 }

@@ -30,6 +30,9 @@ use crate::{
     record::{Record, WorkerState},
 };
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::SeenRecord as Seen;
+
 macro_rules! kinds {
     ($($(#[$doc:meta])+ $name:ident = $text:literal,)+) => {
         /// What a notice tells. The texts are an interface: never renamed.
@@ -106,11 +109,6 @@ kinds! {
 }
 
 impl NoticeKind {
-    /// The old name of [`NoticeKind::PartitionReleaseRequested`].
-    #[deprecated = "use PartitionReleaseRequested"]
-    #[expect(non_upper_case_globals, reason = "it was a variant")]
-    pub const PartitionAskedBack: Self = Self::PartitionReleaseRequested;
-
     /// The kind of that name.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
@@ -149,10 +147,6 @@ pub struct ChangedRecord<'a> {
     /// The record after; None: deleted.
     pub current: Option<&'a Record>,
 }
-
-/// The old name of [`ChangedRecord`].
-#[deprecated = "use ChangedRecord"]
-pub type Seen<'a> = ChangedRecord<'a>;
 
 impl<'a> ChangedRecord<'a> {
     /// What it held before and holds after, as a value of one kind.

@@ -21,6 +21,9 @@ pub use scaling::ProcessScaling;
 
 use crate::{component::label_text, key::PartitionId, name::Name};
 
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{Blocked, GranularityLimited, LaidOut, Leaving, Rejected};
+
 /// Where partitions go.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
@@ -248,23 +251,3 @@ pub struct WorkerStanding {
     /// The largest share that its partitions need of what it gives, parts per million.
     pub load_ppm: u64,
 }
-
-/// The old name of [`PartitionLayout`].
-#[deprecated = "use PartitionLayout"]
-pub type LaidOut = PartitionLayout;
-
-/// The old name of [`GranularityLimit`].
-#[deprecated = "use GranularityLimit"]
-pub type GranularityLimited = GranularityLimit;
-
-/// The old name of [`EvacuationCause`].
-#[deprecated = "use EvacuationCause"]
-pub type Leaving = EvacuationCause;
-
-/// The old name of [`RejectedPartition`].
-#[deprecated = "use RejectedPartition"]
-pub type Rejected = RejectedPartition;
-
-/// The old name of [`Obstacle`].
-#[deprecated = "use Obstacle"]
-pub type Blocked = Obstacle;

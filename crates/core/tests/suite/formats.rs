@@ -7,6 +7,7 @@
 
 mod access;
 mod connections;
+mod definition;
 mod pools;
 mod throughput;
 
@@ -435,6 +436,7 @@ fn stored_bytes_stay_the_same() {
     for (name, outcome) in outcomes() {
         golden.add(&format!("outcome.{name}"), &outcome);
     }
+    definition::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {

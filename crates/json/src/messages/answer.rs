@@ -43,6 +43,10 @@ pub(super) fn message(message: &DynamicMessage) -> Result<Value, ConvertError> {
             return Ok(format!("{}.{}", id.restore, id.revision).into());
         }
         Shape::Amounts => return field(message, "amounts"),
+        Shape::Document => {
+            let document = serde_json::from_str(&typed::<v1::NetworkOptions>(message)?.json);
+            return document.map_err(|error| ConvertError::new("", error.to_string()));
+        }
         Shape::Resume => return Ok(position(&typed(message)?).into()),
         Shape::Fields | Shape::Key | Shape::Selector => {}
     }

@@ -33,6 +33,9 @@ pub(super) fn message(
         (Shape::Key | Shape::Selector, Value::String(key)) => {
             message.set_field_by_name("key", Field::Bytes(key.clone().into()));
         }
+        (Shape::Document, Value::Object(_)) => {
+            message.set_field_by_name("json", Field::String(json.to_string()));
+        }
         (Shape::Amounts, json) => {
             if let Some(field) = descriptor.get_field_by_name("amounts") {
                 message.set_field(&field, value(&field, json)?);

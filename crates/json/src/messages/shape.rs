@@ -17,6 +17,8 @@ pub(super) enum Shape {
     Key,
     /// A selector, or text for one entry.
     Selector,
+    /// The JSON document in its field `json`.
+    Document,
 }
 
 impl Shape {
@@ -27,6 +29,7 @@ impl Shape {
             "Resources" => Self::Amounts,
             "Key" => Self::Key,
             "Selector" => Self::Selector,
+            "NetworkOptions" => Self::Document,
             _ => Self::Fields,
         }
     }

@@ -141,6 +141,11 @@ impl Draw {
 /// Some message of this kind.
 fn any_message(descriptor: &MessageDescriptor, draw: &mut Draw, depth: u32) -> DynamicMessage {
     let mut message = DynamicMessage::new(descriptor.clone());
+    if shape::Shape::of(descriptor) == shape::Shape::Document {
+        let document = json!({ "field": any_text(draw) }).to_string();
+        message.set_field_by_name("json", Field::String(document));
+        return message;
+    }
     for field in descriptor.fields() {
         let taken =
             field.containing_oneof().is_some_and(|it| it.fields().any(|it| message.has_field(&it)));

@@ -54,13 +54,6 @@ impl HealthActivity {
         self.0.lock().clone()
     }
 
-    /// The same.
-    #[deprecated(note = "use `counts`")]
-    #[must_use]
-    pub fn told(&self) -> HealthCounts {
-        self.counts()
-    }
-
     pub(crate) fn event(&self, kind: NoticeKind) {
         *self.0.lock().events.entry(kind).or_default() += 1;
     }

@@ -6,16 +6,10 @@
 mod controllers;
 mod health;
 mod panics;
-mod released;
 
 pub(crate) use self::panics::message as panic_message;
-#[expect(deprecated, reason = "their paths stay")]
-pub use self::released::{
-    Acts, CheckSeen, ConnectionsHeld, Controller, HealthSeen, Held, Idle, Told, WebhookSeen, Why,
-};
 pub use self::{
     controllers::{Activity, ControllerCounts, ControllerName, HoldReason, MoveCause},
     health::{CheckCounts, HealthActivity, HealthCounts, WebhookCounts},
     panics::{PanicPlace, Panics},
-    released::{Balancer, Connections, Distribution},
 };

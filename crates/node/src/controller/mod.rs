@@ -30,12 +30,11 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use self::runner::run;
-pub use crate::activity::{
-    Activity, Balancer, Connections, ControllerCounts, ControllerName, Distribution, HoldReason,
-    MoveCause,
-};
+pub use crate::activity::{Activity, ControllerCounts, ControllerName, HoldReason, MoveCause};
 #[expect(deprecated, reason = "their paths stay")]
-pub use crate::activity::{Acts, ConnectionsHeld, Controller, Held, Idle, Why};
+pub use crate::compat::{
+    Acts, Balancer, Connections, ConnectionsHeld, Controller, Distribution, Held, Idle, Why,
+};
 use crate::{clock::Clock, coordinator::Coordinator, tasks::Tasks};
 
 /// Starts all controllers of this coordinator; they act while it leads, until `stop`.

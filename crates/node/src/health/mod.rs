@@ -36,7 +36,7 @@ pub use self::check::{
 };
 pub use crate::activity::{CheckCounts, HealthActivity, HealthCounts, WebhookCounts};
 #[expect(deprecated, reason = "their paths stay")]
-pub use crate::activity::{CheckSeen, HealthSeen, Told, WebhookSeen};
+pub use crate::compat::{CheckSeen, HealthSeen, Told, WebhookSeen};
 use crate::{clock::Clock, coordinator::Coordinator, tasks::Tasks};
 pub(crate) use webhook::Hook;
 

@@ -15,7 +15,7 @@ const BUCKETS: [f64; 14] =
 
 /// The methods that are counted by name; any other is counted as `other`, so that callers cannot
 /// make up labels.
-const METHODS: [&str; 61] = [
+const METHODS: [&str; 64] = [
     "/quorate.v1.StoreService/Range",
     "/quorate.v1.StoreService/Put",
     "/quorate.v1.StoreService/Delete",
@@ -77,6 +77,9 @@ const METHODS: [&str; 61] = [
     "/quorate.v1.AccessService/WhoAmI",
     "/quorate.v1.NetworkService/Draw",
     "/quorate.v1.ClusterService/Vitals",
+    "/quorate.v1.DefinitionService/Apply",
+    "/quorate.v1.DefinitionService/Get",
+    "/quorate.v1.DefinitionService/Plan",
 ];
 
 /// Counters of calls. A clone shares them; every call makes some.

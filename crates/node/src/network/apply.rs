@@ -3,13 +3,17 @@
 use std::sync::Arc;
 
 use quorate_core::{
-    ApplyOutcome, Call, Command, Name, NetworkSpec, Rejection, Reply, rejection::Reason,
+    ApplyOutcome, Call, Command, Generation, Name, NetworkSpec, Rejection, Reply,
+    definition::NetworkOptions, rejection::Reason,
 };
 use quorate_proto::convert::NetworkNumbers;
 use quorate_storage::View;
 use tokio::time::Instant;
 
-use super::planned::{Planned, plan_apply};
+use super::{
+    definition::plan_definition,
+    planned::{Planned, plan_apply},
+};
 use crate::{
     outcome::Committed,
     planner::{NoPlan, PLANS_MAX, Planner},
@@ -80,39 +84,57 @@ where
     R: Future<Output = Result<Arc<View>, E>>,
     P: Future<Output = Result<Committed, E>>,
 {
+    Ok(apply_definition(planner, wanted, None, read, propose).await?.0)
+}
+
+/// Like [`apply_network`], but replaces the options if some are given, and reports whether they changed.
+pub(crate) async fn apply_definition<E, R, P>(
+    planner: &Planner,
+    wanted: Wanted<'_>,
+    options: Option<NetworkOptions>,
+    read: impl Fn() -> R,
+    propose: impl Fn(Command) -> P,
+) -> Result<(AppliedNetwork, bool), ApplyError<E>>
+where
+    R: Future<Output = Result<Arc<View>, E>>,
+    P: Future<Output = Result<Committed, E>>,
+{
     let Wanted { name, spec, call, deadline } = wanted;
     let mut plans = 1;
     loop {
         let view = read().await.map_err(ApplyError::Unanswered)?;
         let plan = {
             let (view, strategies) = (view.clone(), planner.strategies());
-            let (name, spec) = (name.clone(), spec.clone());
-            move || plan_apply(&view.state, &strategies, &name, spec)
+            let (name, spec, options) = (name.clone(), spec.clone(), options.clone());
+            move || match options {
+                Some(options) => plan_definition(&view.state, &strategies, &name, spec, options),
+                None => plan_apply(&view.state, &strategies, &name, spec),
+            }
         };
         let planned = planner.ask(deadline, plan).await?;
         let (command, mut numbers) = match planned.map_err(ApplyError::Rejected)? {
             Planned::Unchanged(numbers) => {
                 let outcome = call.and_then(|call| view.state.kept_reply(call)).cloned();
-                let Some(outcome) = outcome else {
-                    return Ok(AppliedNetwork::Unchanged { view, numbers });
-                };
-                let Ok(Reply::ApplyNetwork { outcome: done, .. }) = outcome.result else {
-                    return Ok(AppliedNetwork::Unchanged { view, numbers });
+                let kept = outcome.as_ref().and_then(|it| effect(it.result.as_ref().ok()?));
+                let Some((outcome, (done, _, options_changed))) = outcome.zip(kept) else {
+                    return Ok((AppliedNetwork::Unchanged { view, numbers }, false));
                 };
                 let committed = Committed { term: view.term, index: view.index, outcome };
-                return Ok(AppliedNetwork::Committed { outcome: done, committed, numbers });
+                let applied = AppliedNetwork::Committed { outcome: done, committed, numbers };
+                return Ok((applied, options_changed));
             }
             Planned::Change(command, numbers) => (command, numbers),
         };
         let committed = propose(command).await.map_err(ApplyError::Unanswered)?;
-        match &committed.outcome.result {
-            Ok(Reply::ApplyNetwork { outcome, generation }) => {
-                numbers.generation = *generation;
-                let outcome = *outcome;
-                return Ok(AppliedNetwork::Committed { outcome, committed, numbers });
+        match committed.outcome.result.as_ref().map(effect) {
+            Ok(Some((outcome, generation, options_changed))) => {
+                numbers.generation = generation;
+                let applied = AppliedNetwork::Committed { outcome, committed, numbers };
+                return Ok((applied, options_changed));
             }
-            Ok(other) => {
-                tracing::error!(reply = ?other, "the state answered another kind of command");
+            Ok(None) => {
+                let reply = &committed.outcome.result;
+                tracing::error!(?reply, "the state answered another kind of command");
                 let message = "the state answered another kind of command";
                 let rejection = Rejection::new(Reason::PreconditionFailed, message);
                 return Err(ApplyError::Rejected(rejection));
@@ -123,5 +145,16 @@ where
             }
             Err(rejection) => return Err(ApplyError::Rejected(rejection.clone())),
         }
+    }
+}
+
+/// What an apply did to the spec, the resulting generation, and whether the options changed.
+fn effect(reply: &Reply) -> Option<(ApplyOutcome, Generation, bool)> {
+    match *reply {
+        Reply::ApplyNetwork { outcome, generation } => Some((outcome, generation, false)),
+        Reply::DefineNetwork { outcome, generation, options_changed, .. } => {
+            Some((outcome, generation, options_changed))
+        }
+        _ => None,
     }
 }

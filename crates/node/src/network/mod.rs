@@ -15,6 +15,7 @@
 //! committed.
 
 mod apply;
+mod definition;
 mod dry_run;
 mod planned;
 mod reshape;
@@ -25,7 +26,9 @@ mod fuzz;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use apply::apply_definition;
 pub use apply::{AppliedNetwork, ApplyError, Wanted, apply_network};
+pub(crate) use definition::stored_options;
 pub use dry_run::{DryRun, dry_run};
 pub use planned::{PARTITIONS_DEFAULT, Planned, choose_policy, plan_apply};
 pub(crate) use reshape::plan_reshape_by_load;

@@ -17,6 +17,7 @@ mod call;
 mod caller;
 mod cluster;
 mod connections;
+mod definition;
 mod drawing;
 mod forming;
 mod health;

@@ -2,7 +2,7 @@
 
 use quorate_core::{
     Command, Key, KeyRange, Kind, Name, Need, NetworkSpec, Record, Reply, Revision, Right, State,
-    WorkerState,
+    WorkerState, definition::NetworkOptions, internal::changes_options,
 };
 use quorate_plan::cluster::WorkerSpec;
 use quorate_proto::{
@@ -17,16 +17,18 @@ use quorate_proto::{
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
+    caller::Caller,
     drawing::Picture,
     read::Reader,
     write::{Sender, Writer, wrong_reply},
 };
 use crate::{
-    network::{AppliedNetwork, ApplyError, Wanted, apply_network, dry_run, summaries, summary},
+    network::{AppliedNetwork, ApplyError, Wanted, apply_definition, dry_run, summaries, summary},
     rpc::{header, status},
 };
 
-/// `NetworkService`.
+/// `NetworkService` and `DefinitionService`.
+#[derive(Clone)]
 pub(super) struct Networks {
     pub(super) reader: Reader,
     pub(super) writer: Writer,
@@ -43,24 +45,7 @@ impl NetworkService for Networks {
         let asked = <(Name, NetworkSpec)>::try_from(request)?;
         let sender = Sender::new(context, &asked, caller)?;
         let (name, spec) = asked;
-        let needs = [of_network(Right::Admin, &name)];
-        let read = async || self.writer.basis(&sender, &needs).await.map(|(view, _)| view);
-        let deadline = sender.caller.deadline;
-        let propose = async |command| self.writer.propose(command, &sender).await;
-        let call = sender.call.as_ref();
-        let planner = self.writer.coordinator().planner();
-        let wanted = Wanted { name, spec, call, deadline };
-        let applied = apply_network(planner, wanted, read, propose).await;
-        let response = match applied.map_err(status)? {
-            AppliedNetwork::Committed { outcome, committed, numbers } => {
-                let header = header::of_write(self.writer.coordinator(), &committed);
-                apply_network_response(header, outcome, &numbers)
-            }
-            AppliedNetwork::Unchanged { view, numbers } => {
-                let header = header::of_view(self.writer.coordinator().member_id(), &view);
-                apply_network_response(header, quorate_core::ApplyOutcome::Unchanged, &numbers)
-            }
-        };
+        let (response, _) = self.apply_with(name, spec, None, &sender).await?;
         Ok(Response::new(response))
     }
 
@@ -134,29 +119,7 @@ impl NetworkService for Networks {
         request: Request<v1::PlanNetworkRequest>,
     ) -> Result<Response<v1::PlanNetworkResponse>, Status> {
         let (request, caller) = self.reader.open(request);
-        let name = convert::name(&request.name, "name")?;
-        let spec = network_spec(request.spec)?;
-        let workers = Need::read(KeyRange::all(Kind::Worker));
-        let needs = [of_network(Right::Read, &name), workers];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
-        let partitions_max = view.state.settings().worker_partitions_max;
-        let workers = supposed_workers(request.workers, partitions_max)?;
-        let workers = (!workers.is_empty()).then_some(workers);
-        let planner = self.reader.coordinator().planner();
-        let strategies = planner.strategies();
-        let plan = move || dry_run(&view.state, &strategies, &name, spec, workers);
-        let planned = planner.ask(caller.deadline, plan).await.map_err(status::plan)?;
-        let planned = planned.map_err(ErrorDetails::from)?;
-        let plan = &planned.plan;
-        Ok(Response::new(v1::PlanNetworkResponse {
-            header: Some(header.into()),
-            outcome: v1::ApplyOutcome::from(plan.outcome).into(),
-            network: Some((&planned.numbers).into()),
-            before: Some((&plan.before).into()),
-            after: Some((&plan.after).into()),
-            moves: plan.moves.iter().map(Into::into).collect(),
-            placement: Some((&plan.placement).into()),
-        }))
+        Ok(Response::new(self.plan_with(request, None, &caller).await?.0))
     }
 
     async fn scale(
@@ -186,7 +149,77 @@ impl NetworkService for Networks {
     }
 }
 
-fn of_network(right: Right, name: &Name) -> Need {
+impl Networks {
+    /// Applies a network and reports whether its options changed. `None` keeps the stored options.
+    pub(super) async fn apply_with(
+        &self,
+        name: Name,
+        spec: NetworkSpec,
+        options: Option<NetworkOptions>,
+        sender: &Sender,
+    ) -> Result<(v1::ApplyNetworkResponse, bool), Status> {
+        let needs = [of_network(Right::Admin, &name)];
+        let read = async || self.writer.basis(sender, &needs).await.map(|(view, _)| view);
+        let deadline = sender.caller.deadline;
+        let propose = async |command| self.writer.propose(command, sender).await;
+        let call = sender.call.as_ref();
+        let planner = self.writer.coordinator().planner();
+        let wanted = Wanted { name, spec, call, deadline };
+        let (applied, options_changed) =
+            apply_definition(planner, wanted, options, read, propose).await.map_err(status)?;
+        let response = match applied {
+            AppliedNetwork::Committed { outcome, committed, numbers } => {
+                let header = header::of_write(self.writer.coordinator(), &committed);
+                apply_network_response(header, outcome, &numbers)
+            }
+            AppliedNetwork::Unchanged { view, numbers } => {
+                let header = header::of_view(self.writer.coordinator().member_id(), &view);
+                apply_network_response(header, quorate_core::ApplyOutcome::Unchanged, &numbers)
+            }
+        };
+        Ok((response, options_changed))
+    }
+
+    /// The dry run of [`Self::apply_with`].
+    pub(super) async fn plan_with(
+        &self,
+        request: v1::PlanNetworkRequest,
+        options: Option<NetworkOptions>,
+        caller: &Caller,
+    ) -> Result<(v1::PlanNetworkResponse, bool), Status> {
+        let name = convert::name(&request.name, "name")?;
+        let spec = network_spec(request.spec)?;
+        let workers = Need::read(KeyRange::all(Kind::Worker));
+        let needs = [of_network(Right::Read, &name), workers];
+        let (view, header) = self.reader.view(request.read, caller, &needs).await?;
+        let partitions_max = view.state.settings().worker_partitions_max;
+        let workers = supposed_workers(request.workers, partitions_max)?;
+        let workers = (!workers.is_empty()).then_some(workers);
+        let planner = self.reader.coordinator().planner();
+        let strategies = planner.strategies();
+        let plan = move || {
+            let changed =
+                options.map(|it| changes_options(&view.state, &name, &spec, &it)).transpose()?;
+            let planned = dry_run(&view.state, &strategies, &name, spec, workers);
+            planned.map(|planned| (planned, changed == Some(true)))
+        };
+        let planned = planner.ask(caller.deadline, plan).await.map_err(status::plan)?;
+        let (planned, options_changed) = planned.map_err(ErrorDetails::from)?;
+        let plan = &planned.plan;
+        let response = v1::PlanNetworkResponse {
+            header: Some(header.into()),
+            outcome: v1::ApplyOutcome::from(plan.outcome).into(),
+            network: Some((&planned.numbers).into()),
+            before: Some((&plan.before).into()),
+            after: Some((&plan.after).into()),
+            moves: plan.moves.iter().map(Into::into).collect(),
+            placement: Some((&plan.placement).into()),
+        };
+        Ok((response, options_changed))
+    }
+}
+
+pub(super) fn of_network(right: Right, name: &Name) -> Need {
     Need::new(right, KeyRange::Single(Key::network(name)))
 }
 
@@ -230,7 +263,7 @@ fn find(state: &State, name: &Name) -> Result<(NetworkNumbers, v1::Record), Stat
     Ok((numbers, record(&key, network)))
 }
 
-fn missing(name: &Name) -> ErrorDetails {
+pub(super) fn missing(name: &Name) -> ErrorDetails {
     ErrorDetails::new(Reason::NotFound, format!("there is no network {name}"))
         .with_field("name", "must be an existing network")
 }

@@ -16,7 +16,10 @@ use std::{
 use axum::{body::Body, extract::Request, response::Response};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use quorate_proto::{ErrorDetails, Reason, v1::network_service_server::SERVICE_NAME};
+use quorate_proto::{
+    ErrorDetails, Reason,
+    v1::{definition_service_server, network_service_server},
+};
 use tonic::{Code, Status};
 
 use crate::config::Limits;
@@ -34,7 +37,8 @@ pub(crate) fn network_bytes_max(limits: &Limits) -> usize {
 }
 
 fn is_of_networks(path: &str) -> bool {
-    path.strip_prefix('/').and_then(|path| path.strip_prefix(SERVICE_NAME)).is_some()
+    let services = [network_service_server::SERVICE_NAME, definition_service_server::SERVICE_NAME];
+    path.split('/').nth(1).is_some_and(|service| services.contains(&service))
 }
 
 /// The memory that large networks share. A clone is another handle.

@@ -8,6 +8,7 @@ use quorate_proto::{
         access_service_server::{self, AccessServiceServer},
         cluster_service_server::{self, ClusterServiceServer},
         connection_service_server::{self, ConnectionServiceServer},
+        definition_service_server::{self, DefinitionServiceServer},
         network_service_server::{self, NetworkServiceServer},
         partition_service_server::{self, PartitionServiceServer},
         resource_service_server::{self, ResourceServiceServer},
@@ -48,12 +49,13 @@ use crate::{
 };
 
 /// The services whose health is told, each by its name; the empty name is the whole server.
-const SERVICES: [&str; 12] = [
+const SERVICES: [&str; 13] = [
     "",
     store_service_server::SERVICE_NAME,
     watch_service_server::SERVICE_NAME,
     session_service_server::SERVICE_NAME,
     network_service_server::SERVICE_NAME,
+    definition_service_server::SERVICE_NAME,
     partition_service_server::SERVICE_NAME,
     connection_service_server::SERVICE_NAME,
     cluster_service_server::SERVICE_NAME,
@@ -122,13 +124,12 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
     let access = Access { reader: reader.clone(), writer: writer.clone() };
     let connections = Connections { reader, writer };
 
-    let network_bytes_max = network_bytes_max(limits);
+    let large = network_bytes_max(limits);
     let routes = Routes::new(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
         .add_service(WatchServer::new(watches))
         .add_service(SessionServiceServer::new(sessions).max_decoding_message_size(bytes_max))
-        .add_service(
-            NetworkServiceServer::new(networks).max_decoding_message_size(network_bytes_max),
-        )
+        .add_service(NetworkServiceServer::new(networks.clone()).max_decoding_message_size(large))
+        .add_service(DefinitionServiceServer::new(networks).max_decoding_message_size(large))
         .add_service(PartitionServiceServer::new(partitions).max_decoding_message_size(bytes_max))
         .add_service(WorkerServiceServer::new(workers).max_decoding_message_size(bytes_max))
         .add_service(ConnectionServiceServer::new(connections).max_decoding_message_size(bytes_max))

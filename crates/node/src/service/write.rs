@@ -115,7 +115,9 @@ impl Writer {
         if needed == Level::RELEASED || is_there() || self.coordinator.level_known() < needed {
             return;
         }
-        let until = deadline.min(Instant::now() + LEVEL_PATIENCE);
+        // The rejection must arrive before the deadline, so that the client can fall back.
+        let now = Instant::now();
+        let until = now + LEVEL_PATIENCE.min(deadline.saturating_duration_since(now) / 2);
         let mut applied = self.coordinator.applied();
         while !is_there() && matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) {}
     }

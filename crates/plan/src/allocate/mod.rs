@@ -58,13 +58,8 @@ pub use outcome::{
 };
 pub use reclaim::{Reclaim, ReclaimReason, ReclaimedGrant, reclaim};
 
-/// The former name of [`ReclaimedGrant`].
-#[deprecated(note = "use `ReclaimedGrant`")]
-pub type Reclaimed = ReclaimedGrant;
-
-/// The former name of [`UngrantedRequest`].
-#[deprecated(note = "use `UngrantedRequest`")]
-pub type Waiting = UngrantedRequest;
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{Reclaimed, Waiting};
 
 /// Decides on all requests that wait for a pool.
 ///

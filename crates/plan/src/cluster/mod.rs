@@ -43,6 +43,5 @@ pub use view::{
     ClusterError, ClusterView, DISTANCE_LABELS, PartitionSpec, Traffic, Wish, WorkerSpec,
 };
 
-/// The former name of [`MoveScope`].
-#[deprecated(note = "use `MoveScope`")]
-pub type Moves = MoveScope;
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::Moves;

@@ -5,7 +5,7 @@
 
 use quorate_core::{
     ApplyOutcome, Connection, Generation, Name, Network, NetworkSpec, Parallelism, PartitionPolicy,
-    Process, ProcessEdge,
+    Process, ProcessEdge, definition::NetworkOptions,
 };
 
 use super::{
@@ -139,6 +139,12 @@ impl TryFrom<v1::ApplyNetworkRequest> for (Name, NetworkSpec) {
 /// [`ConvertError`] when it is absent, or not one.
 pub fn network_spec(spec: Option<v1::NetworkSpec>) -> Result<NetworkSpec, ConvertError> {
     required(spec, "spec")?.try_into().within("spec")
+}
+
+impl From<&NetworkOptions> for v1::NetworkOptions {
+    fn from(options: &NetworkOptions) -> Self {
+        Self { json: options.encode() }
+    }
 }
 
 impl From<ApplyOutcome> for v1::ApplyOutcome {

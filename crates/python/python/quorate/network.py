@@ -4,7 +4,7 @@ import itertools
 import json
 import math
 from collections.abc import Callable, Mapping
-from typing import Any, Self
+from typing import Any, Literal, Self
 
 from quorate.components import Component, collect, component_of
 
@@ -25,10 +25,18 @@ class Network:
     component = "double"
     """
 
-    def __init__(self, name: str, *, partitions: int | None = None) -> None:
+    def __init__(
+        self,
+        name: str,
+        *,
+        partitions: int | None = None,
+        dead_letter_overflow: Literal["drop", "block"] | None = None,
+    ) -> None:
+        """With `dead_letter_overflow="block"`, a full dead-letter queue pauses processing instead of dropping messages."""
         self.name = name
         self.components: dict[str, Component] = {}
-        self._partitions = partitions
+        policy = {"partitions": partitions, "dead_letter_overflow": dead_letter_overflow}
+        self._policy = {key: value for key, value in policy.items() if value is not None}
         self._processes: dict[str, dict[str, Any]] = {}
         self._connections: list[dict[str, Any]] = []
 
@@ -40,12 +48,22 @@ class Network:
         config: object = None,
         needs: Mapping[str, int] | None = None,
         instances: int | tuple[int, int] | None = None,
+        timeout_ms: int | None = None,
     ) -> Self:
-        """Adds a process. `instances` is how many of it run, or the fewest and the most between which the cluster chooses."""
+        """Adds a process. `instances` is how many of it run, or the fewest and the most between which the cluster chooses.
+
+        `timeout_ms` is the time limit for one call of the function.
+        """
         component = component_of(process)
         self.components = collect([*self.components.values(), component])
         parallelism = dict(zip(("min", "max"), instances, strict=True)) if isinstance(instances, tuple) else instances
-        said = {"component": component.name, "config": config, "needs": needs, "parallelism": parallelism}
+        said = {
+            "component": component.name,
+            "config": config,
+            "needs": needs,
+            "parallelism": parallelism,
+            "timeout_ms": timeout_ms,
+        }
         self._processes[id or component.name] = {name: it for name, it in said.items() if it is not None}
         return self
 
@@ -73,13 +91,13 @@ class Network:
 
     def to_toml(self) -> str:
         """As a network file."""
-        policy = [] if self._partitions is None else [f"[policy]\npartitions = {self._partitions}"]
-        processes = [_table("processes", {"id": id, **said}) for id, said in self._processes.items()]
-        return "\n\n".join(policy + processes + [_table("connections", it) for it in self._connections]) + "\n"
+        policy = [_table("[policy]", self._policy)] if self._policy else []
+        processes = [_table("[[processes]]", {"id": id, **said}) for id, said in self._processes.items()]
+        return "\n\n".join(policy + processes + [_table("[[connections]]", it) for it in self._connections]) + "\n"
 
 
-def _table(name: str, values: Mapping[str, Any]) -> str:
-    return "\n".join([f"[[{name}]]", *(f"{key} = {_value(value)}" for key, value in values.items())])
+def _table(header: str, values: Mapping[str, Any]) -> str:
+    return "\n".join([header, *(f"{key} = {_value(value)}" for key, value in values.items())])
 
 
 def _value(value: object) -> str:

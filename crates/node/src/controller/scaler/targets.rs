@@ -2,25 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Key, Name, Record, State, network::options_key};
-use serde::Deserialize;
+use quorate_core::{Name, State, definition::ProcessOptions, internal::SCALE_TARGET_PPM_MAX};
 
-/// A whole, in parts per million.
-const WHOLE: u32 = 1_000_000;
-
-/// What a network's options say of scaling.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Options {
-    scale_target_ppm: Option<u32>,
-    processes: BTreeMap<Name, ProcessOptions>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ProcessOptions {
-    scale_target_ppm: Option<u32>,
-}
+use crate::network::stored_options;
 
 /// The targets of a network's processes.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -34,16 +18,15 @@ pub(super) struct Targets {
 impl Targets {
     /// Those of a network. What cannot be a target, or cannot be read, is left out.
     pub(super) fn of(state: &State, network: &Name) -> Self {
-        let entry = state.get(&Key::entry(options_key(network))).map(|record| &record.value);
-        let Some(Record::Entry(entry)) = entry else { return Self::default() };
-        let options: Options = match serde_json::from_slice(&entry.value) {
+        let options = match stored_options(state, network) {
             Ok(options) => options,
             Err(error) => {
                 tracing::debug!(%network, %error, "its options cannot be read");
                 return Self::default();
             }
         };
-        let valid = |target: Option<u32>| target.filter(|it| (1..=WHOLE).contains(it));
+        let valid =
+            |target: Option<u32>| target.filter(|it| (1..=SCALE_TARGET_PPM_MAX).contains(it));
         let of_process = |(id, it): (Name, ProcessOptions)| Some((id, valid(it.scale_target_ppm)?));
         Self {
             network: valid(options.scale_target_ppm),
@@ -54,7 +37,11 @@ impl Targets {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::fixtures::{accept, empty_state, name, put};
+    use quorate_core::{
+        Key, Record,
+        fixtures::{accept, empty_state, name, put},
+        network::options_key,
+    };
 
     use super::*;
 

@@ -1,18 +1,23 @@
-//! What is not part of a network's description: how its processes are configured, who gets what they send, and how they are
-//! scaled.
+//! The options of release 0.1, as an adapter over [`crate::definition`], which new code should use.
 //!
-//! It is in an entry beside the network ([`options_key`]). Coordinators look only at how it is scaled. Whoever applies a network with such
-//! options tells them first, so that no process begins without.
+//! These structs cannot gain fields. Writing through them keeps the stored options that they cannot hold.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 pub use quorate_core::network::options_key;
-use quorate_core::{Name, NetworkSpec, Record};
-use quorate_proto::WriteOutcome;
+use quorate_core::{Name, NetworkSpec, internal::validate_options};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{call::Response, client::Client, error::Error, network::AppliedNetwork};
+use super::older_cluster::{decode, entry, value_of};
+use crate::{
+    call::Response,
+    client::Client,
+    definition::{self, NetworkDefinition, NetworkOptions},
+    error::Error,
+    network::AppliedNetwork,
+};
 
 /// See the module. What is not named is left as it is by default.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -82,7 +87,7 @@ impl FlowOptions {
     /// # Errors
     /// What is wrong with it.
     pub fn decode(value: &[u8]) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(value)
+        NetworkOptions::decode(value).map(|options| Self::narrow(&options))
     }
 
     /// Whether nothing is said.
@@ -97,6 +102,59 @@ impl FlowOptions {
         let found = self.connections.get(from).and_then(|edges| edges.get(to));
         found.cloned().unwrap_or_default()
     }
+
+    /// The part of the options that this type can hold.
+    pub(super) fn narrow(options: &NetworkOptions) -> Self {
+        let process = |it: &definition::ProcessOptions| ProcessOptions {
+            config: it.config.to_value(),
+            attempts: it.attempts,
+            scale_target_ppm: it.scale_target_ppm,
+        };
+        let edge = |it: &definition::EdgeOptions| {
+            let by_key = it.share == definition::EdgeShare::Key;
+            let share = if by_key { EdgeShare::Key } else { EdgeShare::Copy };
+            EdgeOptions { port: it.port.clone(), share }
+        };
+        Self {
+            scale_target_ppm: options.scale_target_ppm,
+            wait_for_grant: options.wait_for_grant,
+            processes: map_values(&options.processes, process),
+            connections: map_values(&options.connections, |edges| map_values(edges, edge)),
+        }
+    }
+
+    /// Replaces the part of `options` that this type can hold.
+    pub(super) fn overlay(&self, mut options: NetworkOptions) -> NetworkOptions {
+        let set = |to: &mut definition::ProcessOptions, from: &ProcessOptions| {
+            to.config = (&from.config).into();
+            to.attempts = from.attempts;
+            to.scale_target_ppm = from.scale_target_ppm;
+        };
+        let edge = |from: &EdgeOptions| {
+            let mut to = definition::EdgeOptions::default();
+            to.port = from.port.clone();
+            to.share = match from.share {
+                EdgeShare::Copy => definition::EdgeShare::Copy,
+                EdgeShare::Key => definition::EdgeShare::Key,
+            };
+            to
+        };
+        options.scale_target_ppm = self.scale_target_ppm;
+        options.wait_for_grant = self.wait_for_grant;
+        options.processes.retain(|_, process| {
+            set(process, &ProcessOptions::default());
+            *process != definition::ProcessOptions::default()
+        });
+        for (id, process) in &self.processes {
+            set(options.processes.entry(id.clone()).or_default(), process);
+        }
+        options.connections = map_values(&self.connections, |edges| map_values(edges, edge));
+        options
+    }
+}
+
+fn map_values<A, B>(map: &BTreeMap<Name, A>, convert: impl Fn(&A) -> B) -> BTreeMap<Name, B> {
+    map.iter().map(|(name, value)| (name.clone(), convert(value))).collect()
 }
 
 /// Why a network was not applied together with its options.
@@ -123,17 +181,12 @@ impl Client {
     /// # Errors
     /// When the cluster does not answer, or somebody has written something else there.
     pub async fn flow_options(&self, network: &Name) -> Result<FlowOptions, Error> {
-        let key = options_key(network);
-        let found = self.get(key.clone()).await?.value;
-        match found.as_ref().map(|found| &found.value) {
-            Some(Record::Entry(entry)) => FlowOptions::decode(&entry.value)
-                .map_err(|error| Error::invalid(key, error.to_string())),
-            _ => Ok(FlowOptions::default()),
-        }
+        Ok(FlowOptions::narrow(&decode(network, self.options_entry(network).await?)?))
     }
 
-    /// Applies a network together with its options, and says whether those are new. Workers are told first, so that no process
-    /// begins without; when the network is refused, they are told again what they were told before.
+    /// Applies a network with its options, and reports whether those changed. This is atomic if the cluster is at
+    /// feature level 8 and the options are valid for the spec. Otherwise the options are written first, and
+    /// restored if the network is rejected.
     ///
     /// # Errors
     /// [`NotApplied`] when the cluster does not answer, or refuses the network.
@@ -143,19 +196,17 @@ impl Client {
         spec: NetworkSpec,
         options: &FlowOptions,
     ) -> Result<(Response<AppliedNetwork>, bool), NotApplied> {
-        let before = self.flow_options(name).await?;
-        let is_other = before != *options;
-        if is_other {
-            self.put_flow_options(name, options).await?;
-        }
-        match self.apply_network(name, spec).await {
-            Ok(applied) => Ok((applied, is_other)),
-            Err(error) if is_other && error.outcome() == WriteOutcome::NotApplied => {
-                let options_stay = self.put_flow_options(name, &before).await.err();
-                Err(NotApplied { error, options_stay })
-            }
-            Err(error) => Err(error.into()),
-        }
+        let mut stored = decode(name, self.options_entry(name).await?).unwrap_or_default();
+        let ids: BTreeSet<_> = spec.processes.iter().map(|process| &process.id).collect();
+        stored.processes.retain(|id, _| ids.contains(id));
+        let options = options.overlay(stored);
+        // As released, this call accepts options that a definition may not have.
+        let is_valid = validate_options(&options, &spec).is_ok();
+        let call = self.apply_definition(name, NetworkDefinition::new(spec, options));
+        let Response { header, value } =
+            if is_valid { call.or_in_steps().await? } else { call.in_steps().await? };
+        let applied = AppliedNetwork { outcome: value.outcome, network: value.network };
+        Ok((Response { header, value: applied }, value.options_changed))
     }
 
     /// Tells workers these options of a network.
@@ -167,15 +218,16 @@ impl Client {
         network: &Name,
         options: &FlowOptions,
     ) -> Result<(), Error> {
-        let key = options_key(network);
-        if options.is_empty() {
-            self.delete(key).await?;
-        } else {
-            let text =
-                serde_json::to_vec(options).expect("names, numbers and texts can be encoded");
-            self.put(key, text).await?;
+        let stored = decode(network, self.options_entry(network).await?).unwrap_or_default();
+        match entry(&options.overlay(stored)) {
+            Some(value) => self.put(options_key(network), value).await.map(drop),
+            None => self.delete(options_key(network)).await.map(drop),
         }
-        Ok(())
+    }
+
+    async fn options_entry(&self, network: &Name) -> Result<Option<Bytes>, Error> {
+        let found = self.get(options_key(network)).await?.value;
+        Ok(found.and_then(|found| value_of(&found.value)))
     }
 }
 
@@ -188,6 +240,7 @@ mod tests {
         let text = r#"{"scale_target_ppm":600000,"processes":{"score":{"config":{"least":3},"attempts":5,"scale_target_ppm":500000}},"connections":{"score":{"alerts":{"port":"high","share":"key"}}}}"#;
         let options = FlowOptions::decode(text.as_bytes()).unwrap();
         assert_eq!(serde_json::to_string(&options).unwrap(), text);
+        assert_eq!(options.overlay(NetworkOptions::default()).encode(), text);
         let name = |text| Name::new(text).unwrap();
         assert_eq!(options.edge(&name("score"), &name("alerts")).share, EdgeShare::Key);
         assert_eq!(options.edge(&name("score"), &name("other")), EdgeOptions::default());

@@ -1,12 +1,15 @@
-//! Names and shapes that programs have used, of types that have others.
+//! Adapters for released APIs, and deprecated names. The modules that had these items re-export them.
 
 use std::collections::BTreeMap;
 
 use quorate_core::ConnectionState;
 
-use super::{
-    Activity, CheckCounts, ControllerCounts, ControllerName, HealthActivity, HealthCounts,
-    HoldReason, MoveCause, WebhookCounts,
+use crate::{
+    activity::{
+        Activity, CheckCounts, ControllerCounts, ControllerName, HealthActivity, HealthCounts,
+        HoldReason, MoveCause, WebhookCounts,
+    },
+    coordinator::Coordinator,
 };
 
 /// See [`ControllerName`].
@@ -147,5 +150,23 @@ impl Activity {
             disabled: counts.held == Some(HoldReason::Disabled),
             required: done("required"),
         }
+    }
+}
+
+impl HealthActivity {
+    /// The same as [`Self::counts`].
+    #[deprecated(note = "use `counts`")]
+    #[must_use]
+    pub fn told(&self) -> HealthCounts {
+        self.counts()
+    }
+}
+
+impl Coordinator {
+    /// The same as [`Self::health_activity`].
+    #[deprecated(note = "use `health_activity`")]
+    #[must_use]
+    pub fn health_seen(&self) -> &HealthActivity {
+        self.health_activity()
     }
 }

@@ -1,0 +1,134 @@
+//! A network and its options entry as one unit.
+//!
+//! Invariants, from [`WITH_DEFINITIONS`] on: both are written at one revision and deleted at one
+//! revision, and a direct write of the entry needs the permissions that applying the network needs.
+//! Default options have no entry.
+
+use serde::{Deserialize, Serialize};
+
+use super::{draft::Draft, network};
+use crate::{
+    access::{Need, Right},
+    command::{ApplyNetwork, Command, Origin},
+    definition::{NetworkOptions, validate::validate_options},
+    described::DescribedPartitions,
+    event::Change,
+    extensible::is_set,
+    key::{Key, KeyRange, Kind},
+    level::WITH_DEFINITIONS,
+    name::Name,
+    network::options_key,
+    record::{Entry, Network, NetworkSpec, Record},
+    rejection::Rejection,
+    reply::Reply,
+    state::State,
+};
+
+/// The payload of [`Command::DefineNetwork`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DefineNetwork {
+    pub(crate) network: ApplyNetwork,
+    described: Option<DescribedPartitions>,
+    pub(crate) options: NetworkOptions,
+}
+
+/// The command that stores a planned network with its options. `described` is what the author asked
+/// for, if the plan keeps partitions that the leader has split.
+#[must_use]
+pub fn define_network(
+    network: ApplyNetwork,
+    described: Option<DescribedPartitions>,
+    options: NetworkOptions,
+) -> Command {
+    Command::DefineNetwork(Box::new(DefineNetwork { network, described, options }))
+}
+
+/// Whether applying these options would change the network's entry.
+///
+/// # Errors
+/// The rejection that apply would return for them.
+pub fn changes_options(
+    state: &State,
+    name: &Name,
+    spec: &NetworkSpec,
+    options: &NetworkOptions,
+) -> Result<bool, Rejection> {
+    Ok(stored(state, name) != entry(state, name, spec, options)?.as_ref())
+}
+
+pub(super) fn define(draft: &mut Draft<'_>, command: &DefineNetwork) -> Result<Reply, Rejection> {
+    let DefineNetwork { network, described, options } = command;
+    let (state, name) = (draft.state(), &network.name);
+    let entry = entry(state, name, &network.spec, options)?;
+    let options_changed = stored(state, name) != entry.as_ref();
+    match entry {
+        _ if !options_changed => {}
+        Some(entry) => draft.put(&key(name), entry),
+        None => draft.delete(&key(name)),
+    }
+    let (outcome, generation) = network::store(draft, network, described.as_ref())?;
+    Ok(Reply::DefineNetwork { outcome, generation, options_changed })
+}
+
+pub(super) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
+    let reply = network::delete(draft, name)?;
+    if draft.state().level() >= WITH_DEFINITIONS {
+        draft.delete(&key(name));
+    }
+    Ok(reply)
+}
+
+/// Rejects a transaction that changes options which its account could not apply. It inspects the
+/// changes rather than the operations, so range deletes are covered.
+pub(super) fn authorize(
+    state: &State,
+    origin: &Origin,
+    changes: &[Change],
+) -> Result<(), Rejection> {
+    if state.level() < WITH_DEFINITIONS {
+        return Ok(());
+    }
+    for name in changes.iter().filter_map(|change| network_of(&change.key)) {
+        let Some(who) = origin.attribution().filter(|who| who.is_limited) else { break };
+        let key = Key::network(&name);
+        let pool = state.value::<Network>(&key).and_then(|it| it.spec.policy.pool.as_ref());
+        let pool = pool.map(|pool| Need::new(Right::Write, KeyRange::Single(Key::pool(pool))));
+        let admin = Need::new(Right::Admin, KeyRange::Single(key));
+        state.allows(&who.account, [&admin].into_iter().chain(&pool))?;
+    }
+    Ok(())
+}
+
+/// The network whose options entry has this key.
+fn network_of(key: &Key) -> Option<Name> {
+    let name = key.bytes.strip_prefix(b"networks/")?.strip_suffix(b"/options")?;
+    Name::new(str::from_utf8(name).ok()?).ok().filter(|_| key.kind == Kind::Entry)
+}
+
+fn key(network: &Name) -> Key {
+    Key::entry(options_key(network))
+}
+
+fn stored<'a>(state: &'a State, network: &Name) -> Option<&'a Record> {
+    state.get(&key(network)).map(|record| &record.value)
+}
+
+/// Validates options and encodes them. An unchanged entry may exceed a limit that was lowered since.
+fn entry(
+    state: &State,
+    name: &Name,
+    spec: &NetworkSpec,
+    options: &NetworkOptions,
+) -> Result<Option<Record>, Rejection> {
+    if !is_set(options) {
+        return Ok(None);
+    }
+    validate_options(options, spec)?;
+    let json = options.encode();
+    let (bytes, max) = (json.len() as u64, state.settings().value_bytes_max);
+    let entry = Record::Entry(Entry { value: json.into(), session: None });
+    if bytes > max && stored(state, name) != Some(&entry) {
+        return Err(Rejection::limit("options", "value_bytes_max", bytes, max));
+    }
+    Ok(Some(entry))
+}

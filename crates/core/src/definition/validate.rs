@@ -1,0 +1,121 @@
+//! The rules for a network's options.
+//!
+//! Invariant: what apply can reject quotes no message of the JSON library, because rejections count in
+//! the state hash.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::{EdgeOptions, NetworkOptions, ProcessConfig, ProcessOptions};
+use crate::{extensible::Fields, record::NetworkSpec, rejection::Rejection};
+
+/// Maximum attempts for a message that crashes its process.
+pub const ATTEMPTS_MAX: u32 = 1_000;
+/// Maximum target load, in parts per million.
+pub const SCALE_TARGET_PPM_MAX: u32 = 1_000_000;
+/// Maximum handler timeout: 30 days.
+pub const TIMEOUT_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
+/// Maximum size of a configuration as JSON: commands receive it in their environment.
+const CONFIG_BYTES_MAX: usize = 64 << 10;
+
+/// Parses the options of a request. Unlike a reader of the entry, it rejects unknown fields: they are
+/// misspelled or too new, and would be lost.
+///
+/// # Errors
+/// The text is not valid options.
+pub fn parse_options(json: &str) -> Result<NetworkOptions, Rejection> {
+    let invalid = |error: serde_json::Error| Rejection::invalid("options", error.to_string());
+    let options = NetworkOptions::decode(json.as_bytes()).map_err(invalid)?;
+    let given: Value = serde_json::from_str(json).map_err(invalid)?;
+    only_known("options", &given, NetworkOptions::FIELDS)?;
+    for (id, process) in members(&given["processes"]) {
+        only_known(&format!("options.processes.{id}"), process, ProcessOptions::FIELDS)?;
+    }
+    for (from, edges) in members(&given["connections"]) {
+        for (to, edge) in members(edges) {
+            only_known(&format!("options.connections.{from}.{to}"), edge, EdgeOptions::FIELDS)?;
+        }
+    }
+    Ok(options)
+}
+
+/// Checks options against their bounds and against the spec.
+///
+/// # Errors
+/// The first rule that is broken, with the path of the field.
+pub fn validate_options(options: &NetworkOptions, spec: &NetworkSpec) -> Result<(), Rejection> {
+    in_range("options", "scale_target_ppm", options.scale_target_ppm, SCALE_TARGET_PPM_MAX)?;
+    if options.wait_for_grant && spec.policy.pool.is_none() {
+        return Err(Rejection::invalid("options.wait_for_grant", "requires policy.pool"));
+    }
+    let ids: BTreeSet<_> = spec.processes.iter().map(|process| &process.id).collect();
+    for (id, process) in &options.processes {
+        let path = format!("options.processes.{id}");
+        if !ids.contains(id) {
+            return Err(Rejection::invalid(path, "the network has no such process"));
+        }
+        let ProcessOptions { config, attempts, scale_target_ppm, timeout_ms } = process;
+        validate_config(config)
+            .map_err(|rule| Rejection::invalid(format!("{path}.config"), rule))?;
+        in_range(&path, "attempts", *attempts, ATTEMPTS_MAX)?;
+        in_range(&path, "scale_target_ppm", *scale_target_ppm, SCALE_TARGET_PPM_MAX)?;
+        in_range(&path, "timeout_ms", *timeout_ms, TIMEOUT_MS_MAX)?;
+    }
+    let edges: BTreeSet<_> = spec.connections.iter().map(|edge| (&edge.from, &edge.to)).collect();
+    for (from, receivers) in &options.connections {
+        if let Some(to) = receivers.keys().find(|to| !edges.contains(&(from, *to))) {
+            let path = format!("options.connections.{from}.{to}");
+            return Err(Rejection::invalid(path, "the network has no such connection"));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that workers can read a configuration and pass it to a command.
+///
+/// # Errors
+/// The rule that is broken.
+pub fn validate_config(config: &ProcessConfig) -> Result<(), String> {
+    let bytes = config.text().len();
+    if bytes > CONFIG_BYTES_MAX {
+        return Err(format!("must have at most {CONFIG_BYTES_MAX} bytes as JSON, has {bytes}"));
+    }
+    // The parser limits nesting, and in the entry a configuration is three levels down.
+    match serde_json::from_str::<[[[Value; 1]; 1]; 1]>(&format!("[[[{}]]]", config.text())) {
+        Ok([[[Value::String(text)]]]) if text.contains('\0') => {
+            Err("must have no zero byte".into())
+        }
+        Ok(_) => Ok(()),
+        Err(_) => Err("is nested too deeply".into()),
+    }
+}
+
+fn in_range<T: Into<u64>>(
+    path: &str,
+    name: &str,
+    value: Option<T>,
+    max: T,
+) -> Result<(), Rejection> {
+    let max = max.into();
+    match value.map(T::into) {
+        Some(value) if !(1..=max).contains(&value) => Err(Rejection::invalid(
+            format!("{path}.{name}"),
+            format!("must be 1 to {max}, is {value}"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}
+
+fn only_known(path: &str, object: &Value, fields: Fields) -> Result<(), Rejection> {
+    let known: Vec<_> = fields.iter().map(|(_, name)| *name).collect();
+    let Some((key, _)) = members(object).find(|(key, _)| !known.contains(&key.as_str())) else {
+        return Ok(());
+    };
+    let rule = format!("unknown field; expected one of: {}", known.join(", "));
+    Err(Rejection::invalid(format!("{path}.{key:.64}"), rule))
+}

@@ -1,0 +1,10 @@
+//! Items that Quorate's own crates share. They are not public API: no other crate re-exports them, and
+//! they can change in any release.
+
+pub use crate::{
+    apply::definition::{changes_options, define_network},
+    definition::validate::{
+        ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, TIMEOUT_MS_MAX, parse_options, validate_config,
+        validate_options,
+    },
+};
