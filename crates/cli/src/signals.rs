@@ -33,6 +33,15 @@ pub(crate) async fn until_stopped(work: impl Future<Output = Result<()>>) -> Res
     }
 }
 
+/// Makes SIGHUP harmless: logrotate and service managers send it to ask for files to be reopened.
+///
+/// # Errors
+/// When the operating system refuses.
+pub(crate) fn ignore_hangup() -> io::Result<()> {
+    // Tokio's handler stays installed after the stream is dropped.
+    signal(SignalKind::hangup()).map(drop)
+}
+
 /// Ends the process a while after it was asked to stop. Work that writes to a full pipe hears of nothing, so
 /// this has a thread of its own.
 fn end_when_stopped() -> io::Result<()> {

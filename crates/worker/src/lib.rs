@@ -16,6 +16,7 @@ mod components;
 mod control_groups;
 mod directory;
 mod failed;
+mod files;
 pub mod flow;
 pub mod guard;
 mod host;
@@ -38,6 +39,8 @@ pub mod internal {
     };
 }
 
+#[doc(hidden)]
+pub use self::files::read_lines;
 pub use self::{
     caller::{Caller, CallerError, CallerOptions, RequestError, Sending},
     command::ComponentsError,

@@ -17,7 +17,7 @@ pub(crate) struct NetworkSend {
     /// Process that receives the messages
     #[arg(value_name = "PROCESS", value_parser = values::name)]
     pub(crate) process: Name,
-    /// File with one message per line; - reads standard input
+    /// File with one message per line (UTF-8 or UTF-16, may be gzipped); - reads standard input
     #[arg(value_name = "FILE", default_value = "-")]
     pub(crate) file: PathBuf,
     /// Each line begins with the message's key and a tab. Messages with equal keys stay in order

@@ -6,6 +6,7 @@ mod certificate;
 mod cluster;
 mod definition;
 mod dev;
+mod files;
 mod follow;
 mod guard;
 mod harness;

@@ -20,10 +20,11 @@ use serde::Deserialize;
 use self::{
     batch::BatchCommand,
     lines::LineCommand,
-    ready::{FileSink, HttpSink, Respond},
+    ready::{HttpSink, Respond},
 };
 use crate::{
     components::Components,
+    files::file_sink,
     process::{BatchOptions, ProcessContext, ProcessMaker},
     source::{Resume, SourceMaker},
 };
@@ -188,7 +189,7 @@ impl Components {
         }
         match sink {
             Some(SinkTable::File(path)) => {
-                return Ok(self.process(component, move || FileSink::new(path.clone())));
+                return Ok(self.with_maker(component, file_sink(&path)));
             }
             Some(SinkTable::Http(url)) => {
                 let sink = HttpSink::new(&url, request.unwrap_or_default()).map_err(|error| {

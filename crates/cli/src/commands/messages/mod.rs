@@ -1,6 +1,7 @@
 //! `network send`, `request` and `failed`: messages from outside a network.
 
 mod failed;
+mod input;
 mod retry;
 mod send;
 mod waiting;

@@ -3,28 +3,28 @@
 use std::{
     collections::VecDeque,
     io::{self, Write as _},
-    os::fd::AsFd as _,
-    path::Path,
     time::Duration,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use bytes::Bytes;
 use quorate_worker::{Caller, RequestError, Sending};
 use serde::Serialize;
-use tokio::{
-    fs::File,
-    io::{AsyncBufRead, AsyncBufReadExt as _, BufReader},
-    time::{Instant, MissedTickBehavior, interval_at},
-};
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::caller;
+use super::{
+    caller,
+    input::{self, Line},
+};
 use crate::{args::NetworkSend, commands::Context, failure::Failure, output::text};
 
 /// How often progress is told.
 const TELL_EVERY: Duration = Duration::from_secs(3);
 /// How many failures are told one by one.
 const TOLD_MAX: u64 = 10;
+
+/// A message in flight, or why its line could not be sent.
+type Submitted = Result<Sending, RequestError>;
 
 #[derive(Debug, Default, Serialize)]
 struct SentRow {
@@ -39,22 +39,26 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
     let (network, process) = (args.network.clone(), args.process.clone());
     let _stalls =
         super::waiting::explain_stalls(context.client()?, caller.clone(), network, process);
-    let mut lines = open(&args.file).await?;
+    let mut lines = input::open(&args.file, args.keyed).await?;
     let mut row = SentRow::default();
     let (mut under_way, mut has_more) = (VecDeque::new(), true);
     let mut ticks = interval_at(Instant::now() + TELL_EVERY, TELL_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let mut line = Vec::new();
+    // An input error is reported once the messages before it are finished.
+    let (mut input_error, mut unsent) = (None, 0);
     while has_more || !under_way.is_empty() {
         tokio::select! {
-            read = lines.read_until(b'\n', &mut line), if has_more => {
-                has_more = read.with_context(|| format!("cannot read {}", args.file.display()))? > 0;
-                if has_more {
-                    let message = take_line(&mut line, args.keyed, row.sent + 1)?;
-                    under_way.push_back(hand_in(&caller, message).await?);
-                    row.sent += 1;
-                }
-            }
+            line = lines.recv(), if has_more => match line {
+                Some(line) => match hand_in(&caller, line, args.keyed, row.sent + 1).await {
+                    Ok(sending) => {
+                        unsent += u64::from(sending.is_err());
+                        under_way.push_back(sending);
+                        row.sent += 1;
+                    }
+                    Err(error) => (input_error, has_more) = (Some(error), false),
+                },
+                None => has_more = false,
+            },
             // In the order in which they were handed in.
             result = end(&mut under_way), if !under_way.is_empty() => {
                 under_way.pop_front();
@@ -67,12 +71,27 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
         }
     }
     let SentRow { sent, failed, .. } = row;
+    if let Some(error) = input_error {
+        if sent > 0 {
+            let messages = text::count(sent, "message");
+            let _ = writeln!(io::stderr(), "{messages} finished before the error, {failed} failed");
+        }
+        return Err(error);
+    }
     if !args.answers {
         let messages = text::count(sent, "message");
         context.output.one(&format!("{messages} finished, {failed} failed"), &row)?;
     }
     if failed > 0 {
-        let hint = format!("`quorate network failed {}` shows them", args.network);
+        let hint = if unsent == 0 {
+            format!("`quorate network failed {}` shows them", args.network)
+        } else {
+            format!(
+                "{} could not be sent; `quorate network failed {}` shows any others",
+                text::count(unsent, "line"),
+                args.network
+            )
+        };
         return Err(Failure::rejected(format!("{failed} of {sent} messages failed"))
             .hint(hint)
             .into());
@@ -80,28 +99,8 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
     Ok(())
 }
 
-async fn open(file: &Path) -> Result<Box<dyn AsyncBufRead + Unpin + Send>> {
-    if file == Path::new("-") {
-        let stdin =
-            io::stdin().as_fd().try_clone_to_owned().context("cannot read standard input")?;
-        return Ok(Box::new(BufReader::new(File::from_std(stdin.into()))));
-    }
-    let opened = File::open(file)
-        .await
-        .map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?;
-    Ok(Box::new(BufReader::new(opened)))
-}
-
 /// Key and data of a line.
-fn take_line(line: &mut Vec<u8>, is_keyed: bool, number: u64) -> Result<(Bytes, Bytes)> {
-    let mut line = std::mem::take(line);
-    if line.ends_with(b"\n") {
-        line.pop();
-    }
-    if line.ends_with(b"\r") {
-        line.pop();
-    }
-    let line = Bytes::from(line);
+fn split_line(line: Bytes, is_keyed: bool, number: u64) -> Result<(Bytes, Bytes)> {
     if !is_keyed {
         return Ok((Bytes::new(), line));
     }
@@ -112,14 +111,23 @@ fn take_line(line: &mut Vec<u8>, is_keyed: bool, number: u64) -> Result<(Bytes, 
     Ok((line.slice(..tab), line.slice(tab + 1..)))
 }
 
-async fn hand_in(caller: &Caller, (key, data): (Bytes, Bytes)) -> Result<Sending> {
-    Ok(caller.send(key, data).await.map_err(|error| Failure::rejected(error.to_string()))?)
+async fn hand_in(
+    caller: &Caller,
+    line: Result<Line>,
+    is_keyed: bool,
+    number: u64,
+) -> Result<Submitted> {
+    let (key, data) = match line? {
+        Ok(line) => split_line(line, is_keyed, number)?,
+        Err(why) => return Ok(Err(RequestError::Failed(why.into()))),
+    };
+    Ok(caller.send(key, data).await)
 }
 
 /// How the oldest message ended. May be given up and called again.
-async fn end(under_way: &mut VecDeque<Sending>) -> Result<Option<Bytes>, RequestError> {
+async fn end(under_way: &mut VecDeque<Submitted>) -> Result<Option<Bytes>, RequestError> {
     let Some(first) = under_way.front_mut() else { return Ok(None) };
-    first.ended().await
+    first.as_mut().map_err(|error| error.clone())?.ended().await
 }
 
 fn told(
@@ -155,8 +163,8 @@ mod tests {
 
     #[test]
     fn a_line_has_its_key_before_the_tab() {
-        let take = |line: &str, is_keyed| take_line(&mut line.into(), is_keyed, 3);
-        assert_eq!(take("a\tb\tc\r\n", true).unwrap(), ("a".into(), "b\tc".into()));
+        let take = |line: &'static str, is_keyed| split_line(line.into(), is_keyed, 3);
+        assert_eq!(take("a\tb\tc", true).unwrap(), ("a".into(), "b\tc".into()));
         assert_eq!(take("a\tb", false).unwrap(), (Bytes::new(), "a\tb".into()));
         assert!(take("ab", true).unwrap_err().to_string().starts_with("line 3 has no tab"));
     }

@@ -14,7 +14,7 @@ use crate::{
     dev::sample,
     failure::Failure,
     logging,
-    signals::StopSignal,
+    signals::{StopSignal, ignore_hangup},
 };
 
 /// What is logged when nothing else is said.
@@ -23,6 +23,7 @@ const LOG_DEFAULT: &str = "warn";
 /// Runs until it is asked to stop.
 pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
     let mut stop = StopSignal::install().context("cannot handle signals")?;
+    ignore_hangup().context("cannot handle signals")?;
     if args.stop_with_stdin {
         stop = stop.with_stdin()?;
     }

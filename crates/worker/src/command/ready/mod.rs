@@ -1,8 +1,6 @@
 //! The built-in sources and sinks.
 
 mod command;
-mod directory;
-mod file;
 mod http_sink;
 mod http_source;
 
@@ -10,20 +8,17 @@ use std::time::Duration;
 
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use self::{
-    command::CommandSource, directory::DirectorySource, file::LineFile, http_source::HttpSource,
-};
-pub(super) use self::{file::FileSink, http_sink::HttpSink, http_source::Respond};
+use self::{command::CommandSource, http_source::HttpSource};
+pub(super) use self::{http_sink::HttpSink, http_source::Respond};
 use super::{CommandSpec, SourceTable};
 use crate::{
+    files,
     process::{Failure, ProcessContext},
     source::{AnySource, Record, Resume, Source},
 };
 
 /// The HTTP header with a message's key.
 const KEY_HEADER: &str = "message-key";
-/// How often it is looked for more in files and folders.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// Opens a source. `spec` and `respond` hold the keys that stand beside `source` in its table.
 pub(super) fn open(
@@ -37,9 +32,9 @@ pub(super) fn open(
     let number =
         || position.map_or(Ok(0), |it| Ok::<u64, Failure>(std::str::from_utf8(it)?.parse()?));
     Ok(match table {
-        SourceTable::File(path) => Box::new(LineFile::new(path.into(), number()?, false)),
-        SourceTable::Follow(path) => Box::new(LineFile::new(path.into(), number()?, true)),
-        SourceTable::Directory(path) => Box::new(DirectorySource::new(path.into(), position)?),
+        SourceTable::File(path) => files::file_source(path, context, resume)?,
+        SourceTable::Follow(path) => files::follow_source(path, context, resume)?,
+        SourceTable::Directory(path) => files::directory_source(path, context, resume)?,
         SourceTable::EveryMs(every) => {
             let mut ticks = interval(Duration::from_millis(*every));
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -68,18 +63,5 @@ impl Source for Timer {
         self.number += 1;
         let number = self.number.to_string();
         Ok(Some(Record::new(number.clone()).position(number)))
-    }
-}
-
-impl Source for LineFile {
-    async fn next(&mut self) -> Result<Option<Record>, Failure> {
-        let line = LineFile::next(self).await?;
-        Ok(line.map(|line| Record::new(line).position(self.position().to_string())))
-    }
-}
-
-impl Source for DirectorySource {
-    async fn next(&mut self) -> Result<Option<Record>, Failure> {
-        DirectorySource::next(self).await.map(Some)
     }
 }

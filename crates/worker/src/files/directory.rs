@@ -1,0 +1,460 @@
+//! The `directory` source: the lines of all files in name order, then whatever is added to them.
+//!
+//! A batch takes lines from many files. Which files, and up to where, is committed before its first
+//! line is sent, so a replay has the same order whatever has arrived since. Only the last file of a
+//! batch continues without another commit.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ffi::{OsStr, OsString},
+    fs::{self, File},
+    io::{self, ErrorKind},
+    mem::take,
+    os::unix::ffi::OsStrExt as _,
+    path::PathBuf,
+    time::Instant,
+};
+
+use bytes::Bytes;
+
+use super::{
+    POLL_INTERVAL,
+    follow::replaced,
+    ledger::{Ledger, Listing, Segment, parse_position, position},
+    reader::{Cursor, Progress, Reader},
+    rotation::{rotation, uncompressed},
+    source::{Batch, Poller, decode_detail, encode_detail},
+    split::{Line, LineOptions},
+    stat::{SETTLE_TIME, Stat},
+};
+use crate::source::{Item, Resume};
+
+/// A batch ends when it has this many files, lines or bytes.
+const BATCH_FILES: usize = 256;
+const BATCH_LINES: usize = 16 << 10;
+const BATCH_BYTES: u64 = 4 << 20;
+/// How many files that are being written stay open while others are read.
+const PARKED_MAX: usize = 32;
+/// How many cursors of removed files are kept, to recognize them if they reappear compressed.
+const RETIRED_MAX: usize = 64;
+
+pub(super) struct Directory {
+    path: PathBuf,
+    options: LineOptions,
+    ledger: Ledger,
+    /// The stored position, until reading has resumed from it.
+    resume: Option<Segment>,
+    listing: Listing,
+
+    /// Listed files that may have unread lines, in reading order.
+    queue: VecDeque<OsString>,
+    /// Files that were read to their end, as they were then.
+    finished: Listing,
+    /// Corrupt or unsupported files, which are reported until they change.
+    blocked: BTreeMap<OsString, (Stat, String)>,
+    /// Since when files have been ending in the middle of a line.
+    partial: BTreeMap<OsString, Instant>,
+    /// Their readers, since reopening gzip means decompressing it again.
+    parked: BTreeMap<OsString, Reader>,
+    /// The previous length of files that grew after their cursor was dropped.
+    grown: BTreeMap<OsString, u64>,
+    retired: VecDeque<(OsString, Cursor)>,
+    current: Option<(OsString, Reader)>,
+    /// The file whose lines can be sent without another commit.
+    committed: Option<OsString>,
+    /// Lines that an earlier run may have sent are gone, so their ids must not be reused.
+    must_restart: bool,
+}
+
+impl Poller for Directory {
+    fn poll(&mut self, batch: &mut Batch) -> io::Result<()> {
+        if let Some(stored) = self.resume.clone() {
+            self.resume_from(&stored, batch)?;
+            (self.resume, batch.has_more) = (None, true);
+            return Ok(());
+        }
+        if self.current.is_none() && self.queue.is_empty() {
+            self.scan(batch)?;
+        }
+        if !self.queue.is_empty() {
+            self.ledger.compact(&self.listing, &self.finished);
+        }
+        let (mut parts, mut count, mut bytes) = (Vec::new(), 0, 0);
+        while parts.len() < BATCH_FILES && count < BATCH_LINES && bytes < BATCH_BYTES {
+            let Some((name, reader)) = self.current.take().or_else(|| self.open_next(batch)) else {
+                break;
+            };
+            let mut lines = Vec::new();
+            if reader.is_mid_line() {
+                // A replay would join an unterminated line with its remainder.
+                self.committed.take_if(|it| *it == name);
+            }
+            let continues = self.committed.as_ref() == Some(&name) && parts.is_empty();
+            let (read, must_wait) = self.read(&name, reader, &mut lines, batch);
+            (count, bytes) = (count + lines.len(), bytes + read);
+            batch.has_more = !must_wait && (self.current.is_some() || !self.queue.is_empty());
+            match parts.last_mut() {
+                _ if lines.is_empty() => {}
+                // These may be redelivered lines, which must precede any `Restart`.
+                _ if continues => {
+                    self.emit(vec![(name, lines)], true, batch);
+                    return Ok(());
+                }
+                Some((last, earlier)) if *last == name => Vec::append(earlier, &mut lines),
+                _ => parts.push((name, lines)),
+            }
+            if must_wait {
+                break;
+            }
+        }
+        self.emit(parts, false, batch);
+        Ok(())
+    }
+}
+
+/// Whether a new file may be a renamed, rotated or compressed version of a known one.
+fn may_derive_from(
+    (name, stat): (&OsStr, &Stat),
+    (original, cursor): (&OsString, &Cursor),
+) -> bool {
+    let has_suffix = name.as_bytes().starts_with(original.as_bytes());
+    if name == original || !(has_suffix || stat.modified == cursor.modified) {
+        return false;
+    }
+    let (name, original) = (name.to_string_lossy(), original.to_string_lossy());
+    let plain = uncompressed(&name);
+    // With logrotate's `delaycompress`, `log.1` becomes `log.2.gz`.
+    let is_renumbered = plain != name
+        && plain.trim_end_matches(char::is_numeric) == original.trim_end_matches(char::is_numeric);
+    stat.inode == cursor.inode || is_renumbered || rotation(&original, plain).is_some()
+}
+
+impl Directory {
+    pub(super) fn new(path: PathBuf, bytes_max: usize, resume: &Resume) -> io::Result<Self> {
+        let stored = resume.position.as_deref().filter(|it| !it.is_empty());
+        Ok(Self {
+            path,
+            options: LineOptions { bytes_max, skips_hole: false },
+            ledger: decode_detail(&resume.detail).unwrap_or_default(),
+            resume: stored.map(parse_position).transpose()?,
+            listing: Listing::new(),
+            parked: BTreeMap::new(),
+            grown: BTreeMap::new(),
+            queue: VecDeque::new(),
+            finished: Listing::new(),
+            blocked: BTreeMap::new(),
+            partial: BTreeMap::new(),
+            retired: VecDeque::new(),
+            current: None,
+            committed: None,
+            must_restart: false,
+        })
+    }
+
+    /// Sends the rest of the stored batch again.
+    fn resume_from(&mut self, stored: &Segment, batch: &mut Batch) -> io::Result<()> {
+        let (listing, segments) = (self.list(batch)?, self.ledger.segments.clone());
+        let first = (0..segments.len()).find(|it| self.ledger.position_name(*it) == stored.name);
+        let Some(first) = first else { return self.resume_unverified(stored, &listing, batch) };
+        let detail = encode_detail(&self.ledger);
+        for (index, Segment { name, start }) in segments.into_iter().enumerate().skip(first) {
+            let Some(end) = self.ledger.cursors.get(&name).copied() else { continue };
+            let cursor =
+                Cursor { offset: if index == first { stored.start } else { start }, ..end };
+            let (path, mut lines) = (self.path.join(&name), Vec::new());
+            let renamed = listing.iter().find(|it| it.1.inode == cursor.inode);
+            let copies = listing.iter().filter(|it| may_derive_from((it.0, it.1), (&name, &end)));
+            let candidates = renamed.into_iter().chain(listing.get_key_value(&name)).chain(copies);
+            // An error is reported when the file is opened again after the next scan.
+            let reader = candidates.filter(|_| !self.must_restart).find_map(|(name, stat)| {
+                lines.clear();
+                let file = stat.open(&self.path.join(name)).ok()?;
+                let mut reader = Reader::resume(&file, &cursor, self.options).ok()??;
+                reader.replay(end.offset, &mut lines).ok()?.then_some(reader)
+            });
+            if reader.is_some() {
+                self.push_lines(index, lines, &detail, batch);
+            } else if cursor.offset < end.offset || index + 1 == self.ledger.segments.len() {
+                if cursor.offset < end.fingerprint.length && !listing.contains_key(&name) {
+                    batch.warn(&path, format_args!("missing; read up to offset {}", cursor.offset));
+                }
+                self.ledger.cursors.insert(name.clone(), cursor);
+                self.must_restart = true;
+            }
+            self.current = reader.map(|reader| (name, reader));
+        }
+        self.committed = self.current.as_ref().map(|(name, _)| name.clone());
+        Ok(())
+    }
+
+    /// Resumes from a position without a ledger: all earlier names count as read.
+    fn resume_unverified(
+        &mut self,
+        stored: &Segment,
+        listing: &Listing,
+        batch: &mut Batch,
+    ) -> io::Result<()> {
+        let (name, path) = (&stored.name, self.path.join(&stored.name));
+        self.ledger = Ledger { segments: vec![stored.clone()], ..Ledger::default() };
+        self.ledger.watermark.directory = Stat::at(&self.path)?.inode;
+        for (name, stat) in listing.iter().take_while(|it| it.0 < name) {
+            self.ledger.watermark.include(name, stat);
+        }
+        if let Some(stat) = listing.get(name) {
+            match Reader::resume_unverified(&stat.open(&path)?, stored.start, self.options)? {
+                Some(reader) => {
+                    self.ledger.cursors.insert(name.clone(), reader.cursor());
+                    self.current = Some((name.clone(), reader));
+                    self.committed = Some(name.clone());
+                }
+                None => batch.warn(&path, replaced(stored.start)),
+            }
+        }
+        let (position, detail) = (position(stored.start, name), encode_detail(&self.ledger));
+        batch.items.push(match self.current {
+            Some(_) => Item::Commit { position, detail },
+            None => Item::Restart { position, detail },
+        });
+        Ok(())
+    }
+
+    /// The non-empty regular files that are not hidden. A symbolic link to one of them is left out.
+    fn list(&self, batch: &mut Batch) -> io::Result<Listing> {
+        let (mut files, mut links) = (Listing::new(), Listing::new());
+        for entry in fs::read_dir(&self.path)? {
+            let entry = entry?;
+            let (name, path) = (entry.file_name(), entry.path());
+            if name.as_bytes().starts_with(b".") {
+                continue;
+            }
+            let is_link = entry.file_type().is_ok_and(|it| it.is_symlink());
+            match Stat::at(&path) {
+                Ok(stat) if !stat.is_file || stat.length == 0 => {}
+                Ok(stat) => drop(if is_link { &mut links } else { &mut files }.insert(name, stat)),
+                Err(error) if error.kind() == ErrorKind::NotFound && !is_link => {}
+                Err(error) => batch.warn(&path, error),
+            }
+        }
+        let mut inodes: BTreeSet<u64> = files.values().map(|it| it.inode).collect();
+        files.extend(links.into_iter().filter(|(_, stat)| inodes.insert(stat.inode)));
+        Ok(files)
+    }
+
+    /// Queues the files that are new or have changed.
+    fn scan(&mut self, batch: &mut Batch) -> io::Result<()> {
+        let (directory, listing) = (Stat::at(&self.path)?.inode, self.list(batch)?);
+        if self.ledger.watermark.directory != directory {
+            self.listing.clear();
+            if self.ledger.move_to(directory, &listing) {
+                let name = self.ledger.watermark.name.display();
+                batch.warn(
+                    &self.path,
+                    format_args!("replaced; assuming that files up to {name} were read"),
+                );
+            }
+        }
+        self.track_names(&listing);
+        self.parked.retain(|name, reader| {
+            listing.get(name).is_some_and(|it| it.inode == reader.stat().inode)
+        });
+        self.finished.retain(|name, stat| listing.get(name) == Some(stat));
+        self.blocked.retain(|name, (stat, _)| listing.get(name) == Some(stat));
+        self.partial.retain(|name, _| listing.contains_key(name));
+        let mut queue = Vec::new();
+        for (name, stat) in listing.iter().filter(|it| !self.finished.contains_key(it.0)) {
+            if let Some((_, why)) = self.blocked.get(name) {
+                batch.warn(&self.path.join(name), why);
+            } else if !self.ledger.is_covered(name, stat) {
+                if let Some(old) = self.listing.get(name)
+                    && self.ledger.is_covered(name, old)
+                    && old.inode == stat.inode
+                    && old.length < stat.length
+                {
+                    self.grown.insert(name.clone(), old.length);
+                }
+                // Late files go oldest first, so that the watermark can advance behind them.
+                let is_late = *name <= self.ledger.watermark.name;
+                queue.push((if is_late { stat.written } else { u64::MAX }, name.clone()));
+            } else if stat.changed > self.ledger.watermark.changed
+                && self.listing.get(name) != Some(stat)
+            {
+                let why = "skipped: too old to tell whether it was read; touch it to read it";
+                batch.warn(&self.path.join(name), why);
+            }
+        }
+        queue.sort();
+        self.queue = queue.into_iter().map(|(_, name)| name).collect();
+
+        self.listing = listing;
+        Ok(())
+    }
+
+    /// Moves the cursors of renamed files, and retires those of removed files. A file that this run
+    /// has never seen keeps its cursor, because it may exist on another worker.
+    fn track_names(&mut self, listing: &Listing) {
+        let names: BTreeMap<u64, &OsString> = listing.iter().map(|it| (it.1.inode, it.0)).collect();
+        let mut renamed = Vec::new();
+        for (name, cursor) in take(&mut self.ledger.cursors) {
+            let inode = listing.get(&name).map(|it| it.inode);
+            if let Some(new) = names.get(&cursor.inode).filter(|_| inode != Some(cursor.inode)) {
+                renamed.push(((*new).clone(), cursor));
+            } else if inode.is_none()
+                && self.listing.contains_key(&name)
+                && !self.path.join(&name).exists()
+            {
+                self.retire(name, cursor);
+            } else {
+                self.ledger.cursors.insert(name, cursor);
+            }
+        }
+        for (name, cursor) in renamed {
+            if let Some(displaced) = self.ledger.cursors.insert(name.clone(), cursor) {
+                self.retire(name, displaced);
+            }
+        }
+    }
+
+    fn retire(&mut self, name: OsString, cursor: Cursor) {
+        self.retired.push_front((name, cursor));
+        self.retired.truncate(RETIRED_MAX);
+    }
+
+    fn open_next(&mut self, batch: &mut Batch) -> Option<(OsString, Reader)> {
+        loop {
+            let name = self.queue.pop_front()?;
+            if let Some(parked) = self.parked.remove_entry(&name) {
+                return Some(parked);
+            }
+            let path = self.path.join(&name);
+            let file = self.listing.get(&name)?.open(&path);
+            match file.and_then(|file| self.open(&name, &file, batch)) {
+                Ok(Some(reader)) => return Some((name, reader)),
+                Err(error) if error.kind() != ErrorKind::Interrupted => batch.warn(&path, error),
+                _ => {}
+            }
+        }
+    }
+
+    /// None: it is too early to tell which file this is.
+    fn open(&mut self, name: &OsStr, file: &File, batch: &mut Batch) -> io::Result<Option<Reader>> {
+        let own = self.ledger.cursors.get(name).copied();
+        if let Some(cursor) = &own {
+            let reader = Reader::resume(file, cursor, self.options)?;
+            if reader.is_some() || cursor.may_match_later(file)? {
+                return Ok(reader);
+            }
+        }
+        self.committed.take_if(|it| it == name);
+        let stat = Stat::of(file)?;
+        let retired = self.retired.iter().map(|(name, cursor)| (name, cursor));
+        let known = self.ledger.cursors.iter().chain(retired);
+        for (original, cursor) in known.filter(|it| may_derive_from((name, &stat), *it)) {
+            let path = self.path.join(original);
+            let remains =
+                Stat::at(&path).and_then(|it| cursor.matches(&it.open(&path)?)).unwrap_or(false);
+            // A copy is a file of its own, unless the original is removed or truncated right away.
+            match Reader::resume(file, cursor, self.options)? {
+                Some(reader) if !remains => return Ok(Some(reader)),
+                Some(_) if stat.change_age() < SETTLE_TIME => return Ok(None),
+                None if cursor.may_match_later(file)? => return Ok(None),
+                _ => {}
+            }
+        }
+        if let Some(length) = self.grown.remove(name)
+            && let Some(reader) = Reader::resume_unverified(file, length, self.options)?
+        {
+            batch.warn(
+                &self.path.join(name),
+                format_args!("an old file grew; resuming at offset {length}"),
+            );
+            return Ok(Some(reader));
+        }
+        let reader = Reader::new(file, self.options)?;
+        if let Some(cursor) = own {
+            batch.warn(&self.path.join(name), replaced(cursor.offset));
+            self.retire(name.to_owned(), cursor);
+        }
+        Ok(Some(reader))
+    }
+
+    /// Reads one chunk. Returns its size, and whether later files must wait for this one.
+    fn read(
+        &mut self,
+        name: &OsString,
+        mut reader: Reader,
+        lines: &mut Vec<Line>,
+        batch: &mut Batch,
+    ) -> (u64, bool) {
+        let before = reader.bytes_read();
+        let progress = reader.read_settled(lines);
+        let (read, mut must_wait) = (reader.bytes_read() - before, false);
+        self.ledger.cursors.insert(name.clone(), reader.cursor());
+        match progress {
+            Ok(Progress::More) => self.current = Some((name.clone(), reader)),
+            Ok(Progress::End) => {
+                self.finished.insert(name.clone(), reader.stat());
+                self.partial.remove(name);
+            }
+            Ok(Progress::Partial) => {
+                // Keep the order of names, but do not let one slow writer hold up all other files.
+                let since = self.partial.entry(name.clone()).or_insert_with(Instant::now);
+                must_wait = since.elapsed() < SETTLE_TIME + 5 * POLL_INTERVAL;
+                if must_wait {
+                    self.current = Some((name.clone(), reader));
+                } else {
+                    self.park(name, reader);
+                }
+            }
+            Ok(Progress::Overwritten) => self.must_restart = true,
+            Ok(Progress::Blocked(why)) => {
+                batch.warn(&self.path.join(name), &why);
+                if reader.awaits_writer() {
+                    self.park(name, reader);
+                } else {
+                    self.blocked.insert(name.clone(), (reader.stat(), why));
+                }
+            }
+            Err(error) => {
+                batch.warn(&self.path.join(name), error);
+                self.must_restart = true;
+            }
+        }
+        (read, must_wait)
+    }
+
+    fn park(&mut self, name: &OsStr, reader: Reader) {
+        if self.parked.len() < PARKED_MAX {
+            self.parked.insert(name.to_owned(), reader);
+        }
+    }
+
+    fn emit(&mut self, parts: Vec<(OsString, Vec<Line>)>, is_committed: bool, batch: &mut Batch) {
+        let Some((last, _)) = parts.last() else { return };
+        self.committed = Some(last.clone());
+        let segments = parts.iter().map(|it| Segment { name: it.0.clone(), start: it.1[0].start });
+        self.ledger.begin_batch(segments.collect());
+        let detail = encode_detail(&self.ledger);
+        if !is_committed {
+            let (first, detail) = (&self.ledger.segments[0], detail.clone());
+            let position = position(first.start, &self.ledger.position_name(0));
+            let is_late = first.name <= self.ledger.greatest;
+            batch.items.push(if take(&mut self.must_restart) || is_late {
+                Item::Restart { position, detail }
+            } else {
+                Item::Commit { position, detail }
+            });
+        }
+        for (index, (_, lines)) in parts.into_iter().enumerate() {
+            self.push_lines(index, lines, &detail, batch);
+        }
+    }
+
+    fn push_lines(&self, segment: usize, lines: Vec<Line>, detail: &Bytes, batch: &mut Batch) {
+        let path = self.path.join(&self.ledger.segments[segment].name);
+        let name = self.ledger.position_name(segment);
+        for line in lines {
+            let position = position(line.end, &name);
+            batch.push(&path, line, position, detail);
+        }
+    }
+}

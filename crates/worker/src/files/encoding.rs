@@ -1,0 +1,82 @@
+//! Detects the text encoding of a file and converts its lines to UTF-8. No IO.
+
+use std::io::{self, BufRead as _};
+
+/// How many bytes [`Encoding::detect`] inspects.
+pub(super) const MAGIC_BYTES: usize = 10;
+
+const BOM: &[u8] = "\u{feff}".as_bytes();
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Encoding {
+    /// UTF-8, or any other bytes: passed through.
+    Bytes,
+    Utf16Le,
+    Utf16Be,
+}
+
+impl Encoding {
+    /// Fails with `InvalidData` for formats whose lines would be garbage.
+    pub(super) fn detect(head: &[u8]) -> io::Result<Self> {
+        let format = match head {
+            [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "UTF-32",
+            [0xff, 0xfe, ..] => return Ok(Self::Utf16Le),
+            [0xfe, 0xff, ..] => return Ok(Self::Utf16Be),
+            [b'\t'..=b'~', 0, b'\t'..=b'~', 0, ..] | [0, b'\t'..=b'~', 0, b'\t'..=b'~', ..] => {
+                "UTF-16 without a byte order mark"
+            }
+            [0x1f, 0x8b, ..] => "nested gzip",
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => "zstd",
+            [0x04, 0x22, 0x4d, 0x18, ..] => "LZ4",
+            [0xfd, b'7', b'z', b'X', b'Z', ..] => "xz",
+            [b'P', b'K', 3, 4, ..] => "ZIP",
+            [b'B', b'Z', b'h', _, rest @ ..] if rest.starts_with(b"1AY&SY") => "bzip2",
+            _ => return Ok(Self::Bytes),
+        };
+        let why = format!("{format} is not supported; convert it to UTF-8 text, plain or gzipped");
+        Err(io::Error::new(io::ErrorKind::InvalidData, why))
+    }
+
+    /// A line feed, which is one code unit.
+    pub(super) fn newline(self) -> &'static [u8] {
+        match self {
+            Self::Bytes => b"\n",
+            Self::Utf16Le => b"\n\0",
+            Self::Utf16Be => b"\0\n",
+        }
+    }
+
+    /// The length up to and including the first line feed, or else of all whole code units.
+    pub(super) fn line_length(self, mut bytes: &[u8]) -> usize {
+        if self == Self::Bytes {
+            return bytes.skip_until(b'\n').expect("reading a slice cannot fail");
+        }
+        let newline = bytes.chunks_exact(2).position(|unit| unit == self.newline());
+        newline.map_or(bytes.len() / 2, |index| index + 1) * 2
+    }
+
+    /// A line without its terminator, and whether it was valid. Invalid UTF-16 becomes U+FFFD.
+    pub(super) fn decode(self, raw: Vec<u8>, is_first: bool) -> (Vec<u8>, bool) {
+        let (mut line, is_valid) = match self {
+            Self::Bytes => (raw, true),
+            Self::Utf16Le => utf16(&raw, u16::from_le_bytes),
+            Self::Utf16Be => utf16(&raw, u16::from_be_bytes),
+        };
+        line.pop_if(|last| *last == b'\n');
+        line.pop_if(|last| *last == b'\r');
+        if is_first {
+            let marks = line.chunks(BOM.len()).take_while(|it| *it == BOM).count();
+            line.drain(..marks * BOM.len());
+        }
+        (line, is_valid)
+    }
+}
+
+fn utf16(raw: &[u8], unit: fn([u8; 2]) -> u16) -> (Vec<u8>, bool) {
+    let (pairs, rest) = raw.as_chunks::<2>();
+    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+    match String::from_utf16(&units) {
+        Ok(text) => (text.into_bytes(), rest.is_empty()),
+        Err(_) => (String::from_utf16_lossy(&units).into_bytes(), false),
+    }
+}
