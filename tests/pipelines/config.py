@@ -23,7 +23,7 @@ def components(python: str, source: Table | None, sinks: Mapping[str, Table]) ->
         "line": {"command": program(python, "lines", "forward")},
         "line-state": {"command": program(python, "lines", "state"), "state": True},
         "lookup": {"command": program(python, "lines", "lookup")},
-        "command-batch": {"command": program(python, "batch"), "batch": {"messages": 12, "wait_ms": 30}},
+        "command-batch": {"command": program(python, "batch"), "batch": {"messages": 12, "wait_ms": 30, "keys": "line"}},
         **({"cli-source": {"source": source}} if source else {}),
         **{name: {"sink": sink} for name, sink in sinks.items()},
     }

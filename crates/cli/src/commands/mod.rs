@@ -19,6 +19,7 @@ mod follow;
 mod health;
 mod history;
 mod kv;
+mod left_behind;
 mod lock;
 mod member;
 mod messages;

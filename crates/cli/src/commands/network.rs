@@ -14,7 +14,7 @@ use quorate_json::values::{PartitionRow, ProcessRow, network_value};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Context, follow, messages, plan, reshape, scale, top, unlimited};
+use super::{Context, follow, left_behind, messages, plan, reshape, scale, top, unlimited};
 use crate::{
     args::{Follow, NetworkCommand, NetworkFile, PartitionCommand},
     compat,
@@ -122,6 +122,8 @@ pub(super) fn read_workers(file: &Path) -> Result<Vec<SupposedWorker>> {
 async fn apply(context: &Context, args: NetworkFile) -> Result<()> {
     let (name, definition) = read(args)?;
     let client = context.client()?;
+    // Only for warnings: there may be none yet, and the apply reports any other error.
+    let before = client.get_definition(&name).or_in_steps().await;
     let applied = client.apply_definition(&name, definition.clone()).or_in_steps().await;
     let applied = applied.map_err(|NotApplied { error, options_stay, .. }| {
         if let Some(why) = options_stay {
@@ -138,6 +140,9 @@ async fn apply(context: &Context, args: NetworkFile) -> Result<()> {
             std::io::stderr(),
             "warning: the cluster is below feature level 8, so the options were written separately"
         );
+    }
+    if let Ok(before) = before {
+        left_behind::warn(&client, &name, &before.value, &definition).await;
     }
     unlimited::warn_of_cluster(context, &definition.spec).await;
     let options_changed = applied.value.options_changed;

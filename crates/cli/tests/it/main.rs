@@ -15,6 +15,7 @@ mod kv;
 mod limits;
 mod lock;
 mod member;
+mod messages;
 mod network;
 mod offline;
 mod plan;

@@ -59,10 +59,10 @@ command = ["sh", "-c", "until [ -e open ]; do sleep 0.1; done; cat"]
 "#;
 
 /// A cluster with the network `n`: a chain of processes that are named as their components.
-struct Chain(Cluster);
+pub(crate) struct Chain(pub(crate) Cluster);
 
 impl Chain {
-    fn start(chain: &[&str], more_components: &str) -> Self {
+    pub(crate) fn start(chain: &[&str], more_components: &str) -> Self {
         let this = Self(Cluster::start());
         let mut network = "[policy]\npartitions = 1\n".to_owned();
         for name in chain {
@@ -77,7 +77,7 @@ impl Chain {
         this
     }
 
-    fn worker(&self) -> Running {
+    pub(crate) fn worker(&self) -> Running {
         let mut worker = command();
         worker.current_dir(self.0.dir()).args(["--endpoints", &self.0.endpoints]);
         worker.args([
@@ -96,7 +96,7 @@ impl Chain {
         worker
     }
 
-    fn write(&self, file: &str, text: &str) {
+    pub(crate) fn write(&self, file: &str, text: &str) {
         fs::write(self.0.dir().join(file), text).unwrap();
     }
 

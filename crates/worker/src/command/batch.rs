@@ -1,8 +1,10 @@
 //! An unchanged program: gets a batch of messages as lines, and what it writes are the lines that it sends.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
+use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
+use serde::Deserialize;
 use tokio::io::AsyncWriteExt as _;
 
 use super::{
@@ -18,18 +20,58 @@ use crate::{
     process::{AnyProcess, Failure, Output, ProcessContext},
 };
 
+/// Which keys the output lines get. The program itself never sees keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum BatchKeys {
+    /// None.
+    Drop,
+    /// That of the input line with the same number.
+    Line,
+    /// The program runs once for each key of a batch.
+    Group,
+}
+
 /// See the module.
 pub(super) struct BatchCommand {
     spec: Arc<CommandSpec>,
     context: ProcessContext,
+    keys: BatchKeys,
 }
 
 impl BatchCommand {
-    pub(super) fn new(spec: Arc<CommandSpec>, context: ProcessContext) -> Self {
-        Self { spec, context }
+    pub(super) fn new(spec: Arc<CommandSpec>, context: ProcessContext, keys: BatchKeys) -> Self {
+        Self { spec, context, keys }
     }
 
     async fn run(&mut self, messages: &[&Message], output: &mut Output) -> Result<(), Failure> {
+        let mut groups: BTreeMap<Bytes, Vec<&Message>> = BTreeMap::new();
+        for message in messages {
+            let key =
+                if self.keys == BatchKeys::Group { message.key.clone() } else { Bytes::new() };
+            groups.entry(key).or_default().push(message);
+        }
+        let mut total = (0, 0);
+        for (key, group) in groups {
+            let lines = self.run_once(&group, &mut total).await?;
+            if self.keys == BatchKeys::Line && group.len() > 1 && lines.len() != group.len() {
+                // Bisection ends at a single message, whose key all its lines get.
+                return Err(Failure::refuse("the number of output lines differs"));
+            }
+            for (line, message) in lines.into_iter().zip(group.iter().cycle()) {
+                let key = if self.keys == BatchKeys::Line { &message.key } else { &key };
+                output.send(PORT, line).key(key.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// `total` counts the lines and bytes of the whole batch.
+    async fn run_once(
+        &self,
+        messages: &[&Message],
+        total: &mut (usize, usize),
+    ) -> Result<Vec<Bytes>, Failure> {
         let component = &self.spec.component;
         if messages.iter().any(|message| message.data.contains(&b'\n')) {
             return Err(Failure::refuse(format!(
@@ -52,7 +94,7 @@ impl BatchCommand {
             std::future::pending().await
         };
         tokio::select! {
-            result = self.collect(&mut running, output) => result,
+            result = self.collect(&mut running, total) => result,
             never = write => never,
         }
     }
@@ -61,15 +103,15 @@ impl BatchCommand {
     async fn collect(
         &self,
         running: &mut GuardedCommand,
-        output: &mut Output,
-    ) -> Result<(), Failure> {
+        (lines, bytes): &mut (usize, usize),
+    ) -> Result<Vec<Bytes>, Failure> {
         let (component, bytes_max) = (&self.spec.component, output_bytes_max(&self.context));
-        let (mut lines, mut bytes) = (0, 0);
-        while lines <= OUTPUTS_MAX && bytes <= bytes_max {
+        let mut output = Vec::new();
+        while *lines <= OUTPUTS_MAX && *bytes <= bytes_max {
             match running.next().await? {
                 Event::Line(Line::Complete(line) | Line::Unterminated(line)) => {
-                    (lines, bytes) = (lines + 1, bytes + line.len());
-                    output.send(PORT, line);
+                    (*lines, *bytes) = (*lines + 1, *bytes + line.len());
+                    output.push(line.into());
                 }
                 Event::Line(Line::TooLong(_)) => {
                     let max = self.context.message_bytes_max;
@@ -77,7 +119,7 @@ impl BatchCommand {
                         "{component} wrote a line longer than message_bytes_max ({max} bytes)"
                     )));
                 }
-                Event::Exit(How::Exit(code)) if self.spec.ok.contains(&code) => return Ok(()),
+                Event::Exit(How::Exit(code)) if self.spec.ok.contains(&code) => return Ok(output),
                 Event::Exit(how @ How::Exit(_)) => {
                     return Err(Failure::refuse(describe_exit(component, how)));
                 }

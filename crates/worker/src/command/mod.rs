@@ -18,7 +18,7 @@ use quorate_http::{RequestOptions, Secret};
 use serde::Deserialize;
 
 use self::{
-    batch::BatchCommand,
+    batch::{BatchCommand, BatchKeys},
     lines::LineCommand,
     ready::{HttpSink, Respond},
 };
@@ -72,6 +72,7 @@ struct Table {
 struct BatchTable {
     messages: Option<usize>,
     wait_ms: Option<u64>,
+    keys: Option<BatchKeys>,
 }
 
 /// Where a ready source has its messages from.
@@ -204,13 +205,19 @@ impl Components {
             None => ProcessMaker::with_context(state, None, move |context| {
                 Box::new(LineCommand::new(spec.clone(), context.clone(), state))
             }),
-            Some(BatchTable { messages, wait_ms }) => {
+            Some(BatchTable { messages, wait_ms, keys }) => {
                 let messages_max = messages.unwrap_or(BATCH_MESSAGES);
                 let wait = Duration::from_millis(wait_ms.unwrap_or(BATCH_WAIT_MS));
                 let options = BatchOptions { messages_max, wait };
-                ProcessMaker::with_context(false, Some(options), move |context| {
-                    Box::new(BatchCommand::new(spec.clone(), context.clone()))
-                })
+                let mut maker = ProcessMaker::with_context(false, Some(options), move |context| {
+                    Box::new(BatchCommand::new(
+                        spec.clone(),
+                        context.clone(),
+                        keys.unwrap_or(BatchKeys::Drop),
+                    ))
+                });
+                maker.drops_keys = keys.is_none();
+                maker
             }
         };
         Ok(self.with_maker(component, maker.of_commands()))

@@ -16,10 +16,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate_client::{
-    FlowOptions,
-    flow_options::{EdgeShare, options_key},
-};
+use quorate_client::definition::{EdgeShare, NetworkOptions, options_key};
 use quorate_core::{
     Allocation, AllocationState, Connection, ConnectionId, ConnectionStatus, Epoch, Filter, Holder,
     Key, Kind, Name, Network, Partition, PartitionId, PartitionState, ProcessEdge, Record,
@@ -115,7 +112,7 @@ struct FeedKeys {
 struct NetworkView {
     network: Option<Arc<Network>>,
     /// None: not known yet. No process begins before.
-    options: Option<FlowOptions>,
+    options: Option<NetworkOptions>,
     partitions: BTreeMap<u32, Arc<Partition>>,
     connections: BTreeMap<(u32, u32), Arc<Connection>>,
     statuses: BTreeMap<(u32, u32), Arc<ConnectionStatus>>,
@@ -354,8 +351,8 @@ impl NetworkView {
     /// What only workers must know. What cannot be read changes nothing.
     fn set_options(&mut self, current: Option<&Record>) {
         let options = match current {
-            Some(Record::Entry(entry)) => FlowOptions::decode(&entry.value),
-            _ => Ok(FlowOptions::default()),
+            Some(Record::Entry(entry)) => NetworkOptions::decode(&entry.value),
+            _ => Ok(NetworkOptions::default()),
         };
         match options {
             Ok(options) => self.options = Some(options),
@@ -449,10 +446,7 @@ impl NetworkView {
             wiring.outlets.push(OutletWiring {
                 to: edge.to.clone(),
                 port: options.port.as_ref().map_or(PORT, Name::as_str).into(),
-                share: match options.share {
-                    EdgeShare::Copy => Share::Copy,
-                    EdgeShare::Key => Share::Key,
-                },
+                share: if options.share == EdgeShare::Key { Share::Key } else { Share::Copy },
                 window: name.filter(|_| !is_cyclic).map(|name| {
                     let limits = self.limits(name.from, name.to);
                     (name, limits)

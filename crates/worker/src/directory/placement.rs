@@ -4,11 +4,11 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use quorate_client::flow_options::EdgeShare;
+use quorate_client::definition::{DeadLetterOverflow, EdgeShare};
 use quorate_core::{Name, ProcessEdge};
 use serde_json::Value;
 
-use super::{Directory, NetworkView, PORT};
+use super::{Directory, Feed, NetworkView, PORT};
 use crate::{
     components::{Component, Components},
     flow::{ProcessName, RoutingRules, Share, Wiring},
@@ -59,7 +59,34 @@ impl Directory {
         let at = spec.processes.binary_search_by(|it| it.id.cmp(&name.process)).ok()?;
         let own = options.processes.get(&name.process).cloned().unwrap_or_default();
         let component = spec.processes[at].component.clone();
-        Some(Setup { component, config: own.config, attempts: own.attempts, timeout: None })
+        Some(Setup {
+            component,
+            config: own.config.to_value(),
+            attempts: own.attempts,
+            timeout: own.timeout(),
+        })
+    }
+
+    /// The sources and stateful processes of the definition that a feed follows.
+    pub(crate) fn with_state(&self, feed: &Feed, components: &Components) -> Vec<ProcessName> {
+        let Feed::Definition(network) = feed else { return Vec::new() };
+        let record = self.networks.get(network).and_then(|view| view.network.as_ref());
+        let processes =
+            record.iter().flat_map(|it| &it.spec.processes).filter(|it| {
+                match components.get(&it.component) {
+                    Some(Component::Process(maker)) => maker.keeps_state,
+                    other => other.is_some(),
+                }
+            });
+        processes
+            .map(|it| ProcessName { network: network.clone(), process: it.id.clone() })
+            .collect()
+    }
+
+    /// Whether its network exists and lacks it.
+    pub(crate) fn is_removed(&self, name: &ProcessName) -> bool {
+        self.networks.get(&name.network).is_some_and(|view| view.network.is_some())
+            && self.setup(name).is_none()
     }
 
     pub(crate) fn placements(&self, network: &Name, components: &Components) -> Placements {
@@ -102,7 +129,10 @@ impl Directory {
             uses_keys: all.before_key_users.contains(process),
         };
         let role = view.shared_role(process).unwrap_or_else(|| process.to_string()).into();
-        let blocks_on_overflow = false;
+        let blocks_on_overflow = view
+            .options
+            .as_ref()
+            .is_some_and(|it| it.dead_letter_overflow == DeadLetterOverflow::Block);
         let mut targets =
             wiring.outlets.iter().filter(|it| it.share == Share::Key).map(|it| &it.to);
         let reroutes = targets.all(|to| {

@@ -74,6 +74,12 @@ impl DeadLetterQueue {
 
     /// Stores letters in order. If the queue is full, waits or counts them, as the network's policy says.
     pub(crate) async fn keep(&self, letters: &[Letter]) {
+        self.announce(letters);
+        self.keep_unless(&mut letters.iter().collect(), || None::<()>).await;
+    }
+
+    /// Logs failures and reports them as a problem.
+    pub(crate) fn announce(&self, letters: &[Letter]) {
         let Some(last) = letters.last() else { return };
         let (network, process) = (&self.store.name.network, &self.store.name.process);
         for Letter { message, why, .. } in letters {
@@ -84,17 +90,28 @@ impl DeadLetterQueue {
             last.why
         );
         self.store.problems.note(ProblemKind::DeadLetters, text);
-        let mut rest: Vec<&Letter> = letters.iter().collect();
+    }
+
+    /// Stores letters and removes them from `rest`. A wait for room ends early when `interrupt` yields something: a
+    /// blocked instance must still handle retried letters, since only they make room.
+    pub(crate) async fn keep_unless<T>(
+        &self,
+        rest: &mut Vec<&Letter>,
+        interrupt: impl Fn() -> Option<T>,
+    ) -> Option<T> {
+        let network = &self.store.name.network;
         let (mut retrying, mut backoff) =
             (Retrying::default(), Backoff::up_to(Duration::from_secs(1)));
         loop {
             let mut state = self.state.lock().await;
-            rest = self.keep_what_fits(&mut state, rest).await;
+            *rest = self.keep_what_fits(&mut state, std::mem::take(rest)).await;
             if rest.is_empty() {
-                return;
-            }
-            if !self.placement.borrow().blocks_on_overflow {
-                return self.count_overflow(rest.len() as u64).await;
+                return None;
+            } else if !self.placement.borrow().blocks_on_overflow {
+                self.count_overflow(std::mem::take(rest).len() as u64).await;
+                return None;
+            } else if let Some(interruption) = interrupt() {
+                return Some(interruption);
             }
             drop(state);
             let cause = format!(

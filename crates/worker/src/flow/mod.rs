@@ -202,14 +202,22 @@ impl Flow {
         while work.len() < count
             && let Some(waiting) = it.queue.pop(instance)
         {
-            let Waiting { inlet, generation, number, message } = waiting;
-            if let Some(inlet) = self.inlets.get_mut(inlet) {
-                inlet.begin();
-            }
-            let ticket = it.begin(Arrival::Inlet { inlet, generation, number }, message.id);
-            work.push(Work { ticket, message });
+            work.push(begin_one(it, &mut self.inlets, waiting));
         }
         work
+    }
+
+    /// Gives an instance the retried dead letters that wait for it, ahead of all other messages. None: there are none.
+    pub(crate) fn begin_retries(
+        &mut self,
+        process: ProcessId,
+        instance: usize,
+    ) -> Option<Vec<Work>> {
+        let it = process_mut(&mut self.processes, process)?;
+        let retries = it.queue.take_retries(instance).into_iter();
+        let work: Vec<_> =
+            retries.map(|waiting| begin_one(it, &mut self.inlets, waiting)).collect();
+        (!work.is_empty()).then_some(work)
     }
 
     /// Has an instance woken when it may have work.
@@ -496,6 +504,15 @@ impl Flow {
             }
         }
     }
+}
+
+fn begin_one(process: &mut Process, inlets: &mut Slab<Inlet>, waiting: Waiting) -> Work {
+    let Waiting { inlet, generation, number, message } = waiting;
+    if let Some(inlet) = inlets.get_mut(inlet) {
+        inlet.begin();
+    }
+    let ticket = process.begin(Arrival::Inlet { inlet, generation, number }, message.id);
+    Work { ticket, message }
 }
 
 /// A process, unless it has been stopped since.

@@ -317,6 +317,16 @@ impl Queue {
         taken
     }
 
+    /// Takes out the retried dead letters that an instance may handle.
+    pub(super) fn take_retries(&mut self, instance: usize) -> Vec<Waiting> {
+        let (count, shares_keyless) = (self.keyed.len(), !self.pins_keyless);
+        let is_own =
+            |key: &Bytes| key.is_empty() && shares_keyless || instance_of(key, count) == instance;
+        self.take_all(|it| it.message.origin.is_retry() && is_own(&it.message.key))
+            .into_values()
+            .collect()
+    }
+
     /// Whom to wake when an instance can work again.
     pub(super) fn park(&mut self, instance: usize, waker: &Waker) {
         // One that is new comes before the others have made room for it.

@@ -204,7 +204,10 @@ impl Incarnation {
                 let id = partition.id().clone();
                 Feed::of_network(&id.network).into_iter().for_each(|feed| self.watch(feed));
                 let before = self.owned.insert(id.clone(), Owned { partition, move_task: None });
-                if before.is_some_and(|before| before.move_task.is_some()) {
+                if let Some(task) = before.and_then(|before| before.move_task) {
+                    // It must not close inlets after they were reopened.
+                    task.abort();
+                    let _ = task.await;
                     self.stay(&id).await;
                 }
                 self.sync(&id.network, tell).await;
@@ -233,8 +236,15 @@ impl Incarnation {
         event: WatchEvent,
         tell: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
+        let with_state = self.directory.with_state(feed, &self.components);
         if !self.directory.take_in(feed, event) {
             return;
+        }
+        // `network apply` warns of this too, but programs apply networks without it.
+        for ProcessName { network, process } in
+            with_state.iter().filter(|it| self.directory.is_removed(it))
+        {
+            tracing::warn!(%network, %process, "removed from its network: its state or offset stays behind, and under a new id it starts from zero");
         }
         match feed {
             Feed::Network(network) | Feed::Definition(network) | Feed::Grants { network, .. } => {
@@ -423,12 +433,20 @@ impl Incarnation {
             }
         }
         let (flow, max) = (self.surroundings.flow.clone(), self.limits.move_max);
-        flow.with(|flow| flow.prepare_move(&processes));
+        let sources_end = async move {
+            for mut source in sources {
+                // An error: it has ended.
+                while source.changed().await.is_ok() {}
+            }
+        };
         async move {
             let finished = async {
-                for mut source in sources {
-                    // An error: it has ended.
-                    while source.changed().await.is_ok() {}
+                // The inlets stay open at first: a source's messages may come back here from other partitions.
+                let mut sources_end = std::pin::pin!(sources_end);
+                let have_ended = timeout(max / 2, &mut sources_end).await.is_ok();
+                flow.with(|flow| flow.prepare_move(&processes));
+                if !have_ended {
+                    sources_end.await;
                 }
                 finish(&flow, &processes).await;
             };

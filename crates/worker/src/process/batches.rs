@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
@@ -51,7 +52,7 @@ impl BatchInstance {
                 Some(batch) => Ok(Some(batch)),
                 None => self.handle(&work, records, max).await,
             };
-            let InstanceOptions { flow, process, context, failed, .. } = &self.options;
+            let InstanceOptions { flow, process, context, .. } = &self.options;
             match result {
                 Ok(Some(batch)) => {
                     let sent = batch.outgoing(context.name.process.as_str(), &work[0].message);
@@ -65,13 +66,30 @@ impl BatchInstance {
                     // A crash is expected now, so halves are not retried.
                     attempts_max = 1;
                 }
-                Err(Failure { why, .. }) => {
-                    let Work { ticket, message } = work.remove(0);
-                    failed.keep(&[Letter { message, why: why.clone(), is_excerpt: false }]).await;
-                    flow.with(|flow| flow.handled(*process, ticket, Err(why)));
-                }
+                Err(failure) => self.fail(work.remove(0), failure).await,
             }
         }
+    }
+
+    fn fail(
+        &mut self,
+        Work { ticket, message }: Work,
+        Failure { why, .. }: Failure,
+    ) -> BoxFuture<'_, ()> {
+        let InstanceOptions { flow, process, number, failed, .. } = self.options.clone();
+        Box::pin(async move {
+            let letters = [Letter { message, why: why.clone(), is_excerpt: false }];
+            failed.announce(&letters);
+            let (mut rest, retries) =
+                (letters.iter().collect(), || flow.with(|it| it.begin_retries(process, number)));
+            let max = self.options.maker.batch.map_or(1, |batch| batch.messages_max);
+            while let Some(work) = failed.keep_unless(&mut rest, retries).await {
+                for batch in work.chunks(max) {
+                    self.handle_all(batch.to_vec()).await;
+                }
+            }
+            flow.with(|flow| flow.handled(process, ticket, Err(why)));
+        })
     }
 
     /// Handles a new batch. None: another instance has recorded a copy of one of its messages meanwhile.

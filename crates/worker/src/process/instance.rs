@@ -1,7 +1,7 @@
 //! One instance of a process: takes messages, has them handled, and reports what came of them.
 //!
 //! Messages are taken and reported several at a time, as many as take about a millisecond, so that fast processes do not pay for
-//! each one and slow ones hold up nobody. Saved state and dead letters are committed before anything is reported.
+//! each one and slow ones hold up nobody. Saved state and dead letters are committed before their messages are reported.
 
 use std::{
     sync::{
@@ -29,7 +29,7 @@ use super::{
 use crate::{
     directory::Placement,
     failed::{DeadLetterQueue, Letter},
-    flow::{Outgoing, ProcessId, Work},
+    flow::{Outgoing, ProcessId, Ticket, Work},
     message::{Cause, Message},
     shared_flow::SharedFlow,
     store::ProcessStore,
@@ -153,7 +153,7 @@ impl Instance {
             }
         };
         self.handled.push((work, result));
-        if is_suspect || self.save_bytes >= COMMIT_BYTES {
+        if is_suspect || self.handled.len() >= BATCH_MAX || self.save_bytes >= COMMIT_BYTES {
             self.flush().await;
         }
     }
@@ -200,31 +200,50 @@ impl Instance {
                     }
                 }
             }
-            report(&self.options, &mut handled).await;
+            let failures = report_done(&self.options, &mut handled);
             self.handled = handled;
+            if !failures.is_empty() {
+                self.fail(failures).await;
+            }
         };
         flush.boxed()
     }
+
+    async fn fail(&mut self, failures: Vec<(Ticket, Letter)>) {
+        let InstanceOptions { flow, process, number, failed, .. } = self.options.clone();
+        let (tickets, letters): (Vec<_>, Vec<_>) = failures.into_iter().unzip();
+        failed.announce(&letters);
+        let (mut rest, retries) =
+            (letters.iter().collect(), || flow.with(|it| it.begin_retries(process, number)));
+        while let Some(work) = failed.keep_unless(&mut rest, retries).await {
+            for one in work {
+                self.handle(one).await;
+            }
+            self.flush().await;
+        }
+        for (ticket, letter) in tickets.into_iter().zip(letters) {
+            flow.with(|flow| flow.handled(process, ticket, Err(letter.why)));
+        }
+    }
 }
 
-async fn report(options: &InstanceOptions, handled: &mut Vec<Handled>) {
-    let letter = |(work, result): &Handled| {
-        let why = result.as_ref().err()?.clone();
-        Some(Letter { message: work.message.clone(), why, is_excerpt: false })
-    };
-    let letters: Vec<Letter> = handled.iter().filter_map(letter).collect();
-    options.failed.keep(&letters).await;
+/// Reports the messages that succeeded, and returns the others.
+fn report_done(options: &InstanceOptions, handled: &mut Vec<Handled>) -> Vec<(Ticket, Letter)> {
+    let mut failures = Vec::new();
     options.flow.with(|flow| {
-        for (Work { ticket, .. }, result) in handled.drain(..) {
-            let result = result.map(|(sent, answer)| {
-                if let Some(answer) = answer {
-                    flow.answer(options.process, ticket, answer);
+        for (Work { ticket, message }, result) in handled.drain(..) {
+            match result {
+                Ok((sent, answer)) => {
+                    if let Some(answer) = answer {
+                        flow.answer(options.process, ticket, answer);
+                    }
+                    flow.handled(options.process, ticket, Ok(sent));
                 }
-                sent
-            });
-            flow.handled(options.process, ticket, result);
+                Err(why) => failures.push((ticket, Letter { message, why, is_excerpt: false })),
+            }
         }
     });
+    failures
 }
 
 /// The time of day, milliseconds since 1970.

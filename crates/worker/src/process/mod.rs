@@ -277,7 +277,7 @@ impl ProcessMaker {
 
     /// The same for commands.
     pub(crate) fn of_commands(self) -> Self {
-        Self { is_command: true, sees_ids: false, drops_keys: self.batch.is_some(), ..self }
+        Self { is_command: true, sees_ids: false, ..self }
     }
 
     pub(crate) fn make(&self, context: &ProcessContext) -> Box<dyn AnyProcess> {

@@ -2,9 +2,14 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that fails says so by panicking")]
 
+mod alerts;
+mod batch_model;
 mod changes;
+mod dead_letters;
+mod identity;
 mod options;
 mod requests;
+mod rig;
 mod state;
 
 use std::{
@@ -21,7 +26,7 @@ use quorate_node::{
     Node,
     config::{Config, Listeners},
 };
-use quorate_worker::{Components, Worker, WorkerError, WorkerEvent, WorkerOptions};
+use quorate_worker::{Components, Worker, WorkerError, WorkerEvent, WorkerLimits, WorkerOptions};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -42,6 +47,9 @@ struct Cluster {
     _folder: tempfile::TempDir,
     node: Node,
     client: Client,
+    /// For the workers that start from now on.
+    ttl: Duration,
+    limits: WorkerLimits,
     workers: BTreeMap<&'static str, Running>,
     events: Arc<Mutex<Vec<(&'static str, WorkerEvent)>>>,
 }
@@ -61,12 +69,21 @@ impl Cluster {
         let config = ClientConfig::new([members[0].client.clone()]);
         let client = Client::new(config.with_timeout(Duration::from_secs(30))).unwrap();
         let (workers, events) = (BTreeMap::new(), Arc::default());
-        Self { _folder: folder, node, client, workers, events }
+        Self {
+            _folder: folder,
+            node,
+            client,
+            ttl: TTL,
+            limits: WorkerLimits::default(),
+            workers,
+            events,
+        }
     }
 
     fn worker(&mut self, worker: &'static str, components: Components) {
         let mut options = WorkerOptions::new(LOOPBACK);
-        options.session = SessionOptions::new(TTL);
+        options.session = SessionOptions::new(self.ttl);
+        options.limits = self.limits;
         options.metrics = Some(LOOPBACK);
         let (end, ended) = oneshot::channel();
         let (client, events) = (self.client.clone(), self.events.clone());

@@ -8,7 +8,10 @@ use std::{
 use anyhow::Result;
 use futures::future::try_join_all;
 use quorate_core::Name;
-use quorate_worker::{Caller, CallerError, CallerOptions, internal::DeadLetter};
+use quorate_worker::{
+    Caller, CallerError, CallerOptions,
+    internal::{DeadLetter, reported_problems},
+};
 use serde::Serialize;
 
 use super::waiting::explain_stalls;
@@ -37,7 +40,13 @@ pub(super) async fn retry(
 ) -> Result<()> {
     let (client, explain) = (context.client()?, |error| context.explain(&error));
     let survives = DeadLetter::survives_retry(&client).await.map_err(explain)?;
-    let (excerpts, letters): (Vec<_>, Vec<_>) = letters.into_iter().partition(|it| it.is_excerpt);
+    let (excerpts, mut letters): (Vec<_>, Vec<_>) =
+        letters.into_iter().partition(|it| it.is_excerpt);
+    // A process that a full queue blocks comes first: letters from upstream could not pass it.
+    let problems = reported_problems(&client, network).await.map_err(explain)?;
+    letters.sort_by_key(|letter| {
+        !problems.iter().any(|it| it.is_blocking && it.process == letter.process)
+    });
     let mut row = RetriedRow { skipped: excerpts.len() as u64, ..RetriedRow::default() };
     let (mut callers, mut missing) = (BTreeMap::new(), None);
     // One process at a time: a key's letters may have failed at different ones.

@@ -1,0 +1,124 @@
+//! A bad message fails alone, and what fails is kept, or counted and reported.
+
+use std::sync::atomic::Ordering;
+
+use quorate_client::entries;
+
+use crate::rig::{Rig, until};
+
+/// What `network failed --retry` does.
+async fn retry(rig: &Rig) {
+    let caller = rig.caller("sink").await;
+    for letter in rig.letters().await {
+        let result = letter.resend(&caller).await.finished().await;
+        assert_eq!(result.is_err(), rig.controls.refuses.load(Ordering::SeqCst));
+        letter.delete(&rig.cluster.client).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_queue_counts_its_overflow_and_survives_a_retry_in_order() {
+    let rig = Rig::start().await;
+    rig.controls.refuses.store(true, Ordering::SeqCst);
+    rig.feed(0..50);
+    rig.apply("", &["log", "sink"]).await;
+    rig.reaches("position/", 50).await;
+    rig.alerts("dead_letters_growing/net/sink", "not today").await;
+    rig.alerts("dead_letter_overflow/net/sink", "dead_letter_overflow = \"block\"").await;
+    retry(&rig).await;
+    let kept: Vec<_> = rig.letters().await.into_iter().map(|it| it.message.data).collect();
+    assert_eq!(kept, (0..20).map(|it| it.to_string()).collect::<Vec<_>>());
+    assert_eq!(rig.sum("overflow/").await, 30);
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blocking_queue_loses_nothing_and_can_be_retried_while_it_blocks() {
+    let rig = Rig::start().await;
+    rig.controls.refuses.store(true, Ordering::SeqCst);
+    rig.feed(0..50);
+    rig.apply("dead_letter_overflow = 'block'", &["log", "sink"]).await;
+    rig.alerts("process_stuck/net/sink", "dead-letter queue is full").await;
+    assert!(rig.sum("position/").await <= 20);
+    retry(&rig).await;
+    assert_eq!(rig.letters().await.len(), 20);
+    rig.controls.refuses.store(false, Ordering::SeqCst);
+    until("everything is delivered", async || {
+        retry(&rig).await;
+        rig.distinct_ids() == 50
+    })
+    .await;
+    assert_eq!(rig.sum("overflow/").await, 0);
+    until("the alert clears", async || rig.alert("process_stuck/net/sink").await.is_none()).await;
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_message_is_kept_whole() {
+    let rig = Rig::start().await;
+    rig.set("value_bytes_max", "100000").await;
+    rig.controls.refuses.store(true, Ordering::SeqCst);
+    rig.apply("", &["sink"]).await;
+    let data: Vec<u8> = (0..=250).cycle().take((1 << 20) - 1).collect();
+    let caller = rig.caller("sink").await;
+    caller.send("k", data.clone()).await.unwrap().finished().await.unwrap_err();
+    rig.controls.refuses.store(false, Ordering::SeqCst);
+    retry(&rig).await;
+    let delivered = rig.controls.delivered.lock().remove(0);
+    assert!(delivered.key == "k" && delivered.data == data);
+    assert_eq!(rig.cluster.client.count(entries("networks/net/failed")).await.unwrap().value, 0);
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_messages_fail_alone() {
+    let rig = Rig::start().await;
+    rig.set("key_bytes_max", "200").await;
+    for line in ["hang".into(), "panic".into(), "x".repeat(17 << 20)] {
+        rig.controls.input.lock().push_back(line);
+        rig.feed(0..5);
+    }
+    rig.apply("", &["log", "hang timeout_ms = 50", "batch", "count"]).await;
+    rig.reaches("position/", 18).await;
+    let (caller, mut sent) = (rig.caller("count").await, Vec::new());
+    for length in [1, 1, 1, 300, 1, 5_000, 1] {
+        sent.push((length, caller.send("k".repeat(length), "").await.unwrap()));
+    }
+    for (length, sending) in sent {
+        assert_eq!(sending.finished().await.is_ok(), length == 1);
+    }
+    let source = rig.caller("log").await;
+    source.send("", "").await.unwrap().finished().await.unwrap_err();
+    assert_eq!(rig.sum("state/").await, 20);
+    let letters = rig.letters().await;
+    for (why, count) in [
+        ("timeout_ms", 1),
+        ("panicked", 1),
+        ("message_bytes_max", 1),
+        ("key_bytes_max", 2),
+        ("is a source", 1),
+    ] {
+        assert_eq!(
+            letters.iter().filter(|it| it.message.why.contains(why)).count(),
+            count,
+            "{why}"
+        );
+    }
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_on_a_removed_connection_are_kept() {
+    let rig = Rig::start().await;
+    rig.set_down(true);
+    rig.feed(0..5);
+    rig.apply("", &["log", "count", "sink"]).await;
+    rig.reaches("state/", 5).await;
+    // This refusal shows that earlier outputs have left.
+    let caller = rig.caller("count").await;
+    caller.send("k".repeat(5_000), "").await.unwrap().finished().await.unwrap_err();
+    rig.apply("", &["log", "count"]).await;
+    rig.reaches("position/", 5).await;
+    assert_eq!(rig.letters().await.iter().filter(|it| it.process == "sink").count(), 5);
+    rig.cluster.end().await;
+}
