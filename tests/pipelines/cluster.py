@@ -63,7 +63,6 @@ class Cluster:
         self.programs, self.directory, self.cleanup = programs, directory, cleanup
         self.workers: list[Worker] = []
         # Additional options of `quorate worker run`.
-        self.worker_options: list[str] = []
         client, peer = self.reserve_address(), self.reserve_address()
         inherited = {name: it for name, it in os.environ.items() if not re.search("^QUORATE_|^RUST_LOG$|_PROXY$", name.upper())}
         self.environment = inherited | {
@@ -95,7 +94,7 @@ class Cluster:
         name, ttl = f"{runtime}{len(self.workers)}", str(SESSION_TTL_S)
         options = f"--name {name} --ttl {ttl}s --listen 127.0.0.1:0 --components components.toml"
         command = {
-            "cli": [self.programs.binary, "worker", "run", *options.split(), *self.worker_options],
+            "cli": [self.programs.binary, "worker", "run", *options.split()],
             "rust": [self.programs.rust_worker, name, ttl],
             "python": [self.programs.python, "-m", "programs.worker", name, ttl],
         }[runtime]

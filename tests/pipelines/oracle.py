@@ -114,11 +114,11 @@ def _bounds(scenario: Scenario, observed: Observed, message: Message) -> Iterato
         least[name] = max(0, sum(least[it] for it in node.inputs) - failed.count(name))
         most[name] = sum(most[it] for it in node.inputs)
         if node.targets and name in rerouted and observed.has_restarts:
-            # State and ids belong to a process, so a redelivery to another target is new there.
-            most[name] *= max(1, len({it for it, number in observed.traces.get(name, []) if number == message.number}))
-        if observed.has_restarts or name in rerouted:
-            # A retry is a new message, and the original may have been redelivered as well.
-            most[name] += retried.count(name)
+            # State and batch records belong to a process, so a redelivery to another target is new there.
+            targets = max(1, len({it for it, number in observed.traces.get(name, []) if number == message.number}))
+            yield node, least[name], most[name] * targets
+            most[name] *= targets if node.component.endswith("-batch") else 1
+            continue
         yield node, least[name], most[name]
 
 
@@ -192,18 +192,9 @@ def _is_same(sent: bytes, received: bytes) -> bool:
 
 
 def _receives_keys(scenario: Scenario, node: Node) -> bool:
-    """A batch command is only required to preserve keys if a downstream process keeps state or is routed by key."""
     if SOURCE in node.inputs:
         return scenario.source.has_keys
-    return all(
-        it.assigns_keys or (_receives_keys(scenario, it) and (it.component != "command-batch" or _needs_keys(scenario, it)))
-        for it in scenario.nodes
-        if it.name in node.inputs
-    )
-
-
-def _needs_keys(scenario: Scenario, node: Node) -> bool:
-    return any(it.has_state or it.targets or _needs_keys(scenario, it) for it in scenario.nodes if node.name in it.inputs)
+    return all(it.assigns_keys or _receives_keys(scenario, it) for it in scenario.nodes if it.name in node.inputs)
 
 
 def _keys(scenario: Scenario, observed: Observed, node: Node) -> Iterator[Violation]:

@@ -5,6 +5,7 @@ A wait fails only after `PATIENCE_S` without any progress. Progress is finite, s
 
 import shutil
 import signal
+import subprocess
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -53,7 +54,8 @@ class Pipeline:
     def start(self) -> None:
         scenario = self.scenario
         sinks = {name: it.table for name, it in self.sinks.items()}
-        components = config.components(self.cluster.programs.python, self.source.table, sinks)
+        version = subprocess.check_output([self.cluster.programs.binary, "--version"], text=True)
+        components = config.components(self.cluster.programs.python, self.source.table, sinks, version)
         (self.directory / "components.toml").write_text(config.toml(components))
         if not scenario.source.is_live:
             self.source.feed(scenario.messages)

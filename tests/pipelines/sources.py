@@ -55,8 +55,6 @@ class Http(Driver):
     def __init__(self, cluster: Cluster) -> None:
         self._address = cluster.reserve_address()
         super().__init__(cluster, {"http": self._address})
-        # Posts that have not drained within `move_max` are lost, so allow for a loaded machine.
-        cluster.worker_options += ["--limits", "move_max=30s"]
         self._closed = threading.Event()
         cluster.cleanup.callback(self._closed.set)
 

@@ -74,11 +74,10 @@ def test_a_diamond_delivers_two_copies() -> None:
     assert rules(seen(POST_A, POST_A, counted=(0,)), diamond) == {"lost", "undercount"}
 
 
-def test_a_batch_command_keeps_keys_for_downstream_state() -> None:
+def test_a_batch_command_keeps_keys() -> None:
     batch, count = Node("batch", "command-batch", (SOURCE,)), replace(COUNT, inputs=("batch",))
     keyless = seen(POST_A, replace(POST_B, key=""))
     assert rules(keyless, replace(CHAIN, nodes=(batch, count, SINK))) == {"key"}
-    assert not rules(keyless, replace(CHAIN, nodes=(batch, replace(count, component="rust"), SINK)))
 
 
 def test_two_targets_count_a_message_only_after_a_change_and_a_restart() -> None:

@@ -212,12 +212,7 @@ impl Worker {
         let acceptor = acceptor(client.security(), options.secures_links)?;
         let address = options.address.clone().unwrap_or_else(|| bound.to_string());
         let address = if acceptor.is_plain() { address } else { format!("{SECURED}{address}") };
-        let (capacity, mut labels) = (options.capacity.clone(), options.labels.clone());
-        if labels.len() < quorate_core::label::LABELS_MAX {
-            labels.insert(PROTOCOL_LABEL.0.to_owned(), PROTOCOL_LABEL.1.to_owned());
-        }
-        let known = components.names().map(component_label);
-        labels.extend(known.map(|label| (label, COMPONENT_VALUE.to_owned())));
+        let (capacity, labels) = (options.capacity.clone(), labels(&options, &components));
         let profile = WorkerProfile { address: address.clone(), capacity, labels };
         let mut ownership = client.own_partitions(&name, profile, options.session.clone());
         let mut end = std::pin::pin!(end);
@@ -266,6 +261,17 @@ impl Worker {
         ownership.leave().await?;
         Ok(())
     }
+}
+
+/// Its own labels, and those that say what it can do.
+fn labels(options: &WorkerOptions, components: &Components) -> BTreeMap<String, String> {
+    let mut labels = options.labels.clone();
+    if labels.len() < quorate_core::label::LABELS_MAX {
+        labels.insert(PROTOCOL_LABEL.0.to_owned(), PROTOCOL_LABEL.1.to_owned());
+    }
+    let known = components.names().map(component_label);
+    labels.extend(known.map(|label| (label, COMPONENT_VALUE.to_owned())));
+    labels
 }
 
 /// What limits its commands, if anything is to.
