@@ -54,11 +54,14 @@ impl Origin {
     }
 }
 
-/// Whether the cluster has no worker of release 0.1.
+/// Whether the cluster has no worker of release 0.1. False if this account may not list them.
 pub(crate) async fn all_workers_are_current(client: &Client) -> Result<bool, Error> {
     let is_current = |labels: &BTreeMap<String, String>| {
         labels.contains_key(PROTOCOL_LABEL.0) || !names_components(labels)
     };
-    let workers = client.list_workers().await?.value;
+    let workers = match client.list_workers().await {
+        Err(error) if crate::store::is_denied(&error) => return Ok(false),
+        listed => listed?.value,
+    };
     Ok(workers.iter().all(|found| is_current(&found.worker.value.labels)))
 }

@@ -116,7 +116,7 @@ struct CommandSpec {
 
 /// Maximum size of one reply, or of the output of one batch.
 fn output_bytes_max(context: &ProcessContext) -> usize {
-    context.message_bytes_max.saturating_mul(8).max(64 << 20)
+    context.message_bytes_max.saturating_mul(3).max(48 << 20)
 }
 
 /// Gives the place and the cause, without quoting the line: it may hold credentials.

@@ -33,7 +33,11 @@ const LOCK_WAIT_MS: u32 = 1000;
 /// `sink = { file = PATH }`
 pub(crate) fn file_sink(path: &str) -> ProcessMaker {
     let path = PathBuf::from(path);
-    ProcessMaker::of_batches(BATCH, move |_| FileSink(Arc::new(Mutex::new(Appender::new(&path)))))
+    let mut maker = ProcessMaker::of_batches(BATCH, move |_| {
+        FileSink(Arc::new(Mutex::new(Appender::new(&path))))
+    });
+    maker.sees_ids = false;
+    maker
 }
 
 struct FileSink(Arc<Mutex<Appender>>);
