@@ -35,12 +35,11 @@ mod store;
 pub mod internal {
     pub use crate::{
         failed::{DeadLetter, Overflow},
+        files::read_lines,
         problems::{ReportedProblem, reported_problems},
     };
 }
 
-#[doc(hidden)]
-pub use self::files::read_lines;
 pub use self::{
     caller::{Caller, CallerError, CallerOptions, RequestError, Sending},
     command::ComponentsError,

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use quorate_worker::{CallerOptions, read_lines};
+use quorate_worker::{CallerOptions, internal::read_lines};
 use tokio::{fs::File, sync::mpsc};
 
 use crate::failure::Failure;
