@@ -25,7 +25,7 @@ use tokio::task::JoinSet;
 
 use super::{
     Binaries, Release, Shutdown,
-    worker::{WorkerProcess, command_in, eventually},
+    worker::{TTL, WorkerProcess, command_in, eventually},
 };
 use crate::{
     cluster::Cluster,
@@ -222,7 +222,7 @@ impl<'a> Job<'a> {
     fn spawn(&mut self, name: &'static str, release: Release) -> Result<()> {
         let mut command = self.command(release)?;
         command.env("RELEASE", release.to_string());
-        self.workers.insert(name, (release, WorkerProcess::start(command, name)?));
+        self.workers.insert(name, (release, WorkerProcess::start(command, name, TTL)?));
         Ok(())
     }
 

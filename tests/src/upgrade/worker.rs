@@ -16,6 +16,8 @@ use serde_json::Value;
 
 use crate::cluster::POLL;
 
+/// A session TTL that outlasts elections on a loaded machine.
+pub const TTL: &str = "20s";
 /// Timeout of [`eventually`]. Generous, because it only elapses when a test fails.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of log lines in an error message.
@@ -34,11 +36,11 @@ impl WorkerProcess {
     ///
     /// # Errors
     /// When it cannot be started, or does not register in time.
-    pub fn start(mut quorate: Command, name: &str) -> Result<Self> {
+    pub fn start(mut quorate: Command, name: &str, ttl: &str) -> Result<Self> {
         let folder = quorate.get_current_dir().context("a worker needs a directory")?;
         let log = folder.join(format!("{name}.log"));
         let file = File::create(&log)?;
-        quorate.args(["--output", "json", "worker", "run", "--name", name, "--ttl", "5s"]);
+        quorate.args(["--output", "json", "worker", "run", "--name", name, "--ttl", ttl]);
         quorate.args(["--components", "components.toml", "--labels", &format!("host={name}")]);
         quorate.args(["--listen", "127.0.0.1:0", "--metrics", "127.0.0.1:0"]);
         quorate.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);

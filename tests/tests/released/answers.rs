@@ -62,6 +62,13 @@ pub(crate) fn replay(member: &Member, list: &str, compare: Compare) -> Result<Ve
         if line == "settings list" {
             // Later releases add settings.
             today.retain(|now| shown.iter().any(|was| was["name"] == now["name"]));
+        } else if line == "status" && compare == Compare::Values {
+            // These change when the feature level is raised, a second after the start.
+            for status in &mut today {
+                for field in ["level", "state_hash"] {
+                    status[field] = member.first_status()[field].clone();
+                }
+            }
         }
         if let Some(found) = difference(&Value::Array(shown), &Value::Array(today), compare) {
             broken.push(Broken::new(item, found));

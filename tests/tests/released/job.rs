@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_tests::upgrade::worker::eventually;
+use quorate_tests::upgrade::worker::{WorkerProcess, eventually};
 
 use crate::{
     Release,
@@ -137,7 +137,8 @@ pub(crate) async fn record(release: Release) -> Result<()> {
     member.start()?;
     member.wait_newest_level()?;
     member.succeed("network apply job.toml")?;
-    let worker = member.worker("w1")?;
+    // A short TTL, because the tests wait for this session to expire.
+    let worker = WorkerProcess::start(member.command()?, "w1", "5s")?;
     let stalled = eventually(|| {
         let offsets = rows(&member, "kv list networks/job/position/", ["value"])?;
         let ready = offsets.iter().filter(|[it]| it.starts_with(&format!("{ACKNOWLEDGED} ")));

@@ -16,8 +16,9 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_tests::{
     cluster::{HEALTHY_WITHIN, POLL, binary},
     command::{Ran, finish},
-    upgrade::worker::{WorkerProcess, command_in, eventually},
+    upgrade::worker::{TTL, WorkerProcess, command_in, eventually},
 };
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{data_dir, http};
@@ -34,6 +35,7 @@ pub(crate) struct Member {
     client: SocketAddr,
     metrics: SocketAddr,
     process: Option<Child>,
+    first_status: Value,
 }
 
 impl Member {
@@ -59,7 +61,7 @@ impl Member {
         );
         let config = fs::read_to_string(data_dir().join(CONFIG))?;
         fs::write(folder.path().join(CONFIG), config + &listen)?;
-        Ok(Self { folder, client, metrics, process: None })
+        Ok(Self { folder, client, metrics, process: None, first_status: Value::Null })
     }
 
     pub(crate) fn folder(&self) -> &Path {
@@ -82,17 +84,22 @@ impl Member {
         command.args(["serve", "--config", CONFIG, "--data-dir", "data"]).stderr(log);
         self.process = Some(command.spawn()?);
         let until = Instant::now() + HEALTHY_WITHIN;
-        while !self.run("status")?.stdout.contains("\"role\":\"leader\"") {
+        // A linearizable read. Over HTTP, because starting commands can take until the level is raised.
+        while !self.run("GET /v1/store/range?selector=any").is_ok_and(|read| read.code == 200) {
             let ended = self.process.as_mut().and_then(|process| process.try_wait().ok()?);
             let log = || fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
             ensure!(ended.is_none(), "the coordinator refuses the data:\n{}", log());
             ensure!(Instant::now() < until, "no leader in {HEALTHY_WITHIN:?}:\n{}", log());
             std::thread::sleep(POLL);
         }
-        // A linearizable read; the status alone is also told before.
-        let read = self.run("kv list --timeout 60s")?;
-        ensure!(read.code == 0, "a leader cannot be read: {read:?}");
+        let status = self.run("GET /v1/cluster/status")?.stdout;
+        self.first_status = serde_json::from_str(status.lines().last().context("no status")?)?;
         Ok(())
+    }
+
+    /// Its status right after it had applied its log.
+    pub(crate) fn first_status(&self) -> &Value {
+        &self.first_status
     }
 
     /// Waits until the feature level is the highest that the coordinator knows.
@@ -106,7 +113,7 @@ impl Member {
 
     /// Starts a worker in the member's folder.
     pub(crate) fn worker(&self, name: &str) -> Result<WorkerProcess> {
-        WorkerProcess::start(self.command()?, name)
+        WorkerProcess::start(self.command()?, name, TTL)
     }
 
     /// Runs a command that must succeed, with a generous timeout.
@@ -149,7 +156,7 @@ impl Member {
         Ok(Ran { code: 0, stdout, stderr: String::new() })
     }
 
-    fn command(&self) -> Result<Command> {
+    pub(crate) fn command(&self) -> Result<Command> {
         command_in(self.folder(), &binary()?, &self.client.to_string())
     }
 }

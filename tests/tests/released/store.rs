@@ -101,7 +101,7 @@ fn a_released_backup_is_restored() -> Result<()> {
 }
 
 /// Compares answers of a member. It raises the level a second after it started, which changes the hash of its
-/// state: when something differs by then, a new member is asked.
+/// state: when that happened before its first status, a new member is asked.
 fn at_released_level(
     release: Release,
     mut compare: impl FnMut(&mut Member) -> Result<Vec<Broken>>,
@@ -109,8 +109,7 @@ fn at_released_level(
     for _ in 0..10 {
         let mut member = Member::prepare()?;
         let broken = compare(&mut member)?;
-        let status = member.run("status")?.json()?;
-        if broken.is_empty() || status[0]["level"] == release.level {
+        if broken.is_empty() || member.first_status()["level"] == release.level {
             return Ok(broken);
         }
     }
