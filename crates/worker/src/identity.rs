@@ -18,6 +18,8 @@ use crate::message::{MessageId, Origin};
 /// The label of workers that understand stable ids, and its value.
 pub(crate) const PROTOCOL_LABEL: (&str, &str) = ("quorate:protocol", "2");
 
+type Labels = BTreeMap<String, String>;
+
 const SCHEME_MASK: u128 = 0xffff_ffff;
 const STABLE: u128 = 2;
 /// The high bits of the origin of a retried dead letter.
@@ -54,14 +56,17 @@ impl Origin {
     }
 }
 
-/// Whether the cluster has no worker of release 0.1. False if this account may not list them.
+/// Whether the cluster has no worker of release 0.1.
 pub(crate) async fn all_workers_are_current(client: &Client) -> Result<bool, Error> {
-    let is_current = |labels: &BTreeMap<String, String>| {
-        labels.contains_key(PROTOCOL_LABEL.0) || !names_components(labels)
-    };
-    let workers = match client.list_workers().await {
-        Err(error) if crate::store::is_denied(&error) => return Ok(false),
-        listed => listed?.value,
-    };
+    workers_are_current(client, names_components).await
+}
+
+/// The same for the workers whose labels `matter`.
+pub(crate) async fn workers_are_current(
+    client: &Client,
+    matter: impl Fn(&Labels) -> bool,
+) -> Result<bool, Error> {
+    let is_current = |labels: &Labels| labels.contains_key(PROTOCOL_LABEL.0) || !matter(labels);
+    let workers = client.list_workers().await?.value;
     Ok(workers.iter().all(|found| is_current(&found.worker.value.labels)))
 }

@@ -144,6 +144,8 @@ async fn splits_and_merges_under_ownership_leave_each_process_one_place() {
     until(one, gone).await;
     never_twice(&one.view().state, places, since);
 
+    let refused = service.merge(v1::MergePartitionsRequest::default()).await.unwrap_err();
+    assert_eq!(refused.code(), tonic::Code::InvalidArgument);
     let merge = v1::MergePartitionsRequest { partitions: vec![ids[0].clone()], context: None };
     let refused = service.merge(merge).await.unwrap_err();
     assert_error(&refused, Code::InvalidArgument, Reason::InvalidField);

@@ -1,4 +1,5 @@
-//! Warns when a changed network leaves saved state or source offsets behind: both belong to the id of a process.
+//! Warns when a changed network puts saved state or source offsets at risk: both belong to the id of a process, and message
+//! ids follow the path of a message.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,6 +17,16 @@ use quorate_core::Name;
 /// How many processes are looked up concurrently.
 const LOOKUPS_MAX: usize = 32;
 
+/// What a new definition does to a process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Removed,
+    /// It is a keyed target, and the set of targets has changed.
+    Rekeyed,
+    /// A connection on the way to it was removed.
+    Rerouted,
+}
+
 /// Warns on standard error. The network is applied already, so a failed lookup is only a warning too.
 pub(super) async fn warn(
     client: &Client,
@@ -23,18 +34,10 @@ pub(super) async fn warn(
     before: &NetworkDefinition,
     after: &NetworkDefinition,
 ) {
-    let staying: BTreeSet<&Name> = after.spec.processes.iter().map(|it| &it.id).collect();
-    let (old, new) = (keyed_targets(before), keyed_targets(after));
-    let changed = old.iter().chain(&new).filter(|(port, _)| old.get(port) != new.get(port));
-    let rekeyed: BTreeSet<&Name> = changed.flat_map(|(_, targets)| targets).copied().collect();
-    let affected = before
-        .spec
-        .processes
-        .iter()
-        .map(|it| &it.id)
-        .filter(|id| !staying.contains(id) || rekeyed.contains(id));
-    let lookups: Vec<_> =
-        affected.map(|id| warning(client, network, id, staying.contains(id))).collect();
+    let lookups: Vec<_> = changes(before, after)
+        .into_iter()
+        .map(|(id, change)| warning(client, network, id, change))
+        .collect();
     let mut warnings = stream::iter(lookups).buffered(LOOKUPS_MAX);
     while let Some(warning) = warnings.next().await {
         // Nobody may be reading.
@@ -52,28 +55,64 @@ async fn warning(
     client: &Client,
     network: &Name,
     process: &Name,
-    stays: bool,
+    change: Change,
 ) -> Result<Option<String>, quorate_client::Error> {
-    let (state, offset) = (
-        format!("networks/{network}/state/{process}/"),
-        format!("networks/{network}/position/{process}"),
-    );
-    let has_state = client.count(entries(state.clone())).await?.value > 0;
-    Ok(if has_state && stays {
-        Some(format!(
-            "keys move between the keyed targets, and the state of process {process} does not follow them: a moved key starts from zero"
-        ))
-    } else if has_state {
-        Some(format!(
-            "process {process} was removed, and its state stays under {state}: under a new id it starts from zero"
-        ))
-    } else if !stays && client.count(offset.clone()).await?.value > 0 {
-        Some(format!(
-            "source {process} was removed, and its offset stays in {offset}: under a new id it reads its input again from the start"
-        ))
-    } else {
-        None
-    })
+    let key = |area: &str| format!("networks/{network}/{area}/{process}");
+    let has = async |area| {
+        Ok::<_, quorate_client::Error>(client.count(entries(key(area) + "/")).await?.value > 0)
+    };
+    Ok(Some(match (change, has("state").await?) {
+        (Change::Rekeyed, true) => format!(
+            "the state of process {process} does not follow its keys to other targets: a moved key starts from zero, and its \
+             messages in flight may count at both"
+        ),
+        (Change::Rerouted, true) => format!(
+            "the path to process {process} has changed: its state may count messages twice that are in flight now"
+        ),
+        (Change::Removed, true) => format!(
+            "process {process} was removed, and its state stays under {}/: under a new id it starts from zero",
+            key("state")
+        ),
+        (Change::Removed, _) if has("spilled").await? => format!(
+            "source {process} was removed with undelivered messages: unless `quorate network failed {network}` lists them, \
+             they wait for a source with that id"
+        ),
+        (Change::Removed, _) if client.count(key("position")).await?.value > 0 => format!(
+            "source {process} was removed, and its offset stays in {}: under a new id it starts from the beginning",
+            key("position")
+        ),
+        _ => return Ok(None),
+    }))
+}
+
+fn changes<'a>(
+    before: &'a NetworkDefinition,
+    after: &'a NetworkDefinition,
+) -> BTreeMap<&'a Name, Change> {
+    let (old, new) = (keyed_targets(before), keyed_targets(after));
+    let keyed: BTreeSet<&Name> = old.values().flatten().copied().collect();
+    let mut receivers: BTreeMap<&Name, BTreeSet<&Name>> =
+        after.spec.processes.iter().map(|it| (&it.id, BTreeSet::new())).collect();
+    for edge in &after.spec.connections {
+        receivers.entry(&edge.from).or_default().insert(&edge.to);
+    }
+    // Keyed targets stand in for each other, so removing one changes no path.
+    let removed = before.spec.connections.iter().filter(|edge| match receivers.get(&edge.from) {
+        Some(receivers) => !receivers.contains(&edge.to),
+        None => !keyed.contains(&edge.from),
+    });
+    let (mut rest, mut changes): (Vec<&Name>, _) =
+        (removed.map(|edge| &edge.to).collect(), BTreeMap::new());
+    while let Some(process) = rest.pop() {
+        if changes.insert(process, Change::Rerouted).is_none() {
+            rest.extend(receivers.get(process).into_iter().flatten());
+        }
+    }
+    let rekeyed = old.iter().chain(&new).filter(|(port, _)| old.get(port) != new.get(port));
+    changes.extend(rekeyed.flat_map(|(_, targets)| targets).map(|id| (*id, Change::Rekeyed)));
+    let gone = before.spec.processes.iter().filter(|it| !receivers.contains_key(&it.id));
+    changes.extend(gone.map(|it| (&it.id, Change::Removed)));
+    changes
 }
 
 /// The targets that share a port by key, by sender and port.
@@ -88,4 +127,47 @@ fn keyed_targets(
         }
     }
     targets
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_client::network_file::{Format, parse_definition};
+
+    use super::*;
+
+    /// Edges are `a>b`, or `a=b` if they are keyed.
+    fn network(edges: &str) -> NetworkDefinition {
+        let ids: BTreeSet<char> = edges.chars().filter(char::is_ascii_lowercase).collect();
+        let processes =
+            ids.iter().map(|id| format!("[[processes]]\nid = '{id}'\ncomponent = 'c'\n"));
+        let connections = edges.split(' ').map(|edge| {
+            let share = if edge.contains('=') { "key" } else { "copy" };
+            format!(
+                "[[connections]]\nfrom = '{}'\nto = '{}'\nshare = '{share}'\n",
+                &edge[..1],
+                &edge[2..]
+            )
+        });
+        parse_definition(
+            &processes.chain(connections).collect::<String>(),
+            Format::Toml,
+            "n.toml".as_ref(),
+        )
+        .unwrap()
+    }
+
+    #[test]
+    fn only_affected_processes_are_named() {
+        for (before, after, expected) in [
+            ("a>b", "a>b a>c", ""),
+            ("a>b b>c", "a>x x>b b>c", "b:Rerouted c:Rerouted"),
+            ("a>b b>c", "a>x x>c", "b:Removed c:Rerouted"),
+            ("a=b a=c b>d c>d", "a=b b>d", "b:Rekeyed c:Removed"),
+        ] {
+            let (before, after) = (network(before), network(after));
+            let found: Vec<_> =
+                changes(&before, &after).iter().map(|(id, it)| format!("{id}:{it:?}")).collect();
+            assert_eq!(found.join(" "), expected);
+        }
+    }
 }

@@ -192,3 +192,25 @@ fn a_worker_that_is_started_again_at_once_waits_for_its_name() {
     // Registers, whatever is left of the other's time to live.
     register(&cluster, "w1");
 }
+
+#[test]
+fn a_worker_that_lost_its_session_waits_for_its_name() {
+    let cluster = Cluster::start();
+    let components = cluster.dir().join("components.toml");
+    std::fs::write(&components, "[test]\ncommand = ['cat']\n").unwrap();
+    let mut run = command();
+    run.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json", "worker", "run"]);
+    run.args(["--name", "w", "--listen", "127.0.0.1:0", "--ttl", "4s", "--components"]);
+    let worker = Running::start(run.arg(components));
+    worker.json_where(|line| line["event"] == "registered");
+    signal(worker.child.id(), Signal::STOP);
+    // Beyond the time for which it waits at its start.
+    std::thread::sleep(std::time::Duration::from_secs(8));
+    eventually("it is down", || {
+        (cluster.json(&["worker", "list"])[0]["state"] == "down").then_some(())
+    });
+    // Killed, so that its session holds the name for a while.
+    drop(register(&cluster, "w"));
+    signal(worker.child.id(), Signal::CONT);
+    worker.json_where(|line| line["event"] == "registered");
+}

@@ -112,7 +112,7 @@ fn of_network(right: Right, reshape: &Reshape) -> Need {
 fn network(reshape: &Reshape) -> Name {
     match reshape {
         Reshape::Split { id, .. } => id.network.clone(),
-        // What was committed has at least two.
+        // `merge` refuses an empty list.
         Reshape::Merge { ids } => ids[0].network.clone(),
     }
 }
@@ -124,6 +124,9 @@ pub(super) fn split(partition: &str, into: u32) -> Result<Reshape, ConvertError>
 
 /// Reads what is to be merged.
 pub(super) fn merge(partitions: &[String]) -> Result<Reshape, ConvertError> {
+    if partitions.is_empty() {
+        return Err(ConvertError::new("partitions", "at least two"));
+    }
     let ids = partitions.iter().enumerate();
     let ids = ids.map(|(at, text)| partition_id(text, &format!("partitions[{at}]")));
     Ok(Reshape::Merge { ids: ids.collect::<Result<_, _>>()? })

@@ -80,6 +80,11 @@ impl LineCommand {
             self.running = Some(running);
         }
         let (Outcome::Reply(result) | Outcome::Restart(result)) = outcome;
+        if result.as_ref().is_ok_and(|done| done.has_misnamed_output) {
+            self.warn(
+                r#"a reply has fields that are ignored; outputs belong in "out": [{"data": ...}]"#,
+            );
+        }
         result.map(|done| done.apply(message.id, output))
     }
 

@@ -43,6 +43,8 @@ pub(super) struct Done {
     out: Vec<Out>,
     answer: Option<Bytes>,
     save: Option<Bytes>,
+    /// Whether it seems to have outputs under a name that the protocol ignores.
+    pub(super) has_misnamed_output: bool,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -61,6 +63,8 @@ struct Fields<'a> {
     out: Option<&'a RawValue>,
     answer: Option<&'a RawValue>,
     save: Option<&'a RawValue>,
+    output: Option<&'a RawValue>,
+    outputs: Option<&'a RawValue>,
 }
 
 #[derive(Default, Deserialize)]
@@ -183,7 +187,19 @@ fn decode(verb: &str, object: &str, input: &[u8]) -> serde_json::Result<Result<D
         });
         out.push(Out { port, key, data: payload(data)?.unwrap_or_default(), is_json });
     }
-    Ok(Ok(Done { out, answer: payload(fields.answer)?, save: payload(fields.save)? }))
+    let has_misnamed_output = match fields.out {
+        Some(text) => {
+            out.iter().any(|it| it.data.is_empty() && it.key.is_empty() && it.port.is_none())
+                && !text.get().contains("\"data\"")
+        }
+        None => fields.output.or(fields.outputs).is_some(),
+    };
+    Ok(Ok(Done {
+        out,
+        has_misnamed_output,
+        answer: payload(fields.answer)?,
+        save: payload(fields.save)?,
+    }))
 }
 
 fn outputs(text: &str) -> serde_json::Result<Vec<OutFields<'_>>> {
@@ -213,6 +229,21 @@ fn explain(error: &serde_json::Error, object: &str) -> String {
 mod tests {
     use super::{Classified::*, *};
     use crate::process::FailureKind;
+
+    #[test]
+    fn misnamed_outputs_are_noticed() {
+        for (rest, expected) in [
+            (r#""output":[1]"#, true),
+            (r#""out":[{"user":1}]"#, true),
+            (r#""out":[{"data":""}]"#, false),
+        ] {
+            let found = classify(format!(r#"{{"done":1,{rest}}}"#).as_bytes(), 1, b"");
+            assert!(
+                matches!(found, Reply(Ok(done)) if done.has_misnamed_output == expected),
+                "{rest}"
+            );
+        }
+    }
 
     fn of(line: impl AsRef<[u8]>) -> Classified {
         classify(line.as_ref(), 7, b"")

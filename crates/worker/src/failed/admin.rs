@@ -3,9 +3,11 @@
 //! A retry sends a letter under its original id and deletes it only afterwards, and only if no worker has rewritten it
 //! meanwhile. An interrupted retry therefore loses nothing, and saved state does not count its repetition.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_client::{Client, Error, entries};
-use quorate_core::{Name, Revision};
+use quorate_core::{Name, Revision, component::component_label};
 
 use super::{
     FailedMessage, failed_prefix,
@@ -13,7 +15,7 @@ use super::{
 };
 use crate::{
     caller::{Caller, Sending},
-    identity::all_workers_are_current,
+    identity::workers_are_current,
     message::MessageId,
     store::read_prefix,
 };
@@ -88,8 +90,11 @@ impl DeadLetter {
     ///
     /// # Errors
     /// When the cluster is unreachable.
-    pub async fn survives_retry(client: &Client) -> Result<bool, Error> {
-        all_workers_are_current(client).await
+    pub async fn survives_retry(client: &Client, network: &Name) -> Result<bool, Error> {
+        let network = client.get_network(network).await?.value.network.value;
+        let used: BTreeSet<_> =
+            network.spec.processes.iter().map(|it| component_label(&it.component)).collect();
+        workers_are_current(client, |labels| labels.keys().any(|label| used.contains(label))).await
     }
 
     /// Deletes it, unless it has failed again since it was listed.

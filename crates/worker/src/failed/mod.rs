@@ -6,6 +6,7 @@
 mod admin;
 mod format;
 mod queue;
+mod redelivered;
 
 use bytes::Bytes;
 use quorate_core::Name;

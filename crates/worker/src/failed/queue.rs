@@ -13,11 +13,12 @@ use tokio::sync::{Mutex, watch};
 use super::{
     FailedMessage,
     format::{Body, StoredLetter},
+    redelivered::KnownIds,
 };
 use crate::{
     backoff::Backoff,
     directory::Placement,
-    message::{Cause, Message},
+    message::{Cause, Message, MessageId},
     problems::{ProblemKind, Retrying},
     process::now_ms,
     store::{PART_BYTES, ProcessStore},
@@ -28,7 +29,7 @@ const WRITE_BYTES_MAX: usize = 1 << 20;
 const WRITE_LETTERS_MAX: usize = 256;
 /// How many parts of large messages a queue holds: 256 MiB.
 const PARTS_MAX: u64 = (256 << 20) / PART_BYTES as u64;
-const WHAT: &str = "the dead-letter queue";
+pub(super) const WHAT: &str = "the dead-letter queue";
 
 /// A message that failed for good.
 #[derive(Debug, Clone)]
@@ -42,7 +43,8 @@ pub(crate) struct Letter {
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct DeadLetterQueue {
-    store: ProcessStore,
+    pub(super) store: ProcessStore,
+    pub(super) known: Mutex<KnownIds>,
     placement: watch::Receiver<Placement>,
     max: u64,
     state: Mutex<QueueState>,
@@ -62,7 +64,7 @@ impl DeadLetterQueue {
         placement: watch::Receiver<Placement>,
         max: u64,
     ) -> Self {
-        Self { store, placement, max, state: Mutex::default() }
+        Self { store, placement, max, known: Mutex::default(), state: Mutex::default() }
     }
 
     /// The queue of another process, written on behalf of this one.
@@ -99,6 +101,7 @@ impl DeadLetterQueue {
         rest: &mut Vec<&Letter>,
         interrupt: impl Fn() -> Option<T>,
     ) -> Option<T> {
+        self.known.lock().await.add(rest.iter().map(|letter| letter.message.id));
         let network = &self.store.name.network;
         let (mut retrying, mut backoff) =
             (Retrying::default(), Backoff::up_to(Duration::from_secs(1)));
@@ -135,7 +138,8 @@ impl DeadLetterQueue {
         }
         if state.room < letters.len() as u64 {
             // A redelivered message that fails again needs no second place.
-            is_stored = join_all(letters.iter().map(|letter| self.contains(letter))).await;
+            is_stored =
+                join_all(letters.iter().map(|letter| self.contains(letter.message.id))).await;
         }
         let (mut rest, mut group, mut bytes) = (Vec::new(), Vec::new(), 0);
         for (letter, is_stored) in letters.into_iter().zip(is_stored) {
@@ -181,7 +185,7 @@ impl DeadLetterQueue {
         for (letter, stored, _) in group {
             let fits = letter.message.origin.is_retry()
                 || self.count("failed-parts").await < PARTS_MAX
-                || self.contains(letter).await;
+                || self.contains(letter.message.id).await;
             if !fits {
                 rest.push(letter);
             } else if let Err(error) = self.write_in_parts(letter, stored).await {
@@ -227,9 +231,9 @@ impl DeadLetterQueue {
         self.store.read(WHAT, count).await.value
     }
 
-    async fn contains(&self, letter: &Letter) -> bool {
-        self.store.read(WHAT, || self.store.client.count(self.key("failed", letter))).await.value
-            > 0
+    pub(super) async fn contains(&self, id: MessageId) -> bool {
+        let count = || self.store.client.count(format!("{}/{id}", self.store.key("failed")));
+        self.store.read(WHAT, count).await.value > 0
     }
 }
 

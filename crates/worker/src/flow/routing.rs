@@ -193,5 +193,5 @@ impl Flow {
 }
 
 fn removed(to: &Name) -> Cause {
-    format!("the connection to {to} was removed").into()
+    format!("the connection to {to} was removed; the message may have been handled already").into()
 }

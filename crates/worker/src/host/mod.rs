@@ -216,18 +216,19 @@ impl Worker {
         let profile = WorkerProfile { address: address.clone(), capacity, labels };
         let mut ownership = client.own_partitions(&name, profile, options.session.clone());
         let mut end = std::pin::pin!(end);
-        // The name of a worker that died is free when its session has ended.
-        let give_up = tokio::time::Instant::now() + options.session.ttl * 2;
+        // A name is free when its last session has ended, which may be this worker's own.
+        let mut refused_since = None;
         loop {
             let event = tokio::select! {
                 event = ownership.next() => event,
                 () = &mut end => break,
             };
+            let since = refused_since.take().unwrap_or_else(tokio::time::Instant::now);
             let session = match event {
                 Ok(OwnershipEvent::Registered(session)) => session,
                 Ok(_) => continue,
                 Err(error) if error.reason() == Some(Reason::AlreadyExists) => {
-                    if tokio::time::Instant::now() >= give_up {
+                    if refused_since.insert(since).elapsed() >= options.session.ttl * 2 {
                         return Err(error.into());
                     }
                     sleep(RETRY_AFTER).await;

@@ -34,6 +34,10 @@ impl BatchInstance {
             {
                 work.extend(more);
             }
+            let work = self.options.without_dead_letters(work).await;
+            if work.is_empty() {
+                continue;
+            }
             let began = Instant::now();
             self.handle_all(work).await;
             self.options.count_busy(began);

@@ -80,6 +80,19 @@ impl InstanceOptions {
         }
     }
 
+    /// Fails the messages that are dead letters already, and returns the others.
+    pub(super) async fn without_dead_letters(&self, mut work: Vec<Work>) -> Vec<Work> {
+        let dead = self.failed.redelivered(&work).await;
+        if !dead.is_empty() {
+            let why = Cause::from("it has failed before, and is in the dead-letter queue");
+            work.retain(|it| !dead.contains(&it.ticket));
+            self.flow.with(|flow| {
+                dead.iter().for_each(|it| flow.handled(self.process, *it, Err(why.clone())))
+            });
+        }
+        work
+    }
+
     pub(super) fn count_busy(&self, since: Instant) {
         let micros = u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.busy_us.fetch_add(micros, Ordering::Relaxed);
@@ -118,6 +131,7 @@ impl Instance {
             let count = time.as_nanos() / self.message_time.as_nanos().max(1);
             let count = usize::try_from(count).unwrap_or(BATCH_MAX).clamp(1, BATCH_MAX);
             let Some(work) = flow.work(process, number, count).await else { return };
+            let work = self.options.without_dead_letters(work).await;
             let (began, count) = (Instant::now(), u32::try_from(work.len()).unwrap_or(u32::MAX));
             for one in work {
                 self.handle(one).await;

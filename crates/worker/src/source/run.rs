@@ -418,12 +418,18 @@ impl Running {
         let messages: Vec<_> =
             self.submitted.into_iter().filter_map(|it| Some(*it.copy?)).collect();
         let count = messages.len();
-        if count == 0 {
+        if count == 0 && self.replayed <= self.written {
             return;
+        }
+        if !self.run_salt.1 {
+            let text = "unfinished messages are saved, and wait until a worker newer than 0.1 runs this source";
+            self.options.context.problems.note(ProblemKind::Source, text);
         }
         let store =
             ProcessStore { fence: Fence::Session(self.options.session), ..self.options.store };
-        let why = match timeout(SPILL_MAX, Spilled::add(&store, messages)).await {
+        let why = match timeout(SPILL_MAX, Spilled::add(&store, messages, self.options.placement))
+            .await
+        {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(elapsed) => elapsed.to_string(),

@@ -1,14 +1,17 @@
 //! Messages that a source without offsets had accepted and not finished when it was stopped.
 //!
 //! Nothing else could replay them, so they wait below `networks/NETWORK/spilled/PROCESS/` for the source's next run, which
-//! submits them first and under the same ids.
+//! submits them first and under the same ids. If the source was removed from its network, they become dead letters.
 
 use bytes::Bytes;
 use quorate_client::{Error, TransactionBuilder, entries};
+use tokio::sync::watch;
 
 use super::Record;
 use crate::{
-    message::MessageId,
+    directory::Placement,
+    failed::{DeadLetterQueue, Letter},
+    message::{Message, MessageId, Origin},
     problems::ProblemKind,
     store::{ProcessStore, decode, encode},
 };
@@ -49,7 +52,18 @@ impl Spilled {
     pub(super) async fn add(
         store: &ProcessStore,
         messages: Vec<(MessageId, Record)>,
+        placement: watch::Receiver<Placement>,
     ) -> Result<(), Error> {
+        let network = store.client.get_network(&store.name.network).await;
+        let processes = network.as_ref().map(|it| &it.value.network.value.spec.processes);
+        if processes.is_ok_and(|all| all.iter().all(|it| it.id != store.name.process)) {
+            let (spilled, earlier) = Self::load(store).await;
+            let letters: Vec<_> = earlier.into_iter().chain(messages).map(letter).collect();
+            DeadLetterQueue::new(store.clone(), placement, u64::MAX).keep(&letters).await;
+            return store.write("unfinished messages", |it| spilled.delete(it)).await;
+        } else if messages.is_empty() {
+            return Ok(());
+        }
         let stored = messages.into_iter().map(|(id, Record { key, data, port, .. })| {
             (id.0, port.map(|port| port.to_string()), key, data)
         });
@@ -62,5 +76,14 @@ impl Spilled {
     /// Deletes what was loaded, and not what this run adds.
     pub(super) fn delete(&self, with: TransactionBuilder) -> TransactionBuilder {
         self.keys.iter().fold(with, |it, key| it.delete(entries(format!("{key}/"))))
+    }
+}
+
+fn letter((id, Record { key, data, .. }): (MessageId, Record)) -> Letter {
+    let why = "its source was removed while it was in flight; retry it with --to and the process after the source";
+    Letter {
+        message: Message { id, key, data, origin: Origin::default(), hops: 1 },
+        why: why.into(),
+        is_excerpt: false,
     }
 }

@@ -8,7 +8,11 @@ use crate::rig::{Rig, until};
 
 /// What `network failed --retry` does.
 async fn retry(rig: &Rig) {
-    let caller = rig.caller("sink").await;
+    retry_to(rig, "sink").await;
+}
+
+async fn retry_to(rig: &Rig, process: &str) {
+    let caller = rig.caller(process).await;
     for letter in rig.letters().await {
         let result = letter.resend(&caller).await.finished().await;
         assert_eq!(result.is_err(), rig.controls.refuses.load(Ordering::SeqCst));
@@ -120,5 +124,43 @@ async fn messages_on_a_removed_connection_are_kept() {
     rig.apply("", &["log", "count"]).await;
     rig.reaches("position/", 5).await;
     assert_eq!(rig.letters().await.iter().filter(|it| it.process == "sink").count(), 5);
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_renamed_source_had_accepted_is_kept_and_a_retry_counts_it_once() {
+    let rig = Rig::start().await;
+    rig.set_down(true);
+    rig.feed(0..30);
+    rig.apply("", &["posts1", "count", "sink"]).await;
+    rig.reaches("state/", 30).await;
+    rig.apply("", &["posts2", "count", "sink"]).await;
+    until("they are dead letters", async || rig.letters().await.len() == 30).await;
+    rig.set_down(false);
+    until("the first copies are through", async || rig.distinct_ids() == 30).await;
+    rig.controls.refuses.store(true, Ordering::SeqCst);
+    retry_to(&rig, "count").await;
+    let letters = rig.letters().await;
+    assert!(letters.iter().all(|it| it.process == "sink"), "they moved to where they failed last");
+    assert_eq!((letters.len(), rig.sum("state/").await), (30, 30));
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_is_not_also_handled_when_it_is_redelivered() {
+    let mut rig = Rig::start().await;
+    rig.controls.refuses.store(true, Ordering::SeqCst);
+    // The first message holds the offset back.
+    rig.controls.input.lock().push_back("hang".into());
+    rig.apply("", &["log", "hang parallelism = 2", "sink"]).await;
+    rig.feed(0..5);
+    until("they have failed", async || rig.letters().await.len() == 5).await;
+    rig.cluster.stop("w1").await;
+    rig.controls.refuses.store(false, Ordering::SeqCst);
+    rig.controls.input.lock()[0] = "cured".into();
+    rig.worker("w2");
+    rig.reaches("position/", 6).await;
+    retry(&rig).await;
+    assert_eq!(rig.controls.delivered.lock().len(), 6);
     rig.cluster.end().await;
 }

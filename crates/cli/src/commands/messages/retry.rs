@@ -39,7 +39,7 @@ pub(super) async fn retry(
     to: Option<Name>,
 ) -> Result<()> {
     let (client, explain) = (context.client()?, |error| context.explain(&error));
-    let survives = DeadLetter::survives_retry(&client).await.map_err(explain)?;
+    let survives = DeadLetter::survives_retry(&client, network).await.map_err(explain)?;
     let (excerpts, mut letters): (Vec<_>, Vec<_>) =
         letters.into_iter().partition(|it| it.is_excerpt);
     // A process that a full queue blocks comes first: letters from upstream could not pass it.

@@ -1,0 +1,75 @@
+//! Recognizes a redelivered message that is in the dead-letter queue already.
+//!
+//! If it were handled again and succeeded, its letter would stay, and a later retry would count it twice.
+
+use std::collections::BTreeSet;
+
+use quorate_core::{KeyRange, Kind};
+
+use super::queue::{DeadLetterQueue, WHAT};
+use crate::{
+    flow::{Ticket, Work},
+    message::MessageId,
+};
+
+/// A superset of the ids in a queue: an operator may have deleted some.
+#[derive(Debug, Default)]
+pub(super) struct KnownIds {
+    ids: BTreeSet<MessageId>,
+    /// Those added since the last load. Their letters may not be written yet, so they outlast the next one.
+    recent: Vec<MessageId>,
+    /// How many of those trigger a load.
+    recent_max: usize,
+}
+
+impl KnownIds {
+    pub(super) fn add(&mut self, ids: impl Iterator<Item = MessageId>) {
+        // Without a load, nobody asks: this is the queue of a source.
+        if self.recent_max > 0 {
+            self.recent.extend(ids.filter(|id| self.ids.insert(*id)));
+        }
+    }
+}
+
+impl DeadLetterQueue {
+    /// Retries are exempt, and so are ids of release 0.1, which a new message can reuse.
+    pub(crate) async fn redelivered(&self, work: &[Work]) -> BTreeSet<Ticket> {
+        let (mut known, mut found) = (self.known.lock().await, BTreeSet::new());
+        if known.recent.len() >= known.recent_max {
+            let mut ids = self.load_ids().await;
+            known.recent_max = ids.len() + 10_000;
+            ids.extend(known.recent.drain(..));
+            known.ids = ids;
+        }
+        for Work { ticket, message } in work {
+            let is_suspect = known.ids.contains(&message.id)
+                && message.id.is_stable()
+                && !message.origin.is_retry();
+            if is_suspect && self.contains(message.id).await {
+                found.insert(*ticket);
+            }
+        }
+        found
+    }
+
+    async fn load_ids(&self) -> BTreeSet<MessageId> {
+        let (prefix, mut ids) = (self.store.key("failed"), BTreeSet::new());
+        // '0' follows '/'.
+        let (mut start, end) = (format!("{prefix}/").into_bytes(), format!("{prefix}0"));
+        loop {
+            let range = KeyRange::Bounds {
+                kind: Kind::Entry,
+                start: start.into(),
+                end: end.clone().into(),
+            };
+            let page = self.store.read(WHAT, || self.store.client.keys(range.clone())).await.value;
+            ids.extend(
+                page.keys
+                    .iter()
+                    .filter_map(|(key, _)| MessageId::parse(&key.bytes[prefix.len() + 1..])),
+            );
+            let Some((last, _)) = page.keys.last().filter(|_| page.more) else { return ids };
+            start = [&last.bytes[..], &[0]].concat();
+        }
+    }
+}
