@@ -98,7 +98,9 @@ async fn a_network_that_outgrows_its_worker_is_split_and_merged_again() -> Resul
     let mut workers = Vec::new();
     for name in ["w1", "w2"] {
         let (end, ended) = oneshot::channel::<()>();
-        let options = WorkerOptions { capacity: cpus(CORES)?, ..options() };
+        let mut options = WorkerOptions { capacity: cpus(CORES)?, ..options() };
+        // Longer than the gap between calm messages: a sample that one message fills looks busy, and delays the merge.
+        options.limits.load_interval = Duration::from_millis(300);
         let worker = Worker::new(client.clone(), Name::new(name)?, options, load.components());
         let running = tokio::spawn(worker.run(async { drop(ended.await) }, |_| {}));
         workers.push((end, running));

@@ -182,7 +182,9 @@ impl Instance {
         let (outcome, saved) = self.handler.call(&[message], value).await?.into_parts();
         if let Some(value) = saved.filter(|_| counted.is_none()) {
             let Some(state) = state else {
-                return Err(Failure::refuse("it saves state and does not say so (KEEPS_STATE)"));
+                return Err(Failure::refuse(
+                    "it saves state and does not say so (KEEPS_STATE); a command needs `state = true`",
+                ));
             };
             let save = state.save(message, value, &outcome)?;
             self.save_bytes += save.size();

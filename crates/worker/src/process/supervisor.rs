@@ -95,9 +95,10 @@ impl Supervised {
             let hint = if options.maker.is_command && options.maker.batch.is_none() {
                 "; does the program flush its output after each reply?"
             } else {
-                ""
+                "; if it needs that long, set the process's timeout_ms"
             };
-            let text = format!("no result for a message after {} s{hint}", max.as_secs());
+            let what = if options.maker.batch.is_some() { "batch" } else { "message" };
+            let text = format!("no result for a {what} after {} s{hint}", max.as_secs());
             options.context.problems.note(ProblemKind::Stuck, text);
         }
     }
