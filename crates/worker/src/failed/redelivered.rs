@@ -4,12 +4,15 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::{KeyRange, Kind};
+use quorate_core::{KeyRange, Kind, Record};
 
-use super::queue::{DeadLetterQueue, WHAT};
+use super::{
+    FailedMessage,
+    queue::{DeadLetterQueue, WHAT},
+};
 use crate::{
     flow::{Ticket, Work},
-    message::MessageId,
+    message::{Message, MessageId},
 };
 
 /// A superset of the ids in a queue: an operator may have deleted some.
@@ -32,7 +35,7 @@ impl KnownIds {
 }
 
 impl DeadLetterQueue {
-    /// Retries are exempt, and so are ids of release 0.1, which a new message can reuse.
+    /// Retries are exempt.
     pub(crate) async fn redelivered(&self, work: &[Work]) -> BTreeSet<Ticket> {
         let (mut known, mut found) = (self.known.lock().await, BTreeSet::new());
         if known.recent.len() >= known.recent_max {
@@ -42,14 +45,26 @@ impl DeadLetterQueue {
             known.ids = ids;
         }
         for Work { ticket, message } in work {
-            let is_suspect = known.ids.contains(&message.id)
-                && message.id.is_stable()
-                && !message.origin.is_retry();
-            if is_suspect && self.contains(message.id).await {
+            if known.ids.contains(&message.id)
+                && !message.origin.is_retry()
+                && self.has_letter_of(message).await
+            {
                 found.insert(*ticket);
             }
         }
         found
+    }
+
+    async fn has_letter_of(&self, message: &Message) -> bool {
+        if message.id.is_stable() {
+            return self.contains(message.id).await;
+        }
+        // A new message can reuse an id of release 0.1, so the content must match too.
+        let key = format!("{}/{}", self.store.key("failed"), message.id);
+        let found = self.store.read(WHAT, || self.store.client.get(key.clone())).await.value;
+        let Some(Record::Entry(entry)) = found.as_ref().map(|it| &it.value) else { return false };
+        serde_json::from_slice(&entry.value)
+            .is_ok_and(|it: FailedMessage| it.key == message.key && it.data == message.data)
     }
 
     async fn load_ids(&self) -> BTreeSet<MessageId> {

@@ -148,7 +148,13 @@ async fn what_a_renamed_source_had_accepted_is_kept_and_a_retry_counts_it_once()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_is_not_also_handled_when_it_is_redelivered() {
-    let mut rig = Rig::start().await;
+    redeliver_dead_letters(Rig::start().await).await;
+    let begun_by_old_release = Rig::start().await;
+    begun_by_old_release.cluster.client.put("networks/net/position/log", "0 0").await.unwrap();
+    redeliver_dead_letters(begun_by_old_release).await;
+}
+
+async fn redeliver_dead_letters(mut rig: Rig) {
     rig.controls.refuses.store(true, Ordering::SeqCst);
     // The first message holds the offset back.
     rig.controls.input.lock().push_back("hang".into());
