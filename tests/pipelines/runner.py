@@ -52,7 +52,12 @@ def _play(pipeline: Pipeline) -> list[Violation]:
         if message.poison and message.poison.is_cured:
             pipeline.fault(message.poison.node, message.number).unlink()
     pipeline.note("retrying failed messages")
-    pipeline.cluster.call("network", "failed", NETWORK, "--retry", ok=(0, 1))
+    failed = ("network", "failed", NETWORK)
+    running = {it["process"] for it in pipeline.cluster.call("network", "top", NETWORK)}
+    # The letters of a removed keyed target go to the first target, which always stays.
+    for removed in sorted({it["process"] for it in pipeline.cluster.call(*failed)} - running):
+        pipeline.cluster.call(*failed, "--process", removed, "--retry", "--to", removed.split("-")[0] + "-0")
+    pipeline.cluster.call(*failed, "--retry")
     return _drain(pipeline)
 
 
