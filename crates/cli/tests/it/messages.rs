@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// `tally` appends each message to the state of its key, and refuses everything while the file `broken` exists.
-const TALLY: &str = r#"
+pub(crate) const TALLY: &str = r#"
 [tally]
 state = true
 command = ["sh", "-c", '''

@@ -1,8 +1,13 @@
 //! `dev --tls`: a secured cluster, its workers and their links, and who has no certificate.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fs};
 
-use crate::harness::{Cluster, Ran, Running, command, eventually};
+use rustix::process::Signal;
+
+use crate::{
+    harness::{Cluster, Ran, Running, command, eventually, signal},
+    messages::TALLY,
+};
 
 /// A secured cluster, and what its user shows.
 struct Secured {
@@ -13,7 +18,11 @@ struct Secured {
 
 impl Secured {
     fn start() -> Self {
-        let cluster = Cluster::start_with(&["--base-port", "0", "--tls", "--workers", "2"]);
+        Self::start_with(&["--workers", "2"])
+    }
+
+    fn start_with(args: &[&str]) -> Self {
+        let cluster = Cluster::start_with(&[&["--base-port", "0", "--tls"], args].concat());
         let file = |name| cluster.dir().join("certificates").join(name).display().to_string();
         let shown = ["--cert".into(), file("dev.pem"), "--key".into(), file("dev.key")];
         Self { ca: file("ca.pem"), cluster, shown }
@@ -89,5 +98,71 @@ fn a_worker_with_a_token_has_the_names_that_its_role_allows() {
     let restored = ["snapshot", "restore", &backup, "--config", config, "--data-dir", &file("new")];
     let told = secured.run(&restored);
     assert!(told.text(0).contains("kept with their roles and tokens: 2 accounts"), "{told:?}");
+    secured.stop();
+}
+
+const PIPELINE: &str = r#"
+policy = { partitions = 1, dead_letter_overflow = "block" }
+processes = [
+  { id = "log", component = "log" },
+  { id = "cat", component = "cat" },
+  { id = "tally", component = "tally" },
+]
+connections = [{ from = "log", to = "cat" }, { from = "cat", to = "tally" }]
+"#;
+
+#[test]
+fn a_least_privilege_pipeline_counts_once_when_its_worker_and_the_leader_are_killed() {
+    let secured = Secured::start_with(&["--processes"]);
+    let file = |name: &str| secured.cluster.dir().join(name).display().to_string();
+    let components =
+        format!("[log]\nsource.follow = 'in'\n[cat]\ncommand = ['cat']\nbatch = {{}}\n{TALLY}");
+    for (name, text) in
+        [("c.toml", &*components), ("n.toml", PIPELINE), ("in", "1\n2\n3\n4\n5\n"), ("broken", "")]
+    {
+        fs::write(file(name), text).unwrap();
+    }
+    let allowed =
+        ["write workers:w*", "read workers", "write networks:n"].map(|it| ["--allow", it]);
+    secured.run(&[&["role", "set", "job"], allowed.as_flattened()].concat()).text(0);
+    secured.run(&["account", "set", "job", "--role", "job"]).text(0);
+    secured.run(&["account", "token", "job", "--file", &file("token")]).text(0);
+    secured.run(&["network", "apply", &file("n.toml")]).text(0);
+    let worker = |name| {
+        let mut run = command();
+        run.current_dir(secured.cluster.dir()).env("QUORATE_ENDPOINTS", &secured.cluster.endpoints);
+        run.args(["--ca", &secured.ca, "--token-file", "token", "worker", "run", "--name", name]);
+        Running::start(
+            run.args(
+                "--listen 127.0.0.1:0 --ttl 5s --components c.toml --limits failed_messages_max=2"
+                    .split(' '),
+            ),
+        )
+    };
+    let shows = |args: &[&str], text: &str| {
+        eventually(text, || {
+            String::from_utf8_lossy(&secured.run(args).stdout).contains(text).then_some(())
+        });
+    };
+
+    // Two messages are dead letters. The full queue holds the others, and their batch, in flight.
+    let first = worker("w1");
+    shows(&["--output", "json", "health"], "dead-letter queue is full");
+    drop(first);
+    let leader = eventually("a leader", || {
+        secured.json(&["status"]).into_iter().find(|it| it["role"] == "leader")
+    });
+    let member = usize::try_from(leader["member_id"].as_u64().unwrap()).unwrap();
+    let pid = secured.cluster.ready["members"][member - 1]["pid"].as_u64().unwrap();
+    signal(u32::try_from(pid).unwrap(), Signal::KILL);
+
+    fs::remove_file(file("broken")).unwrap();
+    let mut second = worker("w2");
+    let state = ["kv", "get", "networks/n/state/tally/"];
+    shows(&state, "345");
+    secured.run(&["network", "failed", "n", "--retry"]).text(0);
+    assert_eq!(secured.run(&state).text(0).trim_end(), "34512");
+    assert!(secured.json(&["network", "failed", "n"]).is_empty());
+    assert!(second.stop().success());
     secured.stop();
 }

@@ -4,8 +4,7 @@ use std::{io, mem};
 
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, BufReader};
 
-/// How much of a line is kept for logs and failure reasons.
-const EXCERPT_BYTES: usize = 1024;
+use crate::failed::EXCERPT_BYTES;
 
 /// A line, without its LF or CRLF.
 #[derive(Debug, PartialEq, Eq)]

@@ -85,7 +85,7 @@ impl DeadLetter {
         caller.submit(Some(id), self.message.key.clone(), self.message.data.clone()).await
     }
 
-    /// Whether a retried letter that fails again is always stored anew, here or downstream. Workers of release 0.1 drop
+    /// Whether a retried letter that fails again is always stored again, here or downstream. Workers of release 0.1 drop
     /// it when their queue is full.
     ///
     /// # Errors

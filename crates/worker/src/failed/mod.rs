@@ -1,4 +1,4 @@
-//! The dead-letter queue: messages that failed for good are kept in the store, to be inspected and retried.
+//! The dead-letter queue: messages that failed permanently are kept in the store, to be inspected and retried.
 //!
 //! Keys below `networks/NETWORK/`: `failed/PROCESS/ID` is a letter, `failed-parts/PROCESS/ID/` has the content of one that
 //! is too large for an entry, and `overflow/PROCESS` counts what a full queue has discarded.
@@ -14,6 +14,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::admin::{DeadLetter, Overflow};
 pub(crate) use self::queue::{DeadLetterQueue, Letter};
+
+/// How much of rejected input is kept, in a dead letter or a log line.
+pub(crate) const EXCERPT_BYTES: usize = 1 << 10;
 
 /// A message that failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -31,7 +31,7 @@ const WRITE_LETTERS_MAX: usize = 256;
 const PARTS_MAX: u64 = (256 << 20) / PART_BYTES as u64;
 pub(super) const WHAT: &str = "the dead-letter queue";
 
-/// A message that failed for good.
+/// A message that failed permanently.
 #[derive(Debug, Clone)]
 pub(crate) struct Letter {
     pub(crate) message: Message,
@@ -94,8 +94,8 @@ impl DeadLetterQueue {
         self.store.problems.note(ProblemKind::DeadLetters, text);
     }
 
-    /// Stores letters and removes them from `rest`. A wait for room ends early when `interrupt` yields something: a
-    /// blocked instance must still handle retried letters, since only they make room.
+    /// Stores letters and removes them from `rest`. A wait for capacity ends early when `interrupt` yields something: a
+    /// blocked instance must still handle retried letters, since only they free capacity.
     pub(crate) async fn keep_unless<T>(
         &self,
         rest: &mut Vec<&Letter>,
@@ -118,7 +118,7 @@ impl DeadLetterQueue {
             }
             drop(state);
             let cause = format!(
-                "the dead-letter queue is full and dead_letter_overflow = \"block\" applies backpressure; make room with \
+                "the dead-letter queue is full and dead_letter_overflow = \"block\" applies backpressure; free capacity with \
                  `quorate network failed {network} --retry` or `--drop`"
             );
             retrying.failed(&self.store.problems, cause);

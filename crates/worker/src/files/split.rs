@@ -10,9 +10,8 @@ use super::{
     encoding::{Encoding, MAGIC_BYTES},
     fingerprint::Sample,
 };
+use crate::failed::EXCERPT_BYTES;
 
-/// How much of a rejected line is kept.
-const EXCERPT_BYTES: usize = 1024;
 /// Allowance for byte order marks and the terminator, which do not count towards the limit.
 const FRAMING_BYTES: usize = 16;
 

@@ -59,6 +59,8 @@ pub(super) struct Incarnation {
     components: Components,
     surroundings: Surroundings,
     directory: Directory,
+    /// By network. Computed only when a definition changes, since it traverses the whole network.
+    placements: BTreeMap<Name, Placements>,
     /// What this worker owns.
     owned: BTreeMap<PartitionId, Owned>,
     running: BTreeMap<ProcessName, Running>,
@@ -132,6 +134,7 @@ impl Incarnation {
                 groups,
             },
             directory: Directory::default(),
+            placements: BTreeMap::new(),
             owned: BTreeMap::new(),
             running: BTreeMap::new(),
             unknown: BTreeSet::new(),
@@ -240,6 +243,10 @@ impl Incarnation {
         if !self.directory.take_in(feed, event) {
             return;
         }
+        if let Feed::Definition(network) = feed {
+            self.placements
+                .insert(network.clone(), self.directory.placements(network, &self.components));
+        }
         // `network apply` warns of this too, but programs apply networks without it.
         for ProcessName { network, process } in
             with_state.iter().filter(|it| self.directory.is_removed(it))
@@ -295,13 +302,13 @@ impl Incarnation {
             .map(|(name, _)| name.clone())
             .collect();
         self.stop(gone, tell).await;
-        let placements = self.directory.placements(network, &self.components);
         for (name, partition) in &wanted {
-            self.run_process(name, partition, &placements, tell);
+            self.run_process(name, partition, tell);
         }
         if wanted.is_empty() && !self.owned.keys().any(|id| id.network == *network) {
             self.watches.retain(|feed, _| !feed.is_of(network));
             self.directory.forget(network);
+            self.placements.remove(network);
             self.unknown.retain(|name| name.network != *network);
             self.waiting.retain(|id| id.network != *network);
         }
@@ -313,10 +320,10 @@ impl Incarnation {
         &mut self,
         name: &ProcessName,
         partition: &OwnedPartition,
-        placements: &Placements,
         tell: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
         let Some(view) = self.directory.process(name, &self.own) else { return };
+        let Some(placements) = self.placements.get(&name.network) else { return };
         let mut wiring = view.wiring;
         if view.partition != *partition.id() {
             // One of the two has not heard of a change yet.

@@ -1,6 +1,6 @@
 //! Recorded batches: what makes the outputs of an opaque batch safe to redeliver.
 //!
-//! Batch boundaries depend on timing, and nobody knows which output came of which input. So the members and outputs of a
+//! Batch boundaries depend on timing, and nobody knows which output came from which input. So the members and outputs of a
 //! batch are stored before any output leaves. A redelivered member is not handled again: all outputs of its batch are
 //! resent with the same ids. Boundaries alone would not do, since only some members may be redelivered.
 //!
@@ -156,7 +156,7 @@ impl BatchLog {
     /// Stores a batch, and deletes those that are settled.
     ///
     /// # Errors
-    /// When the cluster refuses it for good.
+    /// When the cluster refuses it permanently.
     pub(super) async fn record(
         &mut self,
         store: &ProcessStore,

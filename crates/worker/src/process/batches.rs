@@ -1,6 +1,6 @@
 //! An instance of a process that handles several messages as one batch.
 //!
-//! A batch that fails for good is bisected to isolate the message at fault.
+//! A batch that fails permanently is bisected to isolate the message at fault.
 
 use std::sync::Arc;
 

@@ -67,7 +67,8 @@ impl Output {
         Self { state, ..Self::default() }
     }
 
-    /// Sends a message from a port; `"out"` is the port of edges that name none. Where no edge begins, it is dropped.
+    /// Sends a message from a port; `"out"` is the port of edges that name none. Where no edge begins, it is dropped,
+    /// with an alert if the process has other outgoing edges.
     pub fn send(&mut self, port: &str, data: impl Into<Bytes>) -> &mut Sent {
         self.sent.push(Sent {
             port: port.into(),

@@ -165,7 +165,7 @@ impl SavedState {
     /// Writes saves in one transaction, and deletes marks that are no longer needed.
     ///
     /// # Errors
-    /// When the cluster refuses them for good. They are rolled back in memory.
+    /// When the cluster refuses them permanently. They are rolled back in memory.
     pub(super) async fn commit(&self, store: &ProcessStore, saves: &[Save]) -> Result<(), Error> {
         // Faster than marks are made, and within the default limit of a transaction.
         let forgotten = self.saved.lock().marks.take_forgotten(saves.len() + 16);

@@ -77,8 +77,8 @@ impl Record {
         Self { key: key.into(), ..self }
     }
 
-    /// From where to go on after this message. A source whose messages have none cannot repeat them: those that are
-    /// unfinished when its worker is lost are lost.
+    /// The offset at which to resume after this message. It is part of the message id, so a replay must give the same one.
+    /// In-flight messages without one survive a graceful stop, but not a lost worker.
     #[must_use]
     pub fn position(self, position: impl Into<Bytes>) -> Self {
         Self { position: position.into(), ..self }

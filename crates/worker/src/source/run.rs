@@ -24,7 +24,7 @@ use super::{
 use crate::{
     backoff::Backoff,
     directory::{PORT, Placement},
-    failed::{DeadLetterQueue, Letter},
+    failed::{DeadLetterQueue, EXCERPT_BYTES, Letter},
     flow::{DoneNumbers, Outgoing, ProcessId, ProcessName, RootEvent},
     identity::all_workers_are_current,
     message::{Cause, Message, MessageId, Origin},
@@ -44,8 +44,6 @@ const RETRY_MAX: Duration = Duration::from_secs(10);
 /// When a source is stopped: how long it may take to give up what it has accepted, and how long storing that may take.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 const SPILL_MAX: Duration = Duration::from_secs(5);
-/// How much of an oversized record is kept as a dead letter.
-const EXCERPT_BYTES: usize = 1 << 10;
 
 /// What a source needs.
 #[derive(Debug, Clone)]
@@ -200,7 +198,7 @@ impl Running {
         }
     }
 
-    /// Opens the source and submits its messages until it is stopped or fails for good.
+    /// Opens the source and submits its messages until it is stopped or fails permanently.
     async fn pump(&mut self) -> Result<(), Failure> {
         let SourceOptions { flow, process, mut stop, held_us, maker, context, .. } =
             self.options.clone();
