@@ -90,4 +90,6 @@ pub use exports::{core, plan, proto, storage};
 #[cfg(feature = "mutations")]
 pub use node::Fault;
 pub use node::Node;
+#[doc(hidden)]
+pub use node::internal;
 pub use replica::{Environment, Replica, StartError};

@@ -24,7 +24,10 @@ use quorate_storage::{Executor, Fatal, SimulatedBarrier, SledDisk, SledOptions};
 use quorate_tls::Acceptor;
 use tokio::{net::TcpListener, sync::watch, task::JoinHandle, time::Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::transport::{Server, server::TcpIncoming};
+use tonic::{
+    service::Routes,
+    transport::{Server, server::TcpIncoming},
+};
 
 use crate::{
     clock::SystemClock,
@@ -43,9 +46,11 @@ use crate::{
 
 #[cfg(feature = "mutations")]
 mod fault;
+pub mod internal;
 
 #[cfg(feature = "mutations")]
 pub use fault::Fault;
+use internal::Sockets;
 
 /// How long open calls may take to end at shutdown.
 const GRACE: Duration = Duration::from_secs(5);
@@ -62,6 +67,8 @@ pub struct Node {
     coordinator: Coordinator,
     security: Security,
     addresses: Addresses,
+    /// The client services, for calls from this process.
+    routes: Routes,
     servers: Vec<JoinHandle<()>>,
     stop_clients: CancellationToken,
     stop_peers: CancellationToken,
@@ -73,6 +80,17 @@ struct Addresses {
     client: SocketAddr,
     peer: SocketAddr,
     metrics: SocketAddr,
+}
+
+impl Addresses {
+    /// A socket that is absent has the address 0.0.0.0:0.
+    fn of(sockets: &Sockets) -> std::io::Result<Self> {
+        let of = |socket: &Option<TcpListener>| {
+            socket.as_ref().map_or(Ok(([0, 0, 0, 0], 0).into()), TcpListener::local_addr)
+        };
+        let peer = sockets.peer.local_addr()?;
+        Ok(Self { client: of(&sockets.client)?, peer, metrics: of(&sockets.http)? })
+    }
 }
 
 impl Node {
@@ -122,6 +140,14 @@ impl Node {
         listeners: Listeners,
         change: impl FnOnce(Environment) -> Environment,
     ) -> Result<Self, StartError> {
+        Self::serve_sockets(server, listeners.into(), change).await
+    }
+
+    async fn serve_sockets(
+        server: ServerConfig,
+        sockets: Sockets,
+        change: impl FnOnce(Environment) -> Environment,
+    ) -> Result<Self, StartError> {
         server.validate().map_err(|error| StartError::Config(error.to_string()))?;
         let server = ServerConfig { config: followed(server.config)?, ..server };
         let told = server.clone();
@@ -135,7 +161,7 @@ impl Node {
             Ok((security, environment))
         })
         .await?;
-        Self::start_followed(server, security, listeners, change(environment)).await
+        Self::start_followed(server, security, sockets, change(environment)).await
     }
 
     /// Like [`Node::start_on`], with strategies or health checks of one's own, or, for tests that make faults, with a disk,
@@ -148,21 +174,17 @@ impl Node {
         listeners: Listeners,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        Self::start_followed(followed(config)?.into(), Security::default(), listeners, environment)
-            .await
+        let server = followed(config)?.into();
+        Self::start_followed(server, Security::default(), listeners.into(), environment).await
     }
 
     async fn start_followed(
         ServerConfig { config, http, silence_ms_max, webhook_request, .. }: ServerConfig,
         security: Security,
-        listeners: Listeners,
+        listeners: Sockets,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        let addresses = Addresses {
-            client: listeners.client.local_addr()?,
-            peer: listeners.peer.local_addr()?,
-            metrics: listeners.metrics.local_addr()?,
-        };
+        let addresses = Addresses::of(&listeners)?;
         let (stop_clients, stop_peers) = (CancellationToken::new(), CancellationToken::new());
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];
 
@@ -174,9 +196,9 @@ impl Node {
         let http = (addresses.metrics, &http);
         let servers = Servers::new(&config, security.clone(), http, storage, tasks);
         let servers = servers.map_err(metrics_error)?;
-        let metrics = servers.serve_metrics(listeners.metrics, stop_clients.clone());
-        let metrics = metrics.map_err(security_error)?;
-        let coordinator = match join(&replica, &servers, &listeners.client).await {
+        let metrics = listeners.http.map(|it| servers.serve_metrics(it, stop_clients.clone()));
+        let metrics = metrics.transpose().map_err(security_error)?;
+        let coordinator = match join(&replica, &servers, listeners.client.as_ref()).await {
             Ok(coordinator) => coordinator,
             Err(error) => {
                 stop_clients.cancel();
@@ -185,7 +207,7 @@ impl Node {
                 return Err(error);
             }
         };
-        let (clients, vitals) =
+        let (clients, routes, vitals) =
             servers.serve_clients(&coordinator, listeners.client, stop_clients.clone())?;
         replica.tell(Arc::new(vitals));
         tokio::spawn(stop_clients.clone().run_until_cancelled_owned(security.clone().keep_up()));
@@ -203,7 +225,8 @@ impl Node {
             coordinator,
             security,
             addresses,
-            servers: vec![peers, metrics, clients],
+            routes,
+            servers: [peers, clients].into_iter().chain(metrics).collect(),
             stop_clients,
             stop_peers,
             _stop_on_drop: stop_on_drop,
@@ -329,8 +352,9 @@ impl Environment {
 async fn join(
     replica: &Arc<Replica>,
     servers: &Servers,
-    clients: &TcpListener,
+    clients: Option<&TcpListener>,
 ) -> Result<Coordinator, StartError> {
+    let Some(clients) = clients else { return replica.join().await };
     let mut joining = std::pin::pin!(replica.join());
     if let Ok(joined) = tokio::time::timeout(SOON, &mut joining).await {
         return joined;

@@ -8,11 +8,15 @@ use std::{
     time::Duration,
 };
 
+use futures::StreamExt as _;
 use quorate_storage::Metrics as StorageMetrics;
 use quorate_tls::TlsError;
 use tokio::{net::TcpListener, task::JoinHandle};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tonic::transport::{Server, server::TcpIncoming};
+use tonic::{
+    service::Routes,
+    transport::{Server, server::TcpIncoming},
+};
 
 use crate::{
     activity::Panics,
@@ -132,13 +136,14 @@ impl Servers {
         }))
     }
 
-    /// Serves clients until `stop`, then lets open calls finish.
+    /// Serves clients until `stop`, then lets open calls finish. Without a listener, the services are only
+    /// called through the returned routes and over HTTP.
     pub(crate) fn serve_clients(
         &self,
         coordinator: &Coordinator,
-        listener: TcpListener,
+        listener: Option<TcpListener>,
         stop: CancellationToken,
-    ) -> Result<(JoinHandle<()>, Vitals), StartError> {
+    ) -> Result<(JoinHandle<()>, Routes, Vitals), StartError> {
         let limits = self.config.metrics.clone();
         let collector = StateCollector::new(coordinator.clone(), limits);
         self.metrics.add(collector).map_err(metrics_error)?;
@@ -155,8 +160,12 @@ impl Servers {
         let routes = routes_with(&context, vitals.clone());
         let bytes_max = network_bytes_max(&self.config.limits);
         self.site.gateway.get_or_init(|| Gateway::new(routes.clone(), vitals.clone(), bytes_max));
+        let accepted = match listener {
+            Some(listener) => TcpIncoming::from(listener).with_nodelay(Some(true)).left_stream(),
+            None => futures::stream::pending().right_stream(),
+        };
         let incoming = connection_limit::limit(
-            TcpIncoming::from(listener).with_nodelay(Some(true)),
+            accepted,
             self.security.of_clients().map_err(security_error)?,
             self.config.limits.clone(),
             self.metrics.connections.clone(),
@@ -166,7 +175,7 @@ impl Servers {
             .max_concurrent_streams(CallPlaces::streams(self.config.limits.connection_streams_max))
             .http2_max_pending_accept_reset_streams(Some(CANCELLED_MAX))
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-            .add_routes(routes);
+            .add_routes(routes.clone());
         let until = stop.clone();
         let serving = tokio::spawn(self.tasks.lasting("client server", until, async move {
             let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
@@ -176,7 +185,7 @@ impl Servers {
             tasks.close();
             tasks.wait().await;
         }));
-        Ok((serving, vitals))
+        Ok((serving, routes, vitals))
     }
 }
 
@@ -197,7 +206,7 @@ fn page(config: &Config, http: SocketAddr, is_secured: bool) -> String {
     let Some(host) = http::name_of(&config.client_address()) else { return String::new() };
     let is_here = host == "localhost"
         || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    if http.ip().is_loopback() && !is_here {
+    if http.port() == 0 || (http.ip().is_loopback() && !is_here) {
         return String::new();
     }
     format!("{}://{host}:{}", if is_secured { "https" } else { "http" }, http.port())

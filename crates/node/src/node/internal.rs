@@ -1,0 +1,42 @@
+//! What the `quorate` crate needs to embed a coordinator. Not part of the released API.
+
+use tokio::net::TcpListener;
+use tonic::service::Routes;
+
+use super::Node;
+use crate::{
+    config::{Listeners, ServerConfig},
+    replica::StartError,
+};
+
+/// The bound sockets of a coordinator. Only the peer socket is required.
+#[derive(Debug)]
+pub struct Sockets {
+    /// gRPC between coordinators.
+    pub peer: TcpListener,
+    /// gRPC for clients in other processes.
+    pub client: Option<TcpListener>,
+    /// The web UI, metrics and health probes.
+    pub http: Option<TcpListener>,
+}
+
+impl From<Listeners> for Sockets {
+    fn from(Listeners { client, peer, metrics }: Listeners) -> Self {
+        Self { peer, client: Some(client), http: Some(metrics) }
+    }
+}
+
+/// Like [`Node::serve_on`], with optional client and HTTP sockets.
+///
+/// # Errors
+/// [`StartError`].
+pub async fn serve(server: ServerConfig, sockets: Sockets) -> Result<Node, StartError> {
+    Node::serve_sockets(server, sockets, |environment| environment).await
+}
+
+/// The node's gRPC client services. A call through them has the identity of this process, which
+/// has every permission.
+#[must_use]
+pub fn routes(node: &Node) -> Routes {
+    node.routes.clone()
+}
