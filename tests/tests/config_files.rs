@@ -52,6 +52,9 @@ fn every_shipped_file_is_loaded() {
         } else if name == Path::new("full.toml") {
             let config = Config::from_toml(&text).expect("a coordinator's configuration");
             assert_eq!(config.node.id, MemberId(1), "the file of every field");
+        } else if name == Path::new("seeds.toml") {
+            let server = ServerConfig::from_toml_with(&text, []).expect("a coordinator with seeds");
+            assert_eq!(server.seeds.map(|seeds| seeds.addresses.len()), Some(3));
         } else if name == Path::new("workers.toml") {
             assert!(!network_file::read_workers(&file).expect("workers").is_empty());
         } else if name == Path::new("workers/components.toml") {

@@ -47,6 +47,8 @@ pub mod sessions;
 pub mod snapshot;
 mod token_file;
 pub mod transaction;
+#[doc(hidden)]
+pub mod vitals;
 pub mod watch;
 mod watermark;
 pub mod workers;

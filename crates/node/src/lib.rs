@@ -42,6 +42,7 @@
 //! | `service` | the gRPC services for clients |
 //! | `http` | `/metrics`, `/health`, `/ready`, `/live` |
 //! | `initial_settings` | the settings that a new cluster begins with |
+//! | `seeds` | founding, joining and rejoining a cluster from a list of seeds |
 //! | `replica` | [`Replica`]: storage, consensus and all that acts by itself, without sockets |
 //! | `rejoin` | the identity of a member that comes back on an empty disk |
 //! | `restore` | a new cluster from a backup, offline |
@@ -78,6 +79,7 @@ mod outcome;
 mod periodic;
 mod rpc;
 mod security;
+mod seeds;
 mod servers;
 mod session;
 mod strangers;

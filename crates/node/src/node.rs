@@ -20,7 +20,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::TryStreamExt as _;
 use quorate_plan::Strategies;
-use quorate_storage::{Executor, Fatal, SimulatedBarrier, SledDisk, SledOptions};
+use quorate_storage::{Disk, Executor, Fatal, SimulatedBarrier, SledDisk, SledOptions};
 use quorate_tls::Acceptor;
 use tokio::{net::TcpListener, sync::watch, task::JoinHandle, time::Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -38,15 +38,17 @@ use crate::{
     replica::{Environment, Replica, StartError},
     security::Security,
     servers::{Servers, metrics_error, security_error},
+    tasks::Tasks,
     transport::{
         grpc::{GrpcTransport, Timing},
-        server,
+        seed, server,
     },
 };
 
 #[cfg(feature = "mutations")]
 mod fault;
 pub mod internal;
+mod seeded;
 
 #[cfg(feature = "mutations")]
 pub use fault::Fault;
@@ -140,16 +142,20 @@ impl Node {
         listeners: Listeners,
         change: impl FnOnce(Environment) -> Environment,
     ) -> Result<Self, StartError> {
-        Self::serve_sockets(server, listeners.into(), change).await
+        Self::serve_sockets(server, listeners.into(), watch::Sender::default(), change).await
     }
 
     async fn serve_sockets(
         server: ServerConfig,
         sockets: Sockets,
+        waits_for: watch::Sender<String>,
         change: impl FnOnce(Environment) -> Environment,
     ) -> Result<Self, StartError> {
         server.validate().map_err(|error| StartError::Config(error.to_string()))?;
-        let server = ServerConfig { config: followed(server.config)?, ..server };
+        let server = match server.seeds {
+            Some(_) => server,
+            None => ServerConfig { config: followed(server.config)?, ..server },
+        };
         let told = server.clone();
         let (security, environment) = blocking(move || {
             let security =
@@ -161,7 +167,16 @@ impl Node {
             Ok((security, environment))
         })
         .await?;
-        Self::start_followed(server, security, sockets, change(environment)).await
+        let environment = change(environment);
+        let replica = match &server.seeds {
+            Some(seeds) => {
+                let (server, security, sockets) = (&server, &security, &sockets);
+                let start = seeded::Start { server, security, sockets, waits_for: &waits_for };
+                start.discover(seeds, environment).await?
+            }
+            None => open(server.config.clone(), environment).await?,
+        };
+        Self::start_replica(replica, server, security, sockets).await
     }
 
     /// Like [`Node::start_on`], with strategies or health checks of one's own, or, for tests that make faults, with a disk,
@@ -174,25 +189,29 @@ impl Node {
         listeners: Listeners,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        let server = followed(config)?.into();
-        Self::start_followed(server, Security::default(), listeners.into(), environment).await
+        let config = followed(config)?;
+        let replica = open(config.clone(), environment).await?;
+        Self::start_replica(replica, config.into(), Security::default(), listeners.into()).await
     }
 
-    async fn start_followed(
-        ServerConfig { config, http, silence_ms_max, webhook_request, .. }: ServerConfig,
+    async fn start_replica(
+        replica: Replica,
+        ServerConfig { http, silence_ms_max, webhook_request, .. }: ServerConfig,
         security: Security,
         listeners: Sockets,
-        environment: Environment,
     ) -> Result<Self, StartError> {
         let addresses = Addresses::of(&listeners)?;
         let (stop_clients, stop_peers) = (CancellationToken::new(), CancellationToken::new());
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];
 
-        let replica = open(config.clone(), environment).await?.with_silence(silence_ms_max);
+        let config = replica.config().clone();
+        let replica = replica.with_silence(silence_ms_max);
         let replica = Arc::new(replica.with_webhook_request(webhook_request));
         let peers = security.of_peers().map_err(security_error)?;
-        let peers = serve_peers(&replica, listeners.peer, peers, stop_peers.clone());
         let (storage, tasks) = (replica.storage_metrics(), replica.tasks().clone());
+        let routes = server::routes(replica.peer(), stop_peers.clone());
+        let routes = replica.seed_service().into_iter().fold(routes, seed::add_service);
+        let peers = serve_peers(routes, &tasks, listeners.peer, peers, stop_peers.clone());
         let http = (addresses.metrics, &http);
         let servers = Servers::new(&config, security.clone(), http, storage, tasks);
         let servers = servers.map_err(metrics_error)?;
@@ -332,10 +351,8 @@ impl Environment {
     fn of_secured(config: &Config, security: &Security) -> Result<Self, StartError> {
         let timing = Timing::of(config.raft.election_max());
         let transport = GrpcTransport::secured(timing, security).map_err(security_error)?;
-        let options =
-            SledOptions { cache_bytes: config.storage.cache_bytes, ..SledOptions::default() };
         Ok(Self {
-            disk: Arc::new(SledDisk::new(&config.node.data_dir, options)?),
+            disk: disk_of(config)?,
             executor: Executor::Threads,
             simulated_barrier: SimulatedBarrier::default(),
             transport: Arc::new(transport),
@@ -346,6 +363,11 @@ impl Environment {
             checks: Checks::builtin(&config.node.data_dir).with_security(security),
         })
     }
+}
+
+fn disk_of(config: &Config) -> Result<Arc<dyn Disk>, StartError> {
+    let options = SledOptions { cache_bytes: config.storage.cache_bytes, ..SledOptions::default() };
+    Ok(Arc::new(SledDisk::new(&config.node.data_dir, options)?))
 }
 
 /// Joins the cluster. Clients are told what is waited for when it takes longer than a moment.
@@ -361,7 +383,10 @@ async fn join(
     }
     let stop = CancellationToken::new();
     let _stop_on_drop = stop.clone().drop_guard();
-    let serving = servers.serve_forming(replica, clients, stop.clone())?;
+    // A connection that stays open does not keep the storage open.
+    let replica = Arc::downgrade(replica);
+    let waits_for = move || replica.upgrade().map(|it| it.waits_for()).unwrap_or_default();
+    let serving = servers.serve_forming(Arc::new(waits_for), clients, stop.clone())?;
     let joined = joining.await;
     stop.cancel();
     // Whoever holds a call open does not hold up the coordinator.
@@ -381,7 +406,8 @@ async fn blocking<T: Send + 'static>(
 }
 
 fn serve_peers(
-    replica: &Replica,
+    routes: Routes,
+    tasks: &Tasks,
     listener: TcpListener,
     acceptor: Acceptor,
     stop: CancellationToken,
@@ -395,9 +421,9 @@ fn serve_peers(
     let server = Server::builder()
         .initial_connection_window_size(8 << 20)
         .initial_stream_window_size(4 << 20)
-        .add_routes(server::routes(replica.peer(), stop.clone()));
+        .add_routes(routes);
     let until = stop.clone();
-    tokio::spawn(replica.tasks().lasting("peer server", until, async move {
+    tokio::spawn(tasks.lasting("peer server", until, async move {
         let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()).await;
         if let Err(error) = served {
             tracing::error!(%error, "serving peers failed");

@@ -7,6 +7,7 @@
 //! [`Replica::shutdown`].
 
 mod assembly;
+pub(crate) mod seeded;
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,7 +22,7 @@ use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    bootstrap::{self, BootstrapError, Entrance, Introduction},
+    bootstrap::{self, BootstrapError, Entrance, Introduction, Joined},
     clock::{Clock, LeaderClock},
     config::Config,
     consensus::{
@@ -37,10 +38,12 @@ use crate::{
     coordinator::{Coordinator, Parts},
     health::{self, Checks, Hook},
     initial_settings,
+    seeds::{self, SeededMember},
     tasks::Tasks,
     transport::{
         Peer, Transport,
         directory::{Directory, Located},
+        seed::Seed,
     },
 };
 
@@ -116,6 +119,8 @@ pub struct Replica {
     silence_max: Duration,
     webhook_request: RequestOptions,
     fatal: watch::Sender<Option<Fatal>>,
+    /// None: the configuration names its id.
+    seeded: Option<SeededMember>,
 }
 
 impl Replica {
@@ -135,16 +140,12 @@ impl Replica {
     pub fn open_at(
         level: Level,
         config: Config,
-        mut environment: Environment,
+        environment: Environment,
     ) -> Result<Self, StartError> {
-        let options = Options {
-            tail_bytes_max: config.storage.tail_bytes_max,
-            payload_bytes_max: usize::try_from(config.raft.payload_bytes_max).unwrap_or(usize::MAX),
-            simulated_barrier: environment.simulated_barrier.clone(),
-            ..Options::default()
-        };
-        let (disk, executor) = (environment.disk.clone(), environment.executor);
-        let storage = Storage::open_at(level, disk, options, executor)?;
+        Ok(Self::over(open_storage(level, &config, &environment)?, config, environment))
+    }
+
+    fn over(storage: Storage, config: Config, mut environment: Environment) -> Self {
         let (stop, fatal) = (CancellationToken::new(), watch::Sender::new(None));
         let tasks = Tasks::new(stop.clone(), fatal.clone());
         let introduction = Arc::new(Introduction::new(
@@ -168,7 +169,7 @@ impl Replica {
         let (transport, directory) =
             (environment.transport.clone(), Arc::new(Directory::default()));
         environment.transport = Arc::new(Located::new(transport.clone(), directory.clone()));
-        Ok(Self {
+        Self {
             silence_max: config.raft.silence_max(),
             webhook_request: RequestOptions::default(),
             config,
@@ -185,7 +186,8 @@ impl Replica {
             clock,
             heard: Arc::new(LeaderHeard::new()),
             fatal,
-        })
+            seeded: None,
+        }
     }
 
     /// With `[health.webhook_request]`.
@@ -204,6 +206,16 @@ impl Replica {
     #[must_use]
     pub fn peer(&self) -> Arc<dyn Peer> {
         self.peer.clone()
+    }
+
+    /// What coordinators with seeds call, if this one has seeds.
+    pub(crate) fn seed_service(&self) -> Option<Arc<dyn Seed>> {
+        Some(self.seeded.as_ref()?.context.state.clone())
+    }
+
+    /// Its configuration. With seeds, it includes the id and the addresses that were found.
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
     }
 
     /// Begins to tell the others how this coordinator is doing.
@@ -240,19 +252,12 @@ impl Replica {
     /// [`StartError`].
     pub async fn join(&self) -> Result<Coordinator, StartError> {
         let transport = &self.environment.transport;
-        let is_new = self.storage.identity().is_none();
-        if is_new && self.storage.has_data() {
-            let message = "the file `identity` is missing, and so is its copy";
-            return Err(OpenError::Damaged(message.to_owned()).into());
-        }
+        check_identity(&self.storage)?;
+        let is_new = self.storage.identity().is_none()
+            || (self.seeded.is_some() && !self.storage.has_data());
         let entrance =
             Entrance::new(self.introduction.clone(), transport, self.config.raft.call_max());
-        let joining = bootstrap::join(&self.introduction, &self.storage, transport, &entrance);
-        let joined = tokio::select! {
-            biased;
-            () = self.stop.cancelled() => return Err(StartError::Stopped),
-            joined = joining => joined?,
-        };
+        let joined = self.bootstrap(&entrance).await?;
         let cluster = joined.identity.cluster_id;
         let me = self.config.node.id;
         let started = self.start_storage(joined.identity.cluster()).await?;
@@ -282,6 +287,9 @@ impl Replica {
         let every = self.config.raft.heartbeat();
         self.tasks
             .spawn_lasting("confirmations", confirmed.keep(raft.clone(), every, self.stop.clone()));
+        if let Some(seeded) = &self.seeded {
+            self.start_seeded(seeded, &parts.members).await?;
+        }
         self.admit(&parts, serving, is_new || joined.initialise).await;
         self.attend(&parts, published.clone(), joined.enter.then_some(entrance));
         if joined.initialise {
@@ -296,6 +304,19 @@ impl Replica {
         let hook = Hook::of(&self.config, &self.webhook_request);
         health::start(&coordinator, checks, hook, &self.tasks, &self.stop);
         Ok(coordinator)
+    }
+
+    async fn bootstrap(&self, entrance: &Entrance) -> Result<Joined, StartError> {
+        if let Some(SeededMember { identity, .. }) = &self.seeded {
+            return Ok(Joined { identity: identity.clone(), initialise: false, enter: false });
+        }
+        let transport = &self.environment.transport;
+        let joining = bootstrap::join(&self.introduction, &self.storage, transport, entrance);
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => Err(StartError::Stopped),
+            joined = joining => Ok(joined?),
+        }
     }
 
     /// Lets this coordinator take part: a new one now, another one when it has asked the others.
@@ -338,7 +359,15 @@ impl Replica {
         let (me, cluster) = (parts.me, parts.cluster);
         let confirmed = self.learned.confirmed.clone();
         let (fatal, storage, stop) = (self.fatal.clone(), self.storage.clone(), self.stop.clone());
+        let context = self.seeded.as_ref().map(|seeded| seeded.context.clone());
+        let (is_seeded, contact) = (context.is_some(), parts.contact.clone());
         let noticed = async move {
+            let announcing = async {
+                match &context {
+                    Some(context) => seeds::announce(context, &contact).await,
+                    None => std::future::pending().await,
+                }
+            };
             let entering = async {
                 if let Some(entrance) = entrance
                     && let Err(error) = entrance.enter(cluster).await
@@ -350,6 +379,7 @@ impl Replica {
             tokio::select! {
                 biased;
                 message = removal.noticed() => BootstrapError::Removed { me, message },
+                message = announcing => BootstrapError::Removed { me, message },
                 message = confirmed.lost() => BootstrapError::OlderCopy { me, message },
                 error = entering => error,
             }
@@ -360,19 +390,32 @@ impl Replica {
                 () = stop.cancelled() => return,
                 error = noticed => error,
             };
-            if let BootstrapError::Removed { message, .. } = &error
-                && let Err(error) = storage.record_removal(message)
-            {
+            let removal = match &error {
+                BootstrapError::Removed { message, .. } => Some(message),
+                // The next start then sets the data aside.
+                BootstrapError::OlderCopy { message, .. } if is_seeded => Some(message),
+                _ => None,
+            };
+            if let Some(Err(error)) = removal.map(|message| storage.record_removal(message)) {
                 tracing::warn!(%error, "the removal cannot be recorded");
             }
-            fatal.send_replace(Some(Fatal(error.to_string())));
+            let reason = if is_seeded { seeded::stop_reason(&error) } else { error.to_string() };
+            fatal.send_replace(Some(Fatal(reason)));
         });
     }
 
     /// Writes the settings that a new cluster begins with, or says which of them are others by now.
     fn write_initial_settings(&self, coordinator: &Coordinator, new: bool) {
         let (initial, stop) = (self.config.settings.clone(), self.stop.clone());
-        let written = initial_settings::run(coordinator.clone(), initial, new);
+        let is_founding = self.seeded.as_ref().map(|seeded| seeded.founders.is_some());
+        let coordinator = coordinator.clone();
+        let written = async move {
+            let new = match is_founding {
+                Some(is_founding) => seeded::needs_settings(&coordinator, is_founding).await,
+                None => new,
+            };
+            initial_settings::run(coordinator, initial, new).await;
+        };
         self.tasks.spawn(async move {
             tokio::select! {
                 biased;
@@ -437,6 +480,28 @@ impl Replica {
     pub fn member_id(&self) -> MemberId {
         self.config.node.id
     }
+}
+
+fn open_storage(
+    level: Level,
+    config: &Config,
+    environment: &Environment,
+) -> Result<Storage, OpenError> {
+    let options = Options {
+        tail_bytes_max: config.storage.tail_bytes_max,
+        payload_bytes_max: usize::try_from(config.raft.payload_bytes_max).unwrap_or(usize::MAX),
+        simulated_barrier: environment.simulated_barrier.clone(),
+        ..Options::default()
+    };
+    Storage::open_at(level, environment.disk.clone(), options, environment.executor)
+}
+
+fn check_identity(storage: &Storage) -> Result<(), OpenError> {
+    if storage.identity().is_none() && storage.has_data() {
+        let message = "the file `identity` is missing, and so is its copy";
+        return Err(OpenError::Damaged(message.to_owned()));
+    }
+    Ok(())
 }
 
 impl Drop for Replica {

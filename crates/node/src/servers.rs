@@ -24,10 +24,10 @@ use crate::{
     coordinator::Coordinator,
     http::{self, Gateway, Rules, Shown, Site},
     metrics::{CertificateCollector, Metrics, StateCollector, StorageCollector},
-    replica::{Replica, StartError},
+    replica::StartError,
     security::Security,
     service::{
-        Context, call_places::CallPlaces, connection_limit, forming_routes,
+        Context, WaitsFor, call_places::CallPlaces, connection_limit, forming_routes,
         request_size::network_bytes_max, routes_with,
     },
     tasks::Tasks,
@@ -52,6 +52,11 @@ pub(crate) fn metrics_error(error: prometheus::Error) -> StartError {
 /// Certificates that cannot be used.
 pub(crate) fn security_error(error: TlsError) -> StartError {
     StartError::Config(format!("security: {error}"))
+}
+
+/// Another handle to a socket, for a server that ends before the socket does.
+pub(crate) fn duplicate(listener: &TcpListener) -> io::Result<TcpListener> {
+    TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
 }
 
 /// What is served, and what is counted meanwhile.
@@ -107,23 +112,19 @@ impl Servers {
     /// connects afterwards waits on the same socket for the next server.
     pub(crate) fn serve_forming(
         &self,
-        replica: &Arc<Replica>,
+        waits_for: WaitsFor,
         listener: &TcpListener,
         stop: CancellationToken,
     ) -> io::Result<JoinHandle<()>> {
         let acceptor = self.security.of_clients().map_err(io::Error::other)?;
-        let shared = std::net::TcpListener::from(listener.as_fd().try_clone_to_owned()?);
         let incoming = connection_limit::limit(
-            TcpIncoming::from(TcpListener::from_std(shared)?).with_nodelay(Some(true)),
+            TcpIncoming::from(duplicate(listener)?).with_nodelay(Some(true)),
             acceptor,
             self.config.limits.clone(),
             self.metrics.connections.clone(),
             Panics::default(),
         );
-        // A connection that stays open does not keep the storage open.
-        let replica = Arc::downgrade(replica);
-        let waits_for = move || replica.upgrade().map(|it| it.waits_for()).unwrap_or_default();
-        let routes = forming_routes(self.config.clone(), Arc::new(waits_for));
+        let routes = forming_routes(self.config.clone(), waits_for);
         Ok(tokio::spawn(async move {
             let server = Server::builder()
                 .max_concurrent_streams(FORMING_STREAMS_MAX)

@@ -57,6 +57,8 @@ mod disk;
 mod network;
 mod peer;
 mod proxy;
+#[cfg(test)]
+mod seeded;
 pub mod simulation;
 mod test_cluster;
 mod wire;

@@ -176,6 +176,12 @@ impl SimNetwork {
         Arc::new(SimTransport::new(self.clone(), end))
     }
 
+    /// A member in its current life.
+    #[cfg(test)]
+    pub(crate) fn end_of(&self, id: MemberId) -> End {
+        End { id, life: self.shared.links.lock().lives.get(&id).copied().unwrap_or_default() }
+    }
+
     /// From now on others reach the member.
     pub(crate) fn serve(&self, id: MemberId, peer: Arc<dyn Peer>) {
         self.change(|links| links.serving.insert(id, peer));

@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// Services of other addresses.
-const ELSEWHERE: [&str; 3] = ["RaftService", "ForwardService", "LinkService"];
+const ELSEWHERE: [&str; 4] = ["RaftService", "ForwardService", "SeedService", "LinkService"];
 const PAGE: &str = "../docs/permissions.md";
 const CALLERS: [&str; 4] = ["nobody", "reader", "writer", "alice"];
 

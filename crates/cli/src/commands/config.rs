@@ -3,7 +3,7 @@
 use std::{iter, path::Path};
 
 use anyhow::Result;
-use quorate_node::config::{ConfigError, Security, ServerConfig};
+use quorate_node::config::{Config, ConfigError, Security, ServerConfig};
 use quorate_tls::{Certificates, TlsError};
 use serde_json::json;
 
@@ -32,6 +32,19 @@ pub(super) fn load(file: &Path) -> Result<ServerConfig, Failure> {
     })
 }
 
+/// Reads a configuration for a command that needs `node.id`. `instead`: what to do with seeds.
+///
+/// # Errors
+/// A usage [`Failure`] that names the file.
+pub(super) fn load_with_id(file: &Path, instead: &str) -> Result<Config, Failure> {
+    let server = load(file)?;
+    if server.seeds.is_some() {
+        let message = format!("{}: this command needs node.id, not cluster.seeds", file.display());
+        return Err(Failure::usage(message).hint(instead));
+    }
+    Ok(server.config)
+}
+
 /// Checks them if they are on this machine.
 fn check_certificates(security: &Security) -> Result<(), TlsError> {
     let Some(files) = security.files() else { return Ok(()) };
@@ -48,9 +61,16 @@ fn check(context: &Context, file: &Path) -> Result<()> {
     check_certificates(&server.security)
         .map_err(|why| Failure::usage(format!("{name}: security: {why}")))?;
     let (member, cluster) = (config.node.id, &config.cluster.name);
-    let line = format!("{name}: valid, for member {member} of cluster {cluster}");
-    let row = json!({
+    let mut row = json!({
         "file": name.to_string(), "member_id": member.get(), "cluster": cluster.to_string(),
     });
+    let whom = match &server.seeds {
+        Some(seeds) => {
+            (row["member_id"], row["seeds"]) = (json!(null), json!(seeds.addresses));
+            format!("any member of cluster {cluster}, with seeds [{}]", seeds.addresses.join(", "))
+        }
+        None => format!("member {member} of cluster {cluster}"),
+    };
+    let line = format!("{name}: valid, for {whom}");
     context.output.one(&line, &row)
 }

@@ -101,7 +101,9 @@ fn unheard(member: &Member) -> (AlertId, Alert) {
         MemberState::Voter => (Severity::Critical, "voter"),
         _ => (Severity::Warning, "learner"),
     };
-    let message = format!("{what} {} at {} does not answer", member.id, member.client_address);
+    let has_client = !member.client_address.is_empty();
+    let address = if has_client { &member.client_address } else { &member.peer_address };
+    let message = format!("{what} {} at {address} does not answer", member.id);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let since_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
     let subject = member.id.to_string();

@@ -18,7 +18,7 @@ use quorate_node::{
 };
 use serde::Serialize;
 
-use super::{Context, config::load};
+use super::{Context, config::load_with_id};
 use crate::{
     args::{SnapshotCommand, SnapshotRestore, SnapshotSave},
     failure::Failure,
@@ -222,7 +222,9 @@ fn configs(args: &SnapshotRestore) -> Result<Vec<Config>> {
             .into());
     }
     let load = |(at, path): (usize, &PathBuf)| {
-        let mut config = load(path)?.config;
+        let instead =
+            "restore with the seeds as cluster.initial_members, then start with this file";
+        let mut config = load_with_id(path, instead)?;
         if let Some(dir) = args.data_dir.get(at) {
             config.set_data_dir(dir)?;
         }

@@ -14,7 +14,7 @@ use super::{
 pub(crate) struct StatusRow {
     /// Its id.
     pub(crate) member_id: Option<u64>,
-    /// The endpoint that was asked.
+    /// The endpoint that was asked. Empty for a member without a client address.
     pub(crate) endpoint: String,
     /// leader, follower, candidate, learner; forming, or unreachable.
     pub(crate) role: &'static str,
@@ -82,7 +82,7 @@ impl Row for StatusRow {
         let number = |number: Option<u64>| number.map_or_else(dash, |n| n.to_string());
         vec![
             number(self.member_id),
-            self.endpoint.clone(),
+            or_dash(&self.endpoint),
             self.role.to_owned(),
             number(self.term),
             number(self.leader_id),
@@ -120,12 +120,17 @@ impl Row for MemberRow {
         let word = |yes| if yes { "yes" } else { "no" }.to_owned();
         vec![
             self.member_id.to_string(),
-            self.client_address.clone(),
+            or_dash(&self.client_address),
             self.peer_address.clone(),
             self.state.to_owned(),
             word(self.leader),
         ]
     }
+}
+
+/// An embedded coordinator may have no client address.
+fn or_dash(address: &str) -> String {
+    if address.is_empty() { dash() } else { address.to_owned() }
 }
 
 /// A network in numbers.

@@ -22,6 +22,7 @@ mod plan;
 mod pool;
 mod programs;
 mod secured;
+mod seeds;
 mod serve;
 mod session;
 mod settings;

@@ -23,7 +23,7 @@ use serde_json::Value;
 pub use self::query::from_query;
 
 /// The services that coordinators serve to each other, and those that workers serve.
-const OTHERS: [&str; 3] = ["RaftService", "ForwardService", "LinkService"];
+const OTHERS: [&str; 4] = ["RaftService", "ForwardService", "SeedService", "LinkService"];
 
 /// All methods that clients may call.
 #[derive(Debug, Clone)]

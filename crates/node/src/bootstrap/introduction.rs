@@ -302,7 +302,12 @@ pub(crate) fn members_hash(members: &[Member]) -> u64 {
     let mut rows: Vec<String> =
         members.iter().map(|member| format!("{}={}\n", member.id, member.peer)).collect();
     rows.sort();
-    rows.concat().bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
+    fnv1a(rows.concat().as_bytes())
+}
+
+/// FNV-1a, 64 bits: the same in every release.
+pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
     })
 }

@@ -1,5 +1,5 @@
 //! Environment variables over a configuration file: `QUORATE_<SECTION>_<FIELD>`, and
-//! `QUORATE_DATA_DIR` for `node.data_dir`. Lists are not set that way.
+//! `QUORATE_DATA_DIR` for `node.data_dir`. The only list is `QUORATE_CLUSTER_SEEDS`, separated by commas.
 //!
 //! Kubernetes gives every container variables for each Service, which look the same for one that is called
 //! `quorate-metrics`: they are told by what follows the Service's name, and left alone.
@@ -109,6 +109,10 @@ fn set(table: &mut Table, section: &str, field: &str, value: &str) {
             ("node", "data_dir") | ("cluster", "name") | ("health", "webhook_url")
         );
     let value = match value.parse::<i64>() {
+        // An empty variable gives an invalid address. As an empty list, it would found a cluster.
+        _ if (section, field) == ("cluster", "seeds") => {
+            Value::Array(value.split(',').map(|seed| seed.trim().into()).collect())
+        }
         Ok(number) if !is_text => Value::Integer(number),
         _ => Value::String(value.to_owned()),
     };

@@ -3,16 +3,18 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
-use quorate_core::MemberId;
+use quorate_core::{MemberId, Name};
 use quorate_http::RequestOptions;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
 use super::{
-    Config, ConfigError,
+    Config, ConfigError, Problem, Seeds,
     http::{Http, names, yes_or_no},
     initial::{InitialSettings, Values},
     number::{some_millis, values},
-    section::{Advertise, Cluster, Health, Limits, Listen, Log, Metrics, Node, Raft, Storage},
+    section::{
+        Advertise, Cluster, Health, Limits, Listen, Log, Member, Metrics, Node, Raft, Storage,
+    },
     security::Security,
 };
 
@@ -20,13 +22,14 @@ use super::{
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {
+    #[serde(default)]
     node: FileNode,
     #[serde(default)]
     listen: FileListen,
     #[serde(default)]
     advertise: Advertise,
     #[serde(default)]
-    cluster: Cluster,
+    cluster: FileCluster,
     #[serde(default)]
     pub(super) raft: FileRaft,
     #[serde(default)]
@@ -49,11 +52,23 @@ pub(super) struct File {
     pub(super) security: Security,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FileNode {
-    id: MemberId,
+    id: Option<MemberId>,
     data_dir: Option<PathBuf>,
+}
+
+/// The fields of [`Cluster`] and of [`Seeds`].
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct FileCluster {
+    name: Option<Name>,
+    initial_members: Vec<Member>,
+    join: Vec<String>,
+    seeds: Option<Vec<String>>,
+    #[serde(deserialize_with = "some_millis")]
+    replace_voters_after_ms: Option<u64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -121,6 +136,23 @@ struct FileHealth {
 }
 
 impl File {
+    /// Fails for a file that has neither seeds nor an id.
+    pub(super) fn seeds(&self) -> Result<Option<Seeds>, ConfigError> {
+        let replace_voters_after_ms = self.cluster.replace_voters_after_ms;
+        match (self.cluster.seeds.clone(), self.node.id, replace_voters_after_ms) {
+            (Some(addresses), ..) => Ok(Some(Seeds { addresses, replace_voters_after_ms })),
+            (None, None, _) => {
+                Err(ConfigError::Syntax("missing field `id`: set node.id or cluster.seeds".into()))
+            }
+            (None, Some(_), Some(delay_ms)) => Err(ConfigError::Invalid(vec![Problem {
+                field: "cluster.replace_voters_after_ms".into(),
+                rule: "absent without cluster.seeds".into(),
+                value: delay_ms.to_string(),
+            }])),
+            (None, Some(_), None) => Ok(None),
+        }
+    }
+
     pub(super) fn webhook_request(&self) -> RequestOptions {
         self.health.webhook_request.clone()
     }
@@ -147,18 +179,21 @@ pub(super) fn parse(text: &str) -> Result<File, ConfigError> {
 
 impl From<File> for Config {
     fn from(file: File) -> Self {
-        let id = file.node.id;
-        let (listen, health) = (Listen::of(id), Health::default());
-        let data_dir = file.node.data_dir.unwrap_or_else(|| format!("data/node{id}").into());
+        // With seeds there is no id yet, and the defaults are those of member 1.
+        let like = file.node.id.unwrap_or(MemberId(1));
+        let (listen, health) = (Listen::of(like), Health::default());
+        let data_dir = file.node.data_dir.unwrap_or_else(|| format!("data/node{like}").into());
+        let FileCluster { name, initial_members, join, .. } = file.cluster;
+        let name = name.unwrap_or_else(|| Cluster::default().name);
         Self {
-            node: Node { id, data_dir },
+            node: Node { id: file.node.id.unwrap_or(MemberId(0)), data_dir },
             listen: Listen {
                 client: file.listen.client.unwrap_or(listen.client),
                 peer: file.listen.peer.unwrap_or(listen.peer),
                 metrics: file.listen.metrics.unwrap_or(listen.metrics),
             },
             advertise: file.advertise,
-            cluster: file.cluster,
+            cluster: Cluster { name, initial_members, join },
             raft: file.raft.into(),
             limits: file.limits,
             storage: file.storage,

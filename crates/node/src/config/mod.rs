@@ -18,6 +18,7 @@ mod number;
 mod reserved;
 mod section;
 mod security;
+mod seeds;
 mod server;
 mod timing;
 mod validate;
@@ -38,6 +39,7 @@ pub use section::{
     Storage,
 };
 pub use security::{Security, SecurityMode};
+pub use seeds::Seeds;
 pub use server::ServerConfig;
 pub use validate::Problem;
 pub(crate) use validate::is_address;
@@ -164,7 +166,8 @@ impl Config {
         Self::alone(ServerConfig::load(path)?)
     }
 
-    /// Refuses a file that asks for what only a [`ServerConfig`] holds: security, a shorter silence, webhook options.
+    /// Refuses a file that asks for what only a [`ServerConfig`] holds: security, seeds, a shorter silence,
+    /// webhook options.
     fn alone(read: ServerConfig) -> Result<Self, ConfigError> {
         let mut check = validate::Check::default();
         if let Some(mode) = read.security.mode {
@@ -186,6 +189,7 @@ impl Config {
             );
         }
         let rule = "absent for a program that reads a Config: it should read a ServerConfig";
+        check.require(read.seeds.is_none(), "cluster.seeds", rule, "[...]");
         let is_absent = read.webhook_request == quorate_http::RequestOptions::default();
         check.require(is_absent, "health.webhook_request", rule, "{ ... }");
         if check.problems.is_empty() {
@@ -211,7 +215,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Invalid`] with everything that is wrong.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let problems = validate::problems(self);
+        let problems = validate::problems(self, None);
         if problems.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(problems)) }
     }
 

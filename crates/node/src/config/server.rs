@@ -1,11 +1,15 @@
 //! What a coordinator with sockets is told: a [`Config`], and what came after the first release, whose structs
 //! stay as they were.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use quorate_core::{MemberId, Name};
 use quorate_http::RequestOptions;
 
-use super::{Config, ConfigError, Http, environment, file, home, security::Security, validate};
+use super::{
+    Cluster, Config, ConfigError, Http, Listen, Seeds, environment, file, home, security::Security,
+    validate,
+};
 
 /// Everything that `quorate serve` reads from its file.
 ///
@@ -29,6 +33,8 @@ pub struct ServerConfig {
     pub silence_ms_max: Option<u64>,
     /// `[health.webhook_request]`: headers, credentials and retry policy of the alert webhook.
     pub webhook_request: RequestOptions,
+    /// `cluster.seeds`: automatic membership. With it, `node.id` is 0 and the cluster assigns the id.
+    pub seeds: Option<Seeds>,
 }
 
 impl From<Config> for ServerConfig {
@@ -39,11 +45,21 @@ impl From<Config> for ServerConfig {
             http: Http::default(),
             silence_ms_max: None,
             webhook_request: RequestOptions::default(),
+            seeds: None,
         }
     }
 }
 
 impl ServerConfig {
+    /// A configuration with defaults for a coordinator that founds, joins or rejoins the cluster at
+    /// these [`Seeds`]. It listens on the default addresses of member 1.
+    #[must_use]
+    pub fn seeded(name: Name, data_dir: impl Into<PathBuf>, seeds: Vec<String>) -> Self {
+        let config = Config::new(MemberId(0), data_dir, Cluster { name, ..Cluster::default() });
+        let seeds = Some(Seeds { addresses: seeds, replace_voters_after_ms: None });
+        Self { seeds, ..Config { listen: Listen::of(MemberId(1)), ..config }.into() }
+    }
+
     /// Reads a configuration from TOML, lays variables such as `QUORATE_DATA_DIR` over it, and checks the result.
     ///
     /// # Errors
@@ -57,11 +73,11 @@ impl ServerConfig {
         let mut file = environment::overlay(file::parse(text)?, text, variables)?;
         let security = std::mem::take(&mut file.security).at_home(home.as_deref())?;
         let (http, silence_ms_max) = (file.http(), file.raft.silence_ms_max);
-        let webhook_request = file.webhook_request();
+        let (webhook_request, seeds) = (file.webhook_request(), file.seeds()?);
         let mut config = Config::from(file);
         config.node.data_dir =
             home::expand("node.data_dir", &config.node.data_dir, home.as_deref())?;
-        let server = Self { config, security, http, silence_ms_max, webhook_request };
+        let server = Self { config, security, http, silence_ms_max, webhook_request, seeds };
         server.validate()?;
         Ok(server)
     }
@@ -79,7 +95,7 @@ impl ServerConfig {
     /// # Errors
     /// [`ConfigError::Invalid`] with everything that is wrong.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let mut problems = validate::problems(&self.config);
+        let mut problems = validate::problems(&self.config, self.seeds.as_ref());
         let mut check = validate::Check::default();
         if let Some(silence_ms) = self.silence_ms_max {
             validate::silence(&self.config, silence_ms, &mut check);

@@ -97,6 +97,36 @@ fn commented_examples_are_valid_and_defaults() {
 }
 
 #[test]
+fn seeds_replace_the_id_and_come_from_the_file_or_a_variable() {
+    let read = |text: &str, seeds: Option<&str>| {
+        let variable = seeds.map(|seeds| ("QUORATE_CLUSTER_SEEDS".to_owned(), seeds.to_owned()));
+        ServerConfig::from_toml_with(text, variable).map_err(|error| error.to_string())
+    };
+    let (text, uncommented) = shipped("seeds.toml");
+    assert_eq!(read(&text, None).unwrap().seeds.unwrap().replace_voters_after_ms, None);
+    let seeds = read(&uncommented, Some("b:1, a:1,b:1")).unwrap().seeds.unwrap();
+    assert_eq!(seeds.distinct(), ["a:1", "b:1"]);
+    assert_eq!(seeds.replace_voters_after_ms, Some(300_000));
+    let seeded = ServerConfig::seeded(Cluster::default().name, "data/node1", vec!["a:1".into()]);
+    assert_eq!(read("", Some("a:1")).unwrap(), seeded);
+
+    let ten: Vec<_> = (1..=10).map(|port| format!("a:{port}")).collect();
+    for (text, seeds, says) in [
+        ("", None, "set node.id or cluster.seeds"),
+        ("", Some(""), "cluster.seeds[0]"),
+        ("", Some(&*ten.join(",")), "at most 9"),
+        ("node.id = 1", Some("a:1"), "node.id = 1: must be absent"),
+        ("cluster.join = ['a:1']", Some("a:1"), "cluster.join"),
+        ("cluster.replace_voters_after_ms = '1s'", Some("a:1"), "at least 2 x"),
+        ("node.id = 1\ncluster.replace_voters_after_ms = 9000", None, "without cluster.seeds"),
+    ] {
+        let error = read(text, seeds).unwrap_err();
+        assert!(error.contains(says), "{error}");
+    }
+    assert!(Config::from_toml(&text).unwrap_err().to_string().contains("ServerConfig"));
+}
+
+#[test]
 fn the_silence_of_a_leader_is_read_and_checked() {
     let (text, _) = shipped("node1.toml");
     let set = |value: &str| [("QUORATE_RAFT_SILENCE_MS_MAX".to_owned(), value.to_owned())];

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt, ops::RangeInclusive};
 
 use quorate_http::{Endpoint, RequestOptions, redact_url};
 
-use super::{Config, section::Member};
+use super::{Config, Seeds, section::Member};
 
 /// A field that breaks a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,14 +29,18 @@ pub(super) fn list(problems: &[Problem]) -> String {
 }
 
 /// Everything that is wrong with a configuration, in the order of its fields.
-pub(super) fn problems(config: &Config) -> Vec<Problem> {
+pub(super) fn problems(config: &Config, seeds: Option<&Seeds>) -> Vec<Problem> {
     let mut check = Check::default();
-    check.require(config.node.id.get() > 0, "node.id", "at least 1", config.node.id);
+    let has_id = config.node.id.get() > 0;
+    check.require(has_id || seeds.is_some(), "node.id", "at least 1", config.node.id);
     let data_dir = &config.node.data_dir;
     let named = !data_dir.as_os_str().is_empty();
     check.require(named, "node.data_dir", "a directory", format!("{:?}", data_dir.display()));
     advertise(config, &mut check);
-    members(config, &mut check);
+    match seeds {
+        Some(seeds) => seeds.check(config, &mut check),
+        None => members(config, &mut check),
+    }
     raft(config, &mut check);
     limits(config, &mut check);
     storage(config, &mut check);
@@ -72,7 +76,7 @@ impl Check {
         self.require(bounds.contains(&value), field, rule, value);
     }
 
-    fn address(&mut self, field: impl Into<String>, value: &str) {
+    pub(super) fn address(&mut self, field: impl Into<String>, value: &str) {
         self.require(
             is_address(value),
             field,

@@ -1,6 +1,7 @@
-//! What the `quorate` crate needs to embed a coordinator. Not part of the released API.
+//! What the `quorate` crate needs to embed a coordinator, and the simulation to run one with seeds.
+//! Not part of the released API.
 
-use tokio::net::TcpListener;
+use tokio::{net::TcpListener, sync::watch};
 use tonic::service::Routes;
 
 use super::Node;
@@ -8,6 +9,7 @@ use crate::{
     config::{Listeners, ServerConfig},
     replica::StartError,
 };
+pub use crate::{replica::seeded::Applicant, transport::seed::Seed};
 
 /// The bound sockets of a coordinator. Only the peer socket is required.
 #[derive(Debug)]
@@ -31,7 +33,19 @@ impl From<Listeners> for Sockets {
 /// # Errors
 /// [`StartError`].
 pub async fn serve(server: ServerConfig, sockets: Sockets) -> Result<Node, StartError> {
-    Node::serve_sockets(server, sockets, |environment| environment).await
+    serve_reporting(server, sockets, watch::Sender::default()).await
+}
+
+/// Like [`serve`]. With seeds, `waits_for` receives text that completes "waiting for".
+///
+/// # Errors
+/// [`StartError`].
+pub async fn serve_reporting(
+    server: ServerConfig,
+    sockets: Sockets,
+    waits_for: watch::Sender<String>,
+) -> Result<Node, StartError> {
+    Node::serve_sockets(server, sockets, waits_for, |environment| environment).await
 }
 
 /// The node's gRPC client services. A call through them has the identity of this process, which

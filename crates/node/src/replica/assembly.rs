@@ -7,7 +7,7 @@ use std::{
 
 use quorate_core::ClusterId;
 use quorate_storage::{Checkpoints, Published};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use super::Replica;
 use crate::{
@@ -142,11 +142,15 @@ impl Replica {
 
     /// Follows members to other addresses.
     fn keep_addresses(&self, members: &Members) {
+        let own = match &self.seeded {
+            Some(seeded) => seeded.context.own.subscribe(),
+            None => watch::channel(self.config.own_address()).1,
+        };
         let parts = AddressParts {
             transport: self.transport.clone(),
             directory: self.directory.clone(),
             announced: self.learned.announced.clone(),
-            own: self.config.own_address(),
+            own,
             configured: self.config.cluster.peers(),
             process: self.introduction.process(),
         };

@@ -44,7 +44,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{config::Config, coordinator::Coordinator, metrics::Metrics};
 
-pub(crate) use forming::forming_routes;
+pub(crate) use forming::{WaitsFor, forming_routes};
 pub use health::is_serving;
 pub use routes::client_routes;
 pub(crate) use routes::routes_with;

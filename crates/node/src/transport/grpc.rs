@@ -25,7 +25,10 @@ use tonic::{
 
 use crate::security::Security;
 
-use super::{Lane, Peer, PeerError, PeerErrorKind, PeerStream, Transport};
+use super::{
+    Lane, Peer, PeerError, PeerErrorKind, PeerStream, Transport,
+    seed::{GrpcSeed, Seed},
+};
 
 /// Largest peer message, bytes: an append request holds at most one entry beyond the byte cap.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
@@ -82,6 +85,13 @@ impl Transport for GrpcTransport {
             });
         tracing::debug!(peer = %id, address, ?lane, "made a peer handle");
         Arc::new(GrpcPeer { channel, call: self.timing.call })
+    }
+
+    fn seed(&self, address: &str) -> Option<Arc<dyn Seed>> {
+        let channel = Endpoint::from_shared(format!("http://{address}"))
+            .map(|endpoint| connect_lazy(endpoint, self.timing, self.connector.clone()))
+            .map_err(|error| PeerError::new(PeerErrorKind::Invalid, error.to_string()));
+        Some(Arc::new(GrpcSeed(channel)))
     }
 }
 

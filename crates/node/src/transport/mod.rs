@@ -9,6 +9,7 @@
 
 pub(crate) mod directory;
 pub mod grpc;
+pub(crate) mod seed;
 pub mod server;
 
 use std::{fmt, sync::Arc};
@@ -38,6 +39,12 @@ pub trait Transport: Send + Sync + 'static {
     /// A handle to the peer at this address. Does not wait: a connection is made when it is
     /// first used, and again when it broke.
     fn peer(&self, id: MemberId, address: &str, lane: Lane) -> Arc<dyn Peer>;
+
+    /// A handle to whichever coordinator is at this address. None: seeds are not supported.
+    #[doc(hidden)]
+    fn seed(&self, _address: &str) -> Option<Arc<dyn seed::Seed>> {
+        None
+    }
 }
 
 /// A stream of what a peer sends.

@@ -1,4 +1,6 @@
 //! Sets a data directory aside: whole, under another name, never while somebody uses it.
+//!
+//! An archive does the same within the directory, which may be a mount point or hold other files.
 
 use std::{
     fs::{self, File},
@@ -14,6 +16,56 @@ use rustix::{
 
 use super::sled::{sync_dir, sync_with_parent};
 use crate::error::OpenError;
+
+/// Everything that storage keeps in a data directory.
+const ENTRIES: [&str; 8] = [
+    "log",
+    "state",
+    "durability",
+    "journal",
+    "identity",
+    "identity.copy",
+    "confirmations",
+    "removal",
+];
+/// The archive that is being filled. While it exists, the data directory is incomplete.
+const PARTIAL_ARCHIVE: &str = "removed.partial";
+
+/// Durably marks the data in a directory for [`finish_archive`].
+///
+/// # Errors
+/// Of the disk.
+pub fn begin_archive(dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir.join(PARTIAL_ARCHIVE))?;
+    sync_dir(dir)
+}
+
+/// Moves marked data, and the `other` files, into a new subdirectory `removed-N`, and returns its
+/// path. None: nothing is marked. Call it before opening the storage: it resumes after a crash.
+///
+/// # Errors
+/// [`OpenError::Locked`] when a coordinator uses the data; of the disk.
+pub fn finish_archive(dir: &Path, other: &[&str]) -> Result<Option<PathBuf>, OpenError> {
+    let partial = dir.join(PARTIAL_ARCHIVE);
+    if !partial.try_exists()? {
+        return Ok(None);
+    }
+    let _locks = lock(dir)?;
+    for name in ENTRIES.iter().chain(other) {
+        if dir.join(name).try_exists()? {
+            fs::rename(dir.join(name), partial.join(name))?;
+        }
+    }
+    sync_with_parent(&partial)?;
+    let numbered = |number: u64| dir.join(format!("removed-{number}"));
+    let mut number = 1;
+    while numbered(number).try_exists()? {
+        number += 1;
+    }
+    fs::rename(&partial, numbered(number))?;
+    sync_dir(dir)?;
+    Ok(Some(numbered(number)))
+}
 
 /// Renames a data directory and gives its new name, or None when there is none or nothing is in
 /// it. Nothing in it is changed.
@@ -79,6 +131,24 @@ fn lock(dir: &Path) -> Result<Option<Vec<File>>, OpenError> {
 mod tests {
     use super::*;
     use crate::disk::{Disk, SledDisk, SledOptions};
+
+    #[test]
+    fn an_archive_resumes_after_a_crash_and_leaves_foreign_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        for number in 1..=2 {
+            for name in ["identity", "journal", "founding", "host.db"] {
+                fs::write(dir.join(name), name).unwrap();
+            }
+            assert_eq!(finish_archive(dir, &["founding"]).unwrap(), None, "nothing is marked");
+            begin_archive(dir).unwrap();
+            fs::rename(dir.join("journal"), dir.join(PARTIAL_ARCHIVE).join("journal")).unwrap();
+            let archive = finish_archive(dir, &["founding"]).unwrap().unwrap();
+            assert_eq!(archive, dir.join(format!("removed-{number}")));
+            assert_eq!(fs::read_dir(archive).unwrap().count(), 3);
+            assert!(dir.join("host.db").exists() && !dir.join("identity").exists());
+        }
+    }
 
     #[test]
     fn a_directory_is_set_aside_whole_unless_it_is_in_use() {

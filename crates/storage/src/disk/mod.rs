@@ -14,6 +14,8 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 
+#[doc(hidden)]
+pub use aside::{begin_archive, finish_archive};
 pub use aside::{check_unused, set_aside};
 pub use memory::MemoryDisk;
 pub use sled::{SledDisk, SledOptions};

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     args::Rejoin,
-    commands::{Context, config::load},
+    commands::{Context, config::load_with_id},
     failure::Failure,
 };
 
@@ -98,7 +98,8 @@ impl Machine {
         let usage = |error: &dyn std::fmt::Display| {
             Failure::usage(format!("{}: {error}", args.config.display()))
         };
-        let mut config = load(&args.config)?.config;
+        let instead = "with seeds, start the coordinator with an empty data directory: it rejoins";
+        let mut config = load_with_id(&args.config, instead)?;
         if let Some(dir) = &args.data_dir {
             config.set_data_dir(dir)?;
         }

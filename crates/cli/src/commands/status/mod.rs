@@ -42,13 +42,12 @@ pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
 /// Why there is no leader, as far as the coordinators say.
 fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
     let failure = |message| Failure::new(Exit::Unavailable, message);
-    let forming =
-        survey.rows.iter().find_map(|row| Some((row.member_id?, row.waits_for.as_ref()?)));
-    if let Some((id, waits_for)) = forming {
-        return failure(format!("the cluster is being formed: member {id} waits for {waits_for}"))
-            .hint(
-                "start the members that are missing; `quorate status --wait` waits for the cluster",
-            );
+    let forming = survey.rows.iter().find_map(|row| Some((row, row.waits_for.as_ref()?)));
+    if let Some((row, waits_for)) = forming {
+        let who = row.member_id.map_or_else(|| row.endpoint.clone(), |id| format!("member {id}"));
+        return failure(format!("the cluster is being formed: {who} waits for {waits_for}")).hint(
+            "start the members that are missing; `quorate status --wait` waits for the cluster",
+        );
     }
     if survey.rows.iter().all(|row| row.error.is_some()) {
         let first = survey.rows.iter().find_map(|row| row.error.clone()).unwrap_or_default();
@@ -82,7 +81,9 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
 /// `member 2 at 127.0.0.1:7102, member 3 at 127.0.0.1:7103`.
 fn silent(rows: &[StatusRow]) -> String {
     let silent = rows.iter().filter(|row| row.error.is_some());
-    let named =
-        silent.filter_map(|row| Some(format!("member {} at {}", row.member_id?, row.endpoint)));
+    let named = silent.filter_map(|row| match row.endpoint.as_str() {
+        "" => Some(format!("member {}", row.member_id?)),
+        endpoint => Some(format!("member {} at {endpoint}", row.member_id?)),
+    });
     named.collect::<Vec<_>>().join(", ")
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_client::{
     Backoff, Client, ClientConfig, Consistency, Endpoint, Error, Member, MemberContact,
-    MemberStatus, Response, security::Security,
+    MemberStatus, Response, security::Security, vitals::vitals,
 };
+use quorate_proto::v1::{MemberRole, MemberVitals};
 
 use crate::output::cluster::StatusRow;
 
@@ -60,13 +61,48 @@ impl Probe {
         let call = self.0.members().via(endpoint).consistency(Consistency::Local);
         Some(call.timeout(timeout).await.ok()?.value.members)
     }
+
+    /// Rows for members without a client address, as the coordinator at an endpoint reports them.
+    pub(super) async fn ask_through(
+        &self,
+        endpoint: &str,
+        ids: &[u64],
+        timeout: Duration,
+    ) -> Vec<StatusRow> {
+        let endpoint = self.0.endpoints().iter().find(|known| known.as_str() == endpoint);
+        let Some(endpoint) = endpoint.filter(|_| !ids.is_empty()) else { return Vec::new() };
+        let reported = vitals(&self.0, endpoint).timeout(timeout).await;
+        let row = |id: &u64| {
+            let row = match &reported {
+                Ok(all) => match all.value.iter().find(|it| it.member_id == *id && it.answers) {
+                    Some(vitals) => reported_row(vitals),
+                    None => StatusRow::unreachable("", format!("no response to {endpoint}")),
+                },
+                Err(error) => StatusRow::unreachable("", error.to_string()),
+            };
+            StatusRow { member_id: Some(*id), ..row }
+        };
+        ids.iter().map(row).collect()
+    }
+}
+
+fn reported_row(vitals: &MemberVitals) -> StatusRow {
+    let role = match vitals.role() {
+        MemberRole::Leader => "leader",
+        MemberRole::Follower => "follower",
+        MemberRole::Learner => "learner",
+        MemberRole::Candidate | MemberRole::Unspecified => "candidate",
+    };
+    let (applied_index, revision) = (Some(vitals.applied_index), Some(vitals.revision));
+    StatusRow { role, applied_index, revision, ..StatusRow::default() }
 }
 
 fn row(endpoint: &Endpoint, answer: Response<MemberStatus>) -> StatusRow {
     let (header, status) = (answer.header, answer.value);
     if !status.waits_for.is_empty() {
         return StatusRow {
-            member_id: Some(header.member_id.get()),
+            // With seeds, it has no id yet.
+            member_id: Some(header.member_id.get()).filter(|id| *id != 0),
             endpoint: endpoint.to_string(),
             role: StatusRow::FORMING,
             version: Some(status.version),

@@ -34,11 +34,12 @@ impl Survey {
     ) -> Result<Self, Error> {
         let probe = Probe::new(config.clone(), security.clone())?;
         let mut rows = probe.ask_all(timeout).await;
-        let members = match furthest(&rows) {
-            Some(endpoint) => probe.members(endpoint, timeout).await.unwrap_or_default(),
-            None => Vec::new(),
-        };
-        let others = name(&mut rows, &members);
+        let source = furthest(&rows).unwrap_or_default().to_owned();
+        let members = probe.members(&source, timeout).await.unwrap_or_default();
+        let (portless, others): (Vec<_>, Vec<_>) =
+            name(&mut rows, &members).into_iter().partition(|(_, address)| address.is_empty());
+        let portless: Vec<u64> = portless.into_iter().map(|(id, _)| id).collect();
+        rows.extend(probe.ask_through(&source, &portless, timeout).await);
         if !others.is_empty() {
             let endpoints = others.iter().map(|(_, address)| address.as_str());
             let endpoints = endpoints.map(str::to_owned).collect();
@@ -48,7 +49,10 @@ impl Survey {
                 for ((id, _), row) in others.iter().zip(probe.ask_all(timeout).await) {
                     // Another coordinator may have taken the address.
                     let is_it = row.error.is_some() || row.member_id == Some(*id);
-                    let other = || format!("member {} answers there", row.member_id.unwrap_or(0));
+                    let other = || match row.member_id {
+                        Some(other) => format!("member {other} answers there"),
+                        None => "a coordinator that is not a member answers there".to_owned(),
+                    };
                     let row =
                         if is_it { row } else { StatusRow::unreachable(&row.endpoint, other()) };
                     rows.push(StatusRow { member_id: Some(*id), ..row });
@@ -81,7 +85,8 @@ fn name(rows: &mut [StatusRow], members: &[Member]) -> Vec<(u64, String)> {
         if rows.iter().any(|row| row.member_id == Some(id)) {
             continue;
         }
-        match rows.iter_mut().find(|row| row.member_id.is_none() && row.endpoint == *address) {
+        let is_silent = |row: &&mut StatusRow| row.member_id.is_none() && row.error.is_some();
+        match rows.iter_mut().filter(is_silent).find(|row| row.endpoint == *address) {
             Some(row) => row.member_id = Some(id),
             None => others.push((id, address.clone())),
         }

@@ -28,6 +28,13 @@ pub(crate) fn never_heard(metrics: &Metrics, id: u64) -> bool {
         && metrics.heartbeat.as_ref().is_none_or(|heard| heard.get(&id).is_none_or(Option::is_none))
 }
 
+/// Whether a member has stored the entry that made the current membership. The allowed lag alone
+/// would let an empty learner of a young cluster count as caught up.
+pub(super) fn has_membership_entry(metrics: &Metrics, id: MemberId) -> bool {
+    let matched = metrics.replication.as_ref().and_then(|all| all.get(&id.get()).copied());
+    matched.flatten() >= *metrics.membership_config.log_id()
+}
+
 /// Why a change must not be made.
 pub(super) struct Objection {
     pub(super) rejection: Rejection,

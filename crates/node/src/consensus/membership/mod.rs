@@ -6,7 +6,8 @@
 //! ```
 //!
 //! What the members know decides what the cluster may use: the leader raises its level (level.rs). Members
-//! whose machines got other addresses are found, and the addresses are recorded (addresses).
+//! whose machines got other addresses are found, and the addresses are recorded (addresses). With
+//! seeds, the leader assigns ids (enrollment.rs), and promotes and removes members (autopilot).
 //!
 //! Invariants: one change at a time on a leader, and Raft itself refuses a second one that is not
 //! committed; every step is one committed change, and what is left to do is read from what is
@@ -14,7 +15,9 @@
 
 mod addresses;
 mod admission;
+mod autopilot;
 mod conditions;
+mod enrollment;
 mod level;
 mod steps;
 
@@ -36,6 +39,7 @@ use tokio::{
 };
 
 pub(crate) use addresses::{AddressKeeper, AddressParts, Announced};
+pub(crate) use autopilot::Autopilot;
 pub(crate) use conditions::{in_contact, never_heard};
 pub(crate) use level::LevelKeeper;
 

@@ -202,7 +202,7 @@ impl Members {
     }
 
     /// Commits a change of the records of members.
-    async fn note(&self, command: Command, origin: &Origin) -> Result<Step, Unanswered> {
+    pub(super) async fn note(&self, command: Command, origin: &Origin) -> Result<Step, Unanswered> {
         let origin = origin.clone();
         let request = EncodedRequest::new(&Request { command, call: None, origin });
         let waiting = self.proposer.submit(request, proposer::Origin::Forwarded)?;
@@ -217,9 +217,18 @@ impl Members {
         change: ChangeMembers<u64, MemberAddress>,
         at: &StoredMembership,
     ) -> Result<(), Unanswered> {
+        self.try_submit(change, at).await.map(drop)
+    }
+
+    /// As [`Members::submit`]. Returns whether this call made the change.
+    pub(super) async fn try_submit(
+        &self,
+        change: ChangeMembers<u64, MemberAddress>,
+        at: &StoredMembership,
+    ) -> Result<bool, Unanswered> {
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *at.log_id() };
         match self.raft.change_membership_if(change, false, [unchanged]).await {
-            Ok(_) => Ok(()),
+            Ok(_) => Ok(true),
             Err(RaftError::Fatal(_)) => Err(Unanswered::Stopped { fate: Fate::Unknown }),
             Err(RaftError::APIError(
                 ClientWriteError::ForwardToLeader(to) | ClientWriteError::LogEntryDiscarded(to),
@@ -231,7 +240,7 @@ impl Members {
             Err(RaftError::APIError(error)) => {
                 tracing::debug!(%error, "the members change already");
                 tokio::time::sleep(LOOK_AGAIN).await;
-                Ok(())
+                Ok(false)
             }
         }
     }
@@ -286,7 +295,7 @@ async fn refuse(objection: conditions::Objection, heard_by: Instant) -> Step {
 }
 
 /// Whether a member's removal was begun, even if Raft still has it.
-fn retired(state: &State, id: MemberId) -> bool {
+pub(super) fn retired(state: &State, id: MemberId) -> bool {
     state.get(&Key::member(id)).is_some_and(|record| {
         matches!(&record.value, Record::Member(member) if member.state == MemberState::Removed)
     })

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use quorate_core::MemberId;
 use quorate_proto::v1;
 use quorate_storage::MemberAddress;
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use self::search::Search;
@@ -77,8 +77,8 @@ pub(crate) struct AddressParts {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) announced: Arc<Announced>,
-    /// What the configuration says of this member.
-    pub(crate) own: OwnAddress,
+    /// What the configuration says of this member. With seeds, it changes when a name starts to resolve.
+    pub(crate) own: watch::Receiver<OwnAddress>,
     /// The peer addresses in the configuration, with the member's id where it is there.
     pub(crate) configured: Vec<(Option<MemberId>, String)>,
     /// What this process says of itself in [`v1::IdentifyResponse`].
@@ -199,8 +199,8 @@ impl AddressKeeper {
             tracing::warn!(
                 missing = missing.join(", "),
                 "there is no leader, and some members do not answer: start them. If a machine has another \
-                 address now, write it into cluster.initial_members of this member's configuration file \
-                 and restart this member"
+                 address now, write it into cluster.initial_members or cluster.seeds of this member's \
+                 configuration file and restart this member"
             );
         }
     }
@@ -229,7 +229,7 @@ impl AddressKeeper {
 
     /// The address of this member, when it is not the recorded one.
     async fn own(&mut self, recorded: &MemberAddress) -> Option<MemberAddress> {
-        let OwnAddress { peer, client, listens } = &self.parts.own;
+        let OwnAddress { peer, client, listens } = self.parts.own.borrow().clone();
         let named = MemberAddress {
             peer: peer.clone().unwrap_or_else(|| recorded.peer.clone()),
             client: client.clone().unwrap_or_else(|| recorded.client.clone()),
@@ -239,7 +239,7 @@ impl AddressKeeper {
         }
         // Where it listens need not be where others reach it: that counts only when the recorded address
         // leads elsewhere.
-        let (peer, client) = listens.clone().filter(|_| peer.is_none() && !self.reached)?;
+        let (peer, client) = listens.filter(|_| peer.is_none() && !self.reached)?;
         let listens = Some(MemberAddress { peer, client }).filter(|listens| listens != recorded)?;
         let answers = self.search.process(self.members.me, &recorded.peer).await;
         self.reached = answers == Some(self.parts.process);

@@ -1,0 +1,171 @@
+//! The leader of a cluster with seeds replaces lost voters and removes dead learners.
+//!
+//! Invariants: the number of voters never falls, since a voter leaves only in the change that
+//! promotes a caught-up learner; members that an operator added are never changed; silence counts
+//! only from the start of this leader's term.
+
+mod policy;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use openraft::{ChangeMembers, async_runtime::watch::WatchReceiver};
+use quorate_core::{Command, Key, MemberId, Origin, Record, State, Term};
+use quorate_proto::v1;
+use quorate_storage::StoredMembership;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use self::policy::{Action, Observed, Policy};
+use super::{
+    Members, conditions, in_contact,
+    steps::{Step, retired},
+};
+use crate::{
+    config::Seeds, consensus::leading_term, outcome::Unanswered, transport::seed::SeedClient,
+};
+
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// See the module.
+pub(crate) struct Autopilot {
+    members: Members,
+    client: Arc<SeedClient>,
+    policy: Policy,
+    /// The term that `silent_since` belongs to.
+    term: Option<Term>,
+    silent_since: BTreeMap<MemberId, Instant>,
+}
+
+impl Autopilot {
+    pub(crate) fn new(members: Members, client: Arc<SeedClient>, seeds: &Seeds) -> Self {
+        let policy = Policy {
+            voters_min: seeds.distinct().len(),
+            replace_voters_after: seeds.replace_voters_after_ms.map(Duration::from_millis),
+        };
+        Self { members, client, policy, term: None, silent_since: BTreeMap::new() }
+    }
+
+    /// Runs until `stop`.
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let reconciling = async {
+            loop {
+                tokio::time::sleep(RECONCILE_INTERVAL).await;
+                if let Err(error) = self.reconcile().await {
+                    tracing::warn!(%error, "an automatic change of the members failed; retrying");
+                }
+            }
+        };
+        stop.run_until_cancelled(reconciling).await;
+    }
+
+    async fn reconcile(&mut self) -> Result<(), Unanswered> {
+        // A leader without a quorum may be the one that is cut off.
+        let has_quorum = self.members.contact.leader() == Some(self.members.me);
+        let term = leading_term(&self.members.raft).filter(|_| has_quorum);
+        if std::mem::replace(&mut self.term, term) != term {
+            self.silent_since.clear();
+        }
+        if term.is_none() {
+            return Ok(());
+        }
+        let membership = self.members.raft.metrics().borrow_watched().membership_config.clone();
+        let mut observed = self.observe(&membership);
+        let occupants = observed.iter().map(|member| self.occupant(member, &membership));
+        let occupants = futures::future::join_all(occupants).await;
+        for (member, occupant) in observed.iter_mut().zip(&occupants) {
+            member.occupant = *occupant;
+        }
+        let is_joint = membership.membership().get_joint_config().len() > 1;
+        if !is_joint && self.policy.next(&observed).is_none() {
+            return Ok(());
+        }
+
+        let members = self.members.clone();
+        let Ok(_turn) = members.turn.acquire().await else { return Ok(()) };
+        // This also completes a joint consensus that a former leader left.
+        let Some(now) = members.look().await? else { return Ok(()) };
+        if now.members.log_id() != membership.log_id() {
+            return Ok(());
+        }
+        // Probes and the turn take time, in which a member may have failed or returned.
+        let mut observed = self.observe(&now.members);
+        for (member, occupant) in observed.iter_mut().zip(occupants) {
+            member.occupant = occupant.filter(|_| member.silence.is_some());
+        }
+        match self.policy.next(&observed) {
+            Some(action) => self.execute(action, &now.members).await,
+            None => Ok(()),
+        }
+    }
+
+    fn observe(&mut self, membership: &StoredMembership) -> Vec<Observed> {
+        let (view, limit) = (self.members.published.load(), self.members.contact_max);
+        let metrics = self.members.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let ids: Vec<_> = membership.nodes().map(|(id, _)| MemberId(*id)).collect();
+        let silent = ids.iter().filter(|id| !in_contact(&metrics, id.get(), limit));
+        let since = |id| self.silent_since.get(id).copied().unwrap_or_else(Instant::now);
+        self.silent_since = silent.map(|id| (*id, since(id))).collect();
+        let observe = |id: MemberId| Observed {
+            id,
+            is_voter: membership.voter_ids().any(|voter| voter == id.get()),
+            is_managed: !was_added_by_operator(&view.state, id),
+            is_retired: retired(&view.state, id),
+            is_caught_up: conditions::promotable(&metrics, id, limit).is_ok()
+                && conditions::has_membership_entry(&metrics, id),
+            silence: self.silent_since.get(&id).map(Instant::elapsed),
+            occupant: None,
+        };
+        ids.into_iter().map(observe).collect()
+    }
+
+    /// The other member of this cluster that responds at a silent member's address.
+    async fn occupant(&self, member: &Observed, membership: &StoredMembership) -> Option<MemberId> {
+        member.silence.filter(|silence| member.is_managed && *silence >= RECONCILE_INTERVAL)?;
+        let address = &membership.get_node(&member.id.get())?.peer;
+        let mut request = v1::ProbeRequest::default();
+        request.cluster_name.clone_from(&self.members.cluster_name);
+        let response = self.client.probe(address, &request).await.ok()?;
+        let is_other = response.cluster_id == self.members.cluster.get()
+            && response.member_id != member.id.get()
+            && membership.get_node(&response.member_id).is_some();
+        is_other.then_some(MemberId(response.member_id))
+    }
+
+    async fn execute(&self, action: Action, at: &StoredMembership) -> Result<(), Unanswered> {
+        let change = match action {
+            Action::Replace { voter, learner } => {
+                tracing::warn!(%voter, %learner, "replacing an unreachable voter with a learner");
+                self.retire(voter, &format!("replaced by member {learner}")).await?;
+                let others = at.voter_ids().filter(|id| *id != voter.get());
+                ChangeMembers::ReplaceAllVoters(others.chain([learner.get()]).collect())
+            }
+            Action::Promote(learners) => {
+                tracing::info!(?learners, "promoting learners: there are fewer voters than seeds");
+                ChangeMembers::AddVoterIds(learners.into_iter().map(MemberId::get).collect())
+            }
+            Action::RemoveLearner(learner) => {
+                tracing::info!(%learner, "removing an unreachable learner");
+                self.retire(learner, "the learner is unreachable").await?;
+                ChangeMembers::RemoveNodes([learner.get()].into())
+            }
+        };
+        self.members.submit(change, at).await
+    }
+
+    /// Records the id as used, before it leaves the membership.
+    async fn retire(&self, id: MemberId, reason: &str) -> Result<(), Unanswered> {
+        let origin = Origin::new("leader", reason);
+        match self.members.note(Command::RetireMember { id }, &origin).await? {
+            Step::Refused(rejection) => Err(self.members.unavailable(&rejection.message)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Only `member add` records addresses. The record of a member that was merely retired has none.
+fn was_added_by_operator(state: &State, id: MemberId) -> bool {
+    state.get(&Key::member(id)).is_some_and(
+        |record| matches!(&record.value, Record::Member(member) if !member.peer.is_empty()),
+    )
+}

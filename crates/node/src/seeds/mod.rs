@@ -1,0 +1,120 @@
+//! Membership from a list of seeds: a coordinator without an id founds, joins or rejoins a cluster.
+//!
+//! ```text
+//! has Raft data ----------------------------------------------------------> starts as that member
+//! empty: probes the seeds -+- a cluster has a leader --> enrolls ---------> starts as a new learner
+//!                          +- a plan names its token --> accepts it -+
+//!                          +- all seeds are empty -----> accepts the +-> a majority has accepted:
+//!                          |                             plan of all     starts as a first voter
+//!                          +- otherwise waits, and says for what
+//! ```
+//!
+//! Each data directory has a random token. A plan lists the tokens of all seeds with their member
+//! ids, and its hash is the cluster id, so every seed computes the same plan and none is special.
+//!
+//! Invariants:
+//! - A plan is made only after two probe rounds found the same tokens, all without a plan or data.
+//!   So there was an instant at which no seed belonged to a cluster.
+//! - A token accepts at most one plan, durably. A coordinator that abandons a plan draws a new token.
+//! - A member id belongs to one data directory: a founder's through its token, a learner's through
+//!   the leader's enrollment. A wiped coordinator is always a new member.
+//!
+//! The leader's part is in `consensus::membership`. Must not know about sockets.
+
+mod announcer;
+mod decision;
+mod discovery;
+mod plan;
+mod service;
+
+use std::{net::SocketAddr, sync::Arc};
+
+use quorate_storage::NodeIdentity;
+use tokio::sync::watch;
+
+pub(crate) use self::{
+    announcer::announce,
+    discovery::{Discovery, FOUNDING_FILE},
+};
+use self::{plan::Voters, service::SeedState};
+use crate::{
+    config::{Advertise, OwnAddress, Seeds},
+    transport::seed::SeedClient,
+};
+
+/// A coordinator with seeds that has become a member.
+pub(crate) struct SeededMember {
+    pub(crate) identity: NodeIdentity,
+    /// The first voters, if it is one of them and its log is still empty.
+    pub(crate) founders: Option<Voters>,
+    pub(crate) context: Arc<Context>,
+}
+
+/// What discovery and the running member share.
+pub(crate) struct Context {
+    pub(crate) seeds: Seeds,
+    pub(crate) state: Arc<SeedState>,
+    pub(crate) client: Arc<SeedClient>,
+    pub(crate) own: watch::Sender<OwnAddress>,
+    endpoints: Endpoints,
+}
+
+impl Context {
+    /// Updates this coordinator's addresses. `seed`: the one at which it found itself.
+    fn locate(&self, seed: Option<&str>) {
+        let own = self.endpoints.addresses(seed, self.seeds.addresses.is_empty());
+        self.state.update(|state| {
+            state.peer_address = own.peer.clone().unwrap_or_default();
+            state.client_address = own.client.clone().unwrap_or_default();
+        });
+        self.own.send_replace(own);
+    }
+}
+
+/// What a coordinator knows of its own addresses without asking.
+#[derive(Debug, Clone)]
+pub(crate) struct Endpoints {
+    pub(crate) advertise: Advertise,
+    /// The bound peer socket.
+    pub(crate) peer: SocketAddr,
+    /// The bound client socket, if there is one.
+    pub(crate) client: Option<SocketAddr>,
+}
+
+impl Endpoints {
+    fn addresses(&self, seed: Option<&str>, is_alone: bool) -> OwnAddress {
+        let specific = |at: SocketAddr| (!at.ip().is_unspecified()).then(|| at.to_string());
+        let peer = (self.advertise.peer.clone())
+            .or_else(|| seed.map(str::to_owned))
+            .or_else(|| specific(self.peer))
+            .or_else(|| is_alone.then(|| format!("localhost:{}", self.peer.port())));
+        let client = self.advertise.client.clone().or_else(|| {
+            let Some(client) = self.client else { return Some(String::new()) };
+            let host = peer.as_deref().and_then(|peer| peer.rsplit_once(':'));
+            specific(client).or_else(|| Some(format!("{}:{}", host?.0, client.port())))
+        });
+        OwnAddress { peer, client, listens: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_addresses_come_from_advertise_then_the_seed_then_the_socket() {
+        let find = |advertised: Option<&str>, peer: &str, client: Option<&str>, seed| {
+            let endpoints = Endpoints {
+                advertise: Advertise { peer: advertised.map(str::to_owned), client: None },
+                peer: peer.parse().unwrap(),
+                client: client.map(|client| client.parse().unwrap()),
+            };
+            let own = endpoints.addresses(seed, false);
+            [own.peer, own.client].map(|address| address.unwrap_or_else(|| "unknown".into()))
+        };
+        assert_eq!(find(Some("x:1"), "0.0.0.0:2", Some("[::]:3"), Some("a:2")), ["x:1", "x:3"]);
+        assert_eq!(find(None, "10.0.0.7:2", Some("0.0.0.0:3"), Some("a:2")), ["a:2", "a:3"]);
+        assert_eq!(find(None, "10.0.0.7:2", None, None), ["10.0.0.7:2", ""]);
+        assert_eq!(find(None, "0.0.0.0:2", Some("0.0.0.0:3"), None), ["unknown", "unknown"]);
+    }
+}

@@ -1,0 +1,118 @@
+//! Responds to probes and enrollments, from the moment the peer address is bound.
+//!
+//! Holds no storage, so an open connection does not keep the data directory locked.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+};
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use quorate_core::MemberId;
+use quorate_proto::v1::{self, ProbeResponse};
+
+use crate::{
+    config::is_address,
+    consensus::membership::Members,
+    members::{self, Standing},
+    transport::{
+        PeerError, PeerErrorKind,
+        seed::{ENROLL_TIMEOUT, Seed, SeedClient},
+    },
+};
+
+/// Maximum number of known members. One is enough to prevent founding.
+const KNOWN_MEMBERS_MAX: usize = 16;
+
+/// What this coordinator reports to others.
+pub(crate) struct SeedState {
+    state: Mutex<ProbeResponse>,
+    /// Peer addresses of members that probed this coordinator before it was a member.
+    known_members: Mutex<BTreeSet<String>>,
+    members: OnceLock<Members>,
+    client: Arc<SeedClient>,
+}
+
+impl SeedState {
+    pub(super) fn new(state: ProbeResponse, client: Arc<SeedClient>) -> Self {
+        let (known_members, members) = (Mutex::default(), OnceLock::new());
+        Self { state: Mutex::new(state), known_members, members, client }
+    }
+
+    /// From now on it reports the leader and removals, and enrolls others while it leads.
+    pub(crate) fn attach(&self, members: Members) {
+        self.members.get_or_init(|| members);
+    }
+
+    pub(super) fn get(&self) -> ProbeResponse {
+        self.state.lock().clone()
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut ProbeResponse)) {
+        change(&mut self.state.lock());
+    }
+
+    /// A probe from this coordinator.
+    pub(super) fn request(&self) -> v1::ProbeRequest {
+        let (state, mut request) = (self.state.lock(), v1::ProbeRequest::default());
+        request.cluster_name.clone_from(&state.cluster_name);
+        request.peer_address.clone_from(&state.peer_address);
+        (request.cluster_id, request.member_id) = (state.cluster_id, state.member_id);
+        request
+    }
+
+    pub(super) fn known_members(&self) -> Vec<String> {
+        self.known_members.lock().iter().cloned().collect()
+    }
+
+    pub(super) fn forget_member(&self, address: &str) {
+        self.known_members.lock().remove(address);
+    }
+}
+
+#[async_trait]
+impl Seed for SeedState {
+    async fn probe(&self, request: v1::ProbeRequest) -> Result<ProbeResponse, PeerError> {
+        let mut response = self.get();
+        if let Some(members) = self.members.get() {
+            let standing =
+                members::standing(&members.published.load(), MemberId(request.member_id));
+            response.removed_sender =
+                request.cluster_id == response.cluster_id && standing == Some(Standing::Removed);
+            response.leader_address = members.leader_address().unwrap_or_default();
+        } else if response.cluster_id == 0 {
+            let mut known = self.known_members.lock();
+            let is_member =
+                request.cluster_id != 0 && request.cluster_name == response.cluster_name;
+            if is_member && is_address(&request.peer_address) && known.len() < KNOWN_MEMBERS_MAX {
+                known.insert(request.peer_address);
+            }
+            response.known_member = known.first().cloned().unwrap_or_default();
+        }
+        Ok(response)
+    }
+
+    async fn enroll(&self, request: v1::EnrollRequest) -> Result<v1::EnrollResponse, PeerError> {
+        let refused = |message: String| PeerError::new(PeerErrorKind::NotReady, message);
+        let members = self.members.get().filter(|it| it.cluster.get() == request.cluster_id);
+        let members = members.ok_or_else(|| refused("it is not the leader".into()))?;
+        let (peer, client) = (&request.peer_address, &request.client_address);
+        if !is_address(peer) || !(client.is_empty() || is_address(client)) {
+            let message = format!("addresses must be host:port, but are {peer:?} and {client:?}");
+            return Err(PeerError::new(PeerErrorKind::Invalid, message));
+        }
+        let problem = match self.client.probe(peer, &self.request()).await {
+            Ok(there) if there.process == request.process && there.cluster_id == 0 => None,
+            Ok(_) => Some("another coordinator responds there".to_owned()),
+            Err(error) => Some(error),
+        };
+        if let Some(problem) = problem {
+            return Err(refused(format!("it cannot reach this coordinator at {peer}: {problem}")));
+        }
+        match tokio::time::timeout(ENROLL_TIMEOUT, members.enroll(request)).await {
+            Ok(enrolled) => enrolled.map_err(|error| refused(error.to_string())),
+            Err(_) => Err(refused("no quorum responded in time".into())),
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Joining, rejoining and replacement in a running cluster.
+
+use std::time::Duration;
+
+use quorate_node::{
+    core::{MemberId, Origin},
+    members::{self, MemberChange},
+};
+use tokio::time::Instant;
+
+use super::{
+    transport::address,
+    world::{SECOND, World, draw, scenario},
+};
+use crate::Conditions;
+
+const SEEDS: [u64; 3] = [1, 2, 3];
+
+async fn start(world: &mut World, learners: &[u64]) {
+    world.start(&SEEDS);
+    world.start(learners);
+    world.settle(&SEEDS, learners).await;
+}
+
+fn member_count(world: &World, machine: u64) -> usize {
+    members::list(&world.coordinator(machine).unwrap().view()).len()
+}
+
+#[test]
+fn every_machine_in_turn_rejoins_as_a_new_member_after_a_wipe() {
+    scenario(1, 3, async |world| {
+        start(world, &[4]).await;
+        for (machine, id) in [1, 2, 3, 4, 1].into_iter().zip(5..) {
+            world.wipe(&[machine]);
+            world.settle(&SEEDS, &[4]).await;
+            assert_eq!(world.id(machine), id);
+        }
+        assert_eq!(world.clusters.len(), 1);
+    });
+}
+
+#[test]
+fn two_of_five_voters_rejoin_together() {
+    let all = [1, 2, 3, 4, 5];
+    for seed in 0..3 {
+        scenario(seed, 5, async |world| {
+            world.start(&all);
+            world.settle(&all, &[]).await;
+            world.wipe(&[1, 2 + seed]);
+            world.settle(&all, &[]).await;
+        });
+    }
+}
+
+#[test]
+fn a_rejoin_survives_a_second_fault_at_any_moment() {
+    for seed in 0..45 {
+        scenario(seed, 3, async |world| {
+            start(world, &[]).await;
+            let conditions = Conditions { breaks_ppm: 30_000, ..Conditions::default() };
+            world.network.set_conditions(conditions);
+            world.wipe(&[3]);
+            // While it enrolls, or while it takes its former self's place.
+            if seed % 2 == 0 {
+                world.pass(Duration::from_millis(draw() % 60)).await;
+            } else {
+                let has_begun = |world: &World| {
+                    let view = world.coordinator(1).unwrap().view();
+                    view.state.get(&quorate_node::core::Key::member(MemberId(3))).is_some()
+                };
+                world.until("the replacement", has_begun).await;
+            }
+            match seed % 3 {
+                0 => world.wipe(&[3]),
+                1 => world.crash(&[1, 3]),
+                _ => world.isolate(&[1]),
+            }
+            world.pass(3 * SECOND).await;
+            world.network.heal();
+            world.network.set_conditions(Conditions::default());
+            world.start(&SEEDS);
+            world.settle(&SEEDS, &[]).await;
+        });
+    }
+}
+
+#[test]
+fn a_wiped_majority_waits_and_says_what_to_do() {
+    scenario(1, 3, async |world| {
+        start(world, &[]).await;
+        world.wipe(&[2, 3]);
+        world.pass(30 * SECOND).await;
+        for machine in [2, 3] {
+            let reason = world.waits_for(machine);
+            assert!(
+                reason.contains("member 1 at m1:7201") && reason.contains("backup"),
+                "{reason}"
+            );
+        }
+    });
+}
+
+#[test]
+fn by_default_a_dead_voter_stays_and_a_dead_learner_goes() {
+    scenario(1, 3, async |world| {
+        start(world, &[4, 5]).await;
+        world.crash(&[3, 5]);
+        world.pass(590 * SECOND).await;
+        assert_eq!(member_count(world, 1), 5);
+        world.until("the learner's removal", |world| member_count(world, 1) == 4).await;
+        world.start(&[3, 5]);
+        world.settle(&SEEDS, &[4, 5]).await;
+        assert_eq!([world.id(3), world.id(5)], [3, 6]);
+    });
+}
+
+#[test]
+fn a_dead_voter_is_replaced_after_the_delay_and_returns_as_a_learner() {
+    for gone in SEEDS {
+        scenario(gone, 3, async |world| {
+            world.replace_voters_after(20_000);
+            start(world, &[4]).await;
+            // Short outages do not add up.
+            for _ in 0..2 {
+                world.crash(&[gone]);
+                world.pass(18 * SECOND).await;
+                world.start(&[gone]);
+                world.settle(&SEEDS, &[4]).await;
+                world.pass(SECOND).await;
+            }
+            // One that is only cut off stops when it learns of its removal, and is restarted.
+            if gone == 1 {
+                world.isolate(&[gone]);
+            } else {
+                world.crash(&[gone]);
+            }
+            let voters: Vec<u64> = (1..=4).filter(|machine| *machine != gone).collect();
+            world.settle(&voters, &[]).await;
+            world.network.heal();
+            world.start(&[gone]);
+            world.settle(&voters, &[gone]).await;
+            assert_eq!(world.id(gone), 5);
+        });
+    }
+}
+
+#[test]
+fn no_voter_is_removed_without_a_successor_or_by_a_minority() {
+    scenario(1, 3, async |world| {
+        world.replace_voters_after(3_000);
+        start(world, &[]).await;
+        world.crash(&[3]);
+        world.pass(20 * SECOND).await;
+        world.start(&[3, 4, 5]);
+        world.until("member 3", |world| member_count(world, 1) == 5).await;
+        world.settle(&SEEDS, &[4, 5]).await;
+        world.crash(&[2, 3]);
+        world.pass(20 * SECOND).await;
+        world.start(&[2, 3]);
+        world.settle(&SEEDS, &[4, 5]).await;
+        assert_eq!(SEEDS.map(|machine| world.id(machine)), SEEDS);
+    });
+}
+
+#[test]
+fn empty_seeds_join_a_cluster_whose_voters_are_all_elsewhere() {
+    scenario(1, 3, async |world| {
+        world.replace_voters_after(3_000);
+        for machine in 4..=6 {
+            world.start(&SEEDS);
+            world.start(&[machine]);
+            world.until("a learner", |world| world.coordinator(machine).is_some()).await;
+        }
+        world.settle(&SEEDS, &[4, 5, 6]).await;
+        for (gone, voters, learners) in
+            [(1, [2, 3, 4], &[5, 6][..]), (2, [3, 4, 5], &[6]), (3, [4, 5, 6], &[])]
+        {
+            world.crash(&[gone]);
+            world.settle(&voters, learners).await;
+        }
+        world.wipe(&SEEDS);
+        world.settle(&[4, 5, 6], &SEEDS).await;
+        assert_eq!(world.clusters.len(), 1);
+    });
+}
+
+#[test]
+fn a_member_that_restarts_at_a_new_address_keeps_its_id() {
+    scenario(1, 3, async |world| {
+        start(world, &[]).await;
+        world.move_disk(3, 7);
+        world.start(&[7]);
+        let has_moved = |world: &World| {
+            let members = members::list(&world.coordinator(1).unwrap().view());
+            members.iter().any(|member| member.peer == address(7))
+        };
+        world.until("the new address", has_moved).await;
+        world.start(&[3]);
+        world.pass(10 * SECOND).await;
+        world.settle(&[1, 2, 7], &[3]).await;
+        assert_eq!([world.id(7), world.id(3)], [3, 4]);
+    });
+}
+
+#[test]
+fn a_cluster_of_one_grows_with_its_list_of_seeds() {
+    scenario(1, 3, async |world| {
+        let three = world.config(1).seeds.clone();
+        world.config(1).seeds.as_mut().unwrap().addresses = vec![address(1)];
+        world.start(&[1]);
+        world.settle(&[1], &[]).await;
+        world.crash(&[1]);
+        world.config(1).seeds = three;
+        world.start(&[1, 2]);
+        world.pass(10 * SECOND).await;
+        world.settle(&[1], &[2]).await;
+        world.start(&[3]);
+        world.settle(&SEEDS, &[]).await;
+    });
+}
+
+#[test]
+fn an_id_that_an_operator_reserved_is_neither_used_nor_removed() {
+    scenario(1, 3, async |world| {
+        start(world, &[]).await;
+        let add = MemberChange::Add { id: None, peer: address(7), client: "m7:7101".into() };
+        let (origin, deadline) = (Origin::new("operator", ""), Instant::now() + 5 * SECOND);
+        let added = world.coordinator(1).unwrap().change_members(&add, &origin, deadline).await;
+        assert_eq!(added.unwrap().unwrap().id, MemberId(4));
+        world.start(&[4]);
+        world.pass(10 * SECOND).await;
+        assert_eq!((world.id(4), member_count(world, 1)), (5, 5));
+    });
+}

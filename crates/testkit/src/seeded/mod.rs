@@ -1,0 +1,8 @@
+//! Simulation of coordinators that are configured with seeds.
+//!
+//! `world` runs machines and checks the invariants on every tick; the other modules are scenarios.
+
+mod founding;
+mod membership;
+mod transport;
+mod world;
