@@ -22,6 +22,8 @@ pub mod cluster;
 mod compat;
 pub mod drawing;
 mod facts;
+#[doc(hidden)]
+pub mod internal;
 mod load_based;
 mod loads;
 mod multilevel;

@@ -90,6 +90,7 @@ impl TestCluster {
         }
         // So that the first revision is that of the first write of a test.
         config.settings.partitions.insert("split_enabled".to_owned(), 0);
+        config.settings.partitions.insert("balance_interval_ms".to_owned(), 10_000);
         (self.change)(&mut config);
         config
     }

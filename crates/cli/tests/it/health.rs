@@ -34,7 +34,7 @@ fn told(events: &[Value]) -> Vec<String> {
 fn a_lost_worker_and_its_partition_are_told_of() {
     let cluster = Cluster::start();
     let events = cluster.run(&["events"]);
-    assert_eq!(events.text(0).lines().count(), 1, "the settings of a new cluster: {events:?}");
+    assert_eq!(events.text(0).lines().count(), 2, "the settings of a new cluster: {events:?}");
     assert_eq!(cluster.run(&["health"]).text(0), "healthy\n");
     assert_eq!(cluster.run(&["health", "--output", "json"]).text(0), "");
     let file = cluster.dir().join("net.toml");

@@ -13,8 +13,8 @@ fn settings_are_listed_changed_and_reset() {
     let names: Vec<&str> = rows.iter().map(|row| row["name"].as_str().unwrap()).collect();
     assert!(names.is_sorted() && names.contains(&"balance_cooldown_ms"), "{names:?}");
     for row in &rows {
-        // New clusters split partitions, and so they say it.
-        let is_default = row["name"] != "split_enabled";
+        // New clusters begin with their own values of these two.
+        let is_default = row["name"] != "split_enabled" && row["name"] != "balance_interval_ms";
         assert_eq!((row["value"] == row["default"], row["set"] == false), (is_default, is_default));
     }
 
@@ -87,7 +87,8 @@ fn what_should_be_elsewhere_is_shown_asked_for_and_moved() {
     eventually("one has moved", || owned(&cluster).filter(has(3, 1)));
 
     cluster.run(&["settings", "set", "balance_cooldown_ms", "0"]).text(0);
-    cluster.run(&["settings", "set", "balance_interval_ms", "100"]).text(0);
+    // Above 1000, so that the periodic pass moves it.
+    cluster.run(&["settings", "set", "balance_interval_ms", "1001"]).text(0);
     cluster.run(&["maintenance", "off"]).text(0);
     eventually("the leader does the rest", || owned(&cluster).filter(has(2, 2)));
     let text = cluster.run(&["balance"]);

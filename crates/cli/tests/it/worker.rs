@@ -214,3 +214,37 @@ fn a_worker_that_lost_its_session_waits_for_its_name() {
     signal(worker.child.id(), Signal::CONT);
     worker.json_where(|line| line["event"] == "registered");
 }
+
+/// Waits until the workers own these numbers of partitions, in any order.
+fn shares_become(cluster: &Cluster, expected: &[u64]) {
+    eventually(&format!("shares of {expected:?}"), || {
+        let workers = cluster.json(&["worker", "list"]);
+        let active = workers.iter().filter(|worker| worker["state"] == "active");
+        let mut shares: Vec<_> = active.map(|it| it["partitions"].as_u64().unwrap()).collect();
+        shares.sort_unstable_by(|a, b| b.cmp(a));
+        (shares == expected).then_some(())
+    });
+}
+
+#[test]
+fn a_new_cluster_is_even_after_first_start_rolling_restart_crash_and_join() {
+    let cluster = Cluster::start();
+    let processes = (0..64).map(|it| format!("[[processes]]\nid = 's{it}'\ncomponent = 'shard'\n"));
+    let file = cluster.dir().join("shards.toml");
+    std::fs::write(&file, processes.collect::<String>()).unwrap();
+    cluster.json(&["network", "apply", file.to_str().unwrap(), "--partitions", "64"]);
+    let names = ["w1", "w2", "w3"];
+    let mut workers = names.map(|name| register(&cluster, name));
+    shares_become(&cluster, &[22, 21, 21]);
+    for (worker, name) in workers.iter_mut().zip(names) {
+        worker.stop();
+        *worker = register(&cluster, name);
+    }
+    shares_become(&cluster, &[22, 21, 21]);
+    signal(workers[0].child.id(), Signal::KILL);
+    workers[0].ended();
+    workers[0] = register(&cluster, "w1");
+    shares_become(&cluster, &[22, 21, 21]);
+    let _fourth = register(&cluster, "w4");
+    shares_become(&cluster, &[16; 4]);
+}

@@ -36,7 +36,7 @@ pub struct InitialSettings {
 
 /// What a new cluster begins with where its file says nothing of it. The defaults stay as they were released, so that
 /// clusters that are there go on as they did.
-const OF_NEW_CLUSTERS: [(&str, u64); 1] = [("split_enabled", 1)];
+const OF_NEW_CLUSTERS: [(&str, u64); 2] = [("balance_interval_ms", 1_000), ("split_enabled", 1)];
 
 impl InitialSettings {
     /// The sections' names.
@@ -175,17 +175,18 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_splits_partitions_unless_its_file_says_otherwise() {
+    fn a_new_cluster_splits_and_balances_promptly_unless_its_file_says_otherwise() {
         let begins_with = |section| {
             let mut state =
                 State::new(Identity { cluster_id: ClusterId(1), restore_epoch: RestoreEpoch(0) });
             if let Some(command) = given(section).of_new_cluster().command() {
                 apply(&mut state, Stamp::at(1), &command).outcome.result.unwrap();
             }
-            (state.settings().split_enabled, state.revision())
+            (state.settings().split_enabled, state.settings().balance_interval_ms, state.revision())
         };
-        assert_eq!(begins_with(""), (1, Revision(1)));
-        assert_eq!(begins_with("[partitions]\nsplit_enabled = 0"), (0, Revision(0)));
+        assert_eq!(begins_with(""), (1, 1_000, Revision(1)));
+        let released = "[partitions]\nsplit_enabled = 0\nbalance_interval_ms = 10000";
+        assert_eq!(begins_with(released), (0, 10_000, Revision(0)));
     }
 
     #[test]

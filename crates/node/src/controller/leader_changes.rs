@@ -9,8 +9,12 @@ use quorate_core::{
 use quorate_plan::Strategies;
 
 use super::{
-    assigner::Assigner, balancer::Balancer, partitioner::Partitioner, runner::Controller,
-    runner::Now, scaler::Scaler,
+    assigner::Assigner,
+    balancer::{Balancer, JoinBalancer},
+    partitioner::Partitioner,
+    runner::Controller,
+    runner::Now,
+    scaler::Scaler,
 };
 
 const LEADERS: u64 = 100;
@@ -73,6 +77,7 @@ fn a_hundred_leaders_move_nothing() {
     assert_eq!(state.check(), Ok(()));
     decides_nothing::<Assigner>(&state);
     decides_nothing::<Balancer>(&state);
+    decides_nothing::<JoinBalancer>(&state);
     decides_nothing::<Scaler>(&state);
     decides_nothing::<Partitioner>(&state);
 }

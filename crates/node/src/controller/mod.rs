@@ -47,6 +47,7 @@ pub(crate) fn start(
     let with = (here, clock, stop);
     keep::<assigner::Assigner>(tasks, with);
     keep::<balancer::Balancer>(tasks, with);
+    keep::<balancer::JoinBalancer>(tasks, with);
     keep::<connection_manager::ConnectionManager>(tasks, with);
     keep::<distributor::Distributor>(tasks, with);
     keep::<scaler::Scaler>(tasks, with);

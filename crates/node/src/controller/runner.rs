@@ -42,6 +42,8 @@ pub(super) trait Controller: Default + Send + Sync + 'static {
     const PACE: Pace;
     /// How often it plans at one look, when each plan comes too late.
     const PLANS_MAX: usize = 1;
+    /// Whether it assists another controller of the same name. Only that one reports passes and holds.
+    const ASSISTS: bool = false;
 
     /// What the settings say against acting.
     fn held(settings: &Settings) -> Option<HoldReason>;
@@ -307,6 +309,9 @@ impl<C: Controller> Runner<C> {
     }
 
     fn looked(&self, held: Option<HoldReason>, waiting: usize) {
+        if C::ASSISTS {
+            return;
+        }
         // Whoever looks at every change looks at nothing while another leads.
         let is_look = self.term.is_some() || matches!(C::PACE, Pace::Every(_));
         self.coordinator.activity().note(C::NAME, |counts| {

@@ -57,12 +57,18 @@ impl Budget {
     }
 }
 
-/// Evens out loads that are outside of the tolerance.
+/// Evens out loads that are outside of the tolerance, fleet by fleet.
 pub(super) fn balance(draft: &mut Draft<'_>) {
+    if !is_balanced(draft, 5) {
+        let mut budget = Budget::of(draft);
+        draft.for_each_fleet(|draft| balance_fleet(draft, &mut budget));
+    }
+}
+
+fn balance_fleet(draft: &mut Draft<'_>, budget: &mut Budget) {
     if is_balanced(draft, 5) {
         return;
     }
-    let mut budget = Budget::of(draft);
     let mut givers = Givers::default();
     while !is_balanced(draft, 4) {
         let Some((partition, to)) = next(draft, &mut givers) else { return };
@@ -77,7 +83,7 @@ pub(super) fn balance(draft: &mut Draft<'_>) {
 
 /// What workers could give that have many partitions.
 #[derive(Debug, Default)]
-struct Givers(BTreeMap<u32, Giver>);
+pub(super) struct Givers(BTreeMap<u32, Giver>);
 
 /// What one could give.
 #[derive(Debug)]
@@ -106,7 +112,7 @@ impl Givers {
     }
 
     /// A partition has left for another worker.
-    fn left(&mut self, draft: &Draft<'_>, partition: u32) {
+    pub(super) fn left(&mut self, draft: &Draft<'_>, partition: u32) {
         if self.0.is_empty() {
             return;
         }
@@ -162,7 +168,7 @@ fn next(draft: &Draft<'_>, givers: &mut Givers) -> Option<(u32, u32)> {
 
 /// The partition that goes best from one worker to another: the loads are as near to each other as they
 /// can be, and then the least traffic is lost.
-fn between(draft: &Draft<'_>, givers: &mut Givers, from: u32, to: u32) -> Option<u32> {
+pub(super) fn between(draft: &Draft<'_>, givers: &mut Givers, from: u32, to: u32) -> Option<u32> {
     if from == to {
         return None;
     }

@@ -79,7 +79,10 @@ impl ClusterView {
             _ => return false,
         };
         let known = &self.partitions[number as usize];
-        if known.demand != spec.demand || known.apart != spec.apart {
+        if known.demand != spec.demand
+            || known.apart != spec.apart
+            || known.requires != spec.requires
+        {
             return false;
         }
         self.change(number, |view| {

@@ -17,10 +17,12 @@
 mod balance;
 mod basis;
 mod explain;
+mod fleets;
 mod follow;
 mod from_state;
 mod groups;
 mod holdings;
+pub(crate) mod join;
 mod mend;
 mod misses;
 mod nearness;

@@ -157,6 +157,26 @@ impl<'a> Draft<'a> {
         self.by_load.iter().map(|(.., worker)| *worker)
     }
 
+    /// Runs a step once for each fleet, as if its workers were the only ones.
+    pub(super) fn for_each_fleet(&mut self, mut step: impl FnMut(&mut Self)) {
+        let mut fleets: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
+        let fleet = |worker: u32| self.usage.view.fleets[worker as usize];
+        self.by_load().for_each(|worker| fleets.entry(fleet(worker)).or_default().push(worker));
+        if fleets.len() == 1 {
+            return step(self);
+        }
+        let whole = (self.fair, self.ceiling);
+        let mut all = ByLoad::new();
+        for workers in fleets.values() {
+            self.by_load = workers.iter().map(|worker| by_load(&self.usage, *worker)).collect();
+            self.fair = self.usage.fair_among(workers);
+            self.ceiling = part(self.fair, 1_000_000 + u64::from(self.policy.tolerance.above_ppm));
+            step(self);
+            all.extend(&self.by_load);
+        }
+        ((self.fair, self.ceiling), self.by_load) = (whole, all);
+    }
+
     /// The place for a partition: the one that is wished for, or else the best.
     pub(super) fn choose(&mut self, partition: u32) -> Option<u32> {
         if self.misses.has(&self.usage, partition) {

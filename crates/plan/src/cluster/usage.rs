@@ -203,6 +203,17 @@ impl<'a> Usage<'a> {
         share(shares.iter().map(|(need, gives)| (*need, gives)))
     }
 
+    /// The same among these workers, of what they have.
+    pub(super) fn fair_among(&self, workers: &[u32]) -> u64 {
+        let sum = |of: &dyn Fn(u32) -> u128| {
+            workers.iter().map(|worker| of(*worker)).fold(0, u128::saturating_add)
+        };
+        let shares = (0..self.view.resources.len())
+            .map(|at| (sum(&|it| self.busy(it)[at]), sum(&|it| self.weight(it)[at])));
+        let shares: Vec<(u128, u128)> = shares.collect();
+        share(shares.iter().map(|(need, gives)| (*need, gives)))
+    }
+
     /// What a partition would cost on a worker: what it exchanges with each other partition times how
     /// far that one is. What has no place does not count.
     pub(super) fn traffic(&self, partition: u32, worker: u32) -> i64 {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Key, Name, PartitionId, Resources, Revision, WorkerState};
 
-use super::{groups::Groups, nearness::Nearness, sums::Sums};
+use super::{fleets::Fleets, groups::Groups, nearness::Nearness, sums::Sums};
 
 /// A worker, as it was reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -155,6 +155,8 @@ pub struct ClusterView {
     pub(super) nearness: Nearness,
     /// The groups of partitions that must be on different workers.
     pub(super) groups: Groups,
+    /// By worker: its fleet.
+    pub(super) fleets: Vec<usize>,
     /// What all partitions add up to.
     pub(super) sums: Sums,
     /// What records may take. None: as much as they need.
@@ -183,7 +185,7 @@ pub const DISTANCE_LABELS: [&str; 2] = ["zone", "rack"];
 pub(super) const UNLIMITED: u128 = u128::MAX;
 
 /// What partitions are counted by where nobody needs anything.
-const COUNTED: &str = "partitions";
+pub(super) const COUNTED: &str = "partitions";
 
 impl ClusterView {
     /// Checks a cluster and numbers it. Traffic may be given in parts, and within one partition; both
@@ -227,6 +229,8 @@ impl ClusterView {
         let home = partitions.iter().map(home).collect();
         let nearness = Nearness::new(&workers, &DISTANCE_LABELS.map(str::to_owned));
         let groups = Groups::new(&partitions);
+        let fleets = Fleets::new(&workers, &partitions);
+        let fleets = (0..workers.len()).map(|at| fleets.of_worker(at)).collect();
         let view = Self {
             counted: CountedAt::Target,
             workers,
@@ -240,6 +244,7 @@ impl ClusterView {
             starts,
             nearness,
             groups,
+            fleets,
             sums: Sums::default(),
             bytes: None,
             networks: BTreeMap::new(),

@@ -65,8 +65,8 @@ impl Ledger {
     }
 
     /// The cluster.
-    pub(super) fn view(&self) -> &ClusterView {
-        &self.view
+    pub(super) fn view(&mut self) -> &mut ClusterView {
+        &mut self.view
     }
 
     /// How many partitions there are, and how many are to be released.

@@ -8,7 +8,11 @@
 //! A plan is made on one state and refused when what it relies on has changed since: then it is planned
 //! again, a few times. When a look found nothing to do, the next ones cost a glance until workers,
 //! partitions, connections, settings or loads change.
+//!
+//! Workers that join are served by [`JoinBalancer`], and left alone here until they are due.
 
+mod join;
+mod joins;
 mod ledger;
 mod moves;
 #[cfg(test)]
@@ -19,10 +23,11 @@ use std::{collections::BTreeMap, fmt::Write as _};
 use quorate_core::{
     Change, Command, Key, Kind, Revision, Settings, State, plan::Basis, rejection::Reason,
 };
-use quorate_plan::Strategies;
+use quorate_plan::{Strategies, internal::Joiners};
 
-use self::ledger::Ledger;
+pub(super) use self::join::JoinBalancer;
 pub(crate) use self::moves::{MovePlan, PlannedMove, plan_now};
+use self::{joins::Joins, ledger::Ledger};
 use super::runner::{Act, Controller, Now, Outcome, Pace, Plan, Tally, held};
 use crate::{
     activity::{ControllerName, HoldReason, MoveCause},
@@ -39,6 +44,7 @@ pub(super) struct Balancer {
     settled: Option<Revision>,
     /// None: it has yet to look.
     ledger: Option<Ledger>,
+    joins: Joins,
     /// What was planned last.
     planned: Vec<PlannedMove>,
 }
@@ -59,9 +65,13 @@ impl Controller for Balancer {
     }
 
     fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
+        self.joins.follow(state, now.unix_ms);
+        let Joiners { mut expected, mut unstable, .. } = self.joins.joiners(state, now.unix_ms);
+        unstable.append(&mut expected);
         let MovePlan { moves, why, basis, resting } =
-            moves::plan(&mut self.ledger, state, now.unix_ms)?;
-        self.settled = (moves.is_empty() && resting == 0).then(|| state.revision());
+            moves::plan(&mut self.ledger, state, now.unix_ms, &unstable)?;
+        let is_settled = moves.is_empty() && resting == 0 && unstable.is_empty();
+        self.settled = is_settled.then(|| state.revision());
         let planned = (!moves.is_empty()).then(|| act(&moves, basis));
         let told = |act: Act| Act { reason: format!("{}; {why}", act.reason), ..act };
         let acts = planned.map(told).into_iter().collect();

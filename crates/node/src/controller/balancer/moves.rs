@@ -4,11 +4,16 @@
 //! what is on its way counts against the budget; what was granted lately stays unless it must leave.
 //! Nothing is remembered that is not in the state, so that a change of leader changes nothing.
 
+use std::collections::BTreeSet;
+
 use quorate_core::{
     Name, PartitionId, Settings, State,
     plan::{Basis, Move, MoveReason, Plan},
 };
-use quorate_plan::cluster::{BalancePolicy, ClusterError, ClusterView, MoveScope, rebalance};
+use quorate_plan::{
+    cluster::{BalancePolicy, ClusterError, ClusterView, MoveScope, rebalance},
+    internal::rebalance_without,
+};
 
 use super::ledger::Ledger;
 use crate::activity::{HoldReason, MoveCause};
@@ -72,7 +77,8 @@ fn cause(reason: &MoveReason) -> Option<MoveCause> {
     })
 }
 
-/// Plans at a time, milliseconds since 1970, with what is known of an earlier state.
+/// Plans at a time, milliseconds since 1970, with what is known of an earlier state. The `excluded` workers
+/// get no partitions.
 ///
 /// # Errors
 /// When the maximum number of partitions is being moved.
@@ -80,6 +86,7 @@ pub(super) fn plan(
     known: &mut Option<Ledger>,
     state: &State,
     now_ms: u64,
+    excluded: &BTreeSet<Name>,
 ) -> Result<MovePlan, HoldReason> {
     let ledger = match Ledger::follow(known.take(), state) {
         Ok(ledger) => known.insert(ledger),
@@ -95,7 +102,8 @@ pub(super) fn plan(
     let needed = || BalancePolicy { moves: MoveScope::Needed, ..BalancePolicy::of(settings) };
     let policy = left.unwrap_or_else(needed);
     let resting = ledger.rest(state, now_ms);
-    let plan = MovePlan { resting, ..MovePlan::of(&rebalance(ledger.view(), &policy)) };
+    let plan = rebalance_without(ledger.view(), &policy, excluded);
+    let plan = MovePlan { resting, ..MovePlan::of(&plan) };
     if plan.moves.is_empty() && left.is_none() {
         return Err(HoldReason::UnderWay);
     }

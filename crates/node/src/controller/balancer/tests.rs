@@ -2,6 +2,8 @@
 
 mod drift;
 mod follow;
+mod join;
+mod simulation;
 
 use std::collections::BTreeMap;
 
@@ -23,7 +25,7 @@ const NOW: u64 = 100_000_000;
 
 /// What is planned on a state of which nothing is known yet.
 fn plan(state: &State, now_ms: u64) -> Result<MovePlan, HoldReason> {
-    moves::plan(&mut None, state, now_ms)
+    moves::plan(&mut None, state, now_ms, &Default::default())
 }
 
 fn id(index: u32) -> PartitionId {

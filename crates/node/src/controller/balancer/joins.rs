@@ -1,0 +1,217 @@
+//! Which workers joined recently, and when each is due for its share. Pure; derived from the history.
+//!
+//! ```text
+//! registers --- expected: one interval ---------> due: OPEN_MS, or until loads are reported ---> ordinary
+//!           \-- unstable: a backoff, if it keeps restarting --/
+//! ```
+//!
+//! Limit: a new leader knows only the joins and departures that the history still holds.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{
+    Change, Event, Kind, Name, Partition, Record, RecordValue, Revision, Settings, State,
+    Versioned, Worker, WorkerState, component::COMPONENT_LABEL,
+};
+use quorate_plan::internal::Joiners;
+
+use crate::activity::ControllerName;
+
+/// Joins get special treatment only when `balance_interval_ms` is at most this, as it is in new clusters.
+const INTERVAL_MS_MAX: u64 = 1_000;
+/// How long a worker stays due. Covers an election, and the next steps of a rolling restart.
+const OPEN_MS: u64 = 30_000;
+/// After it has been due for this long, a load report ends that: following loads needs the cooldown.
+const SETTLE_MS: u64 = 3_000;
+/// How long joins and departures are remembered.
+const MEMORY_MS: u64 = 600_000;
+/// Penalty points for a graceful departure, and for a session that ended.
+const LEAVE_POINTS: u32 = 1;
+const CRASH_POINTS: u32 = 2;
+/// A worker with this many points is unstable. One restart and one crash stay below it.
+const UNSTABLE_POINTS: u32 = 4;
+/// The backoff at that number of points. Each further point doubles it.
+const BACKOFF_MS_MIN: u64 = 8_000;
+const BACKOFF_MS_MAX: u64 = 300_000;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Joins {
+    /// Everything up to this revision was read.
+    seen: Revision,
+    /// Active workers that joined within [`MEMORY_MS`].
+    joins: BTreeMap<Name, Join>,
+    /// By worker: the time and the points of each departure within [`MEMORY_MS`].
+    departures: BTreeMap<Name, Vec<(u64, u32)>>,
+    /// When a load was last reported.
+    reported_ms: u64,
+}
+
+#[derive(Debug)]
+struct Join {
+    at_ms: u64,
+    /// Of the departures before it.
+    points: u32,
+    /// When balancing was last switched on or off since. A join during maintenance is served afterwards.
+    switched_ms: u64,
+    /// When an operator last moved a partition to or from the worker.
+    overruled_ms: u64,
+}
+
+impl Joins {
+    /// Reads the new events. Returns whether they may have changed what a worker's share is, or who has it.
+    pub(super) fn follow(&mut self, state: &State, now_ms: u64) -> bool {
+        let from = self.seen.next().max(state.history().oldest());
+        let mut changed = from > self.seen.next();
+        // Absolute, because the clock may have been set back.
+        let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < MEMORY_MS;
+        for event in state.history().from(from).filter(|event| is_recent(event.time_ms)) {
+            event.changes.iter().for_each(|change| changed |= self.read(event, change));
+        }
+        self.seen = state.revision();
+        if changed {
+            let is_active = |name: &Name| state.worker(name).is_some_and(|it| is_active(it));
+            self.joins.retain(|name, join| is_recent(join.at_ms) && is_active(name));
+            self.departures.retain(|_, departures| {
+                departures.retain(|(at_ms, _)| is_recent(*at_ms));
+                !departures.is_empty()
+            });
+        }
+        changed
+    }
+
+    /// The workers that need special treatment now.
+    pub(super) fn joiners(&self, state: &State, now_ms: u64) -> Joiners {
+        let mut joiners = Joiners::default();
+        for (name, join, delay_ms) in self.delays(state) {
+            let due_ms = join.at_ms.saturating_add(delay_ms).max(join.switched_ms);
+            let is_open = now_ms.abs_diff(due_ms) < OPEN_MS
+                && !(due_ms.saturating_add(SETTLE_MS)..=now_ms).contains(&self.reported_ms)
+                && join.overruled_ms < due_ms;
+            let set = match now_ms.abs_diff(join.at_ms) < delay_ms {
+                true if delay_ms < BACKOFF_MS_MIN => &mut joiners.expected,
+                true => &mut joiners.unstable,
+                false if is_open => &mut joiners.due,
+                false => continue,
+            };
+            set.insert(name.clone());
+        }
+        joiners
+    }
+
+    /// Milliseconds until the next worker is due.
+    pub(super) fn next_due_ms(&self, state: &State, now_ms: u64) -> Option<u64> {
+        let delays = self.delays(state).into_iter();
+        let left =
+            delays.map(|(_, join, delay_ms)| delay_ms.saturating_sub(now_ms.abs_diff(join.at_ms)));
+        left.filter(|left_ms| *left_ms > 0).min()
+    }
+
+    /// How long after its join each worker is due.
+    fn delays(&self, state: &State) -> Vec<(&Name, &Join, u64)> {
+        let settings = state.settings();
+        if !serves_joins(settings) {
+            return Vec::new();
+        }
+        let suspect = |join: &Join| join.points >= UNSTABLE_POINTS;
+        let baselines = self.joins.values().any(suspect).then(|| self.baselines(state));
+        let delay_ms = |name: &Name, join: &Join| {
+            let baseline = baselines.as_ref()?.get(&components(state.worker(name)?))?;
+            let doublings = join.points.checked_sub(baseline + UNSTABLE_POINTS)?;
+            Some(BACKOFF_MS_MIN.saturating_mul(2_u64.saturating_pow(doublings)).min(BACKOFF_MS_MAX))
+        };
+        let delay_ms = |name, join| delay_ms(name, join).unwrap_or(settings.balance_interval_ms);
+        self.joins.iter().map(|(name, join)| (name, join, delay_ms(name, join))).collect()
+    }
+
+    /// The fewest points among active workers with the same components. Restarts that they all share, as in
+    /// repeated deployments or an outage of the coordinators, count against none of them.
+    fn baselines<'a>(&self, state: &'a State) -> BTreeMap<Vec<&'a str>, u32> {
+        let mut baselines = BTreeMap::new();
+        for (name, worker) in state.all::<Worker>().filter(|(_, worker)| is_active(worker)) {
+            let points = self.joins.get(&name).map_or(0, |join| join.points);
+            let lowest = baselines.entry(components(worker)).or_insert(points);
+            *lowest = points.min(*lowest);
+        }
+        baselines
+    }
+
+    fn read(&mut self, event: &Event, change: &Change) -> bool {
+        let (before, after) = (change.previous.as_deref(), change.current.as_deref());
+        match change.key.kind {
+            Kind::Worker => {
+                if let Some(name) = change.key.id::<Worker>() {
+                    self.read_worker(name, event.time_ms, value(before), value(after));
+                }
+                true
+            }
+            Kind::Partition => {
+                if let Some((before, after)) = value(before).zip(value(after)) {
+                    self.read_partition(event, before, after);
+                }
+                true
+            }
+            Kind::Setting => {
+                let switches = ["balance_enabled", "balance_interval_ms", "maintenance"];
+                if switches.iter().any(|name| change.key.bytes == name.as_bytes()) {
+                    self.joins.values_mut().for_each(|join| join.switched_ms = event.time_ms);
+                }
+                true
+            }
+            Kind::Load => {
+                self.reported_ms = event.time_ms;
+                false
+            }
+            _ => false,
+        }
+    }
+
+    fn read_worker(
+        &mut self,
+        name: Name,
+        at_ms: u64,
+        before: Option<&Worker>,
+        after: Option<&Worker>,
+    ) {
+        match (before.is_some_and(is_active), after.is_some_and(is_active)) {
+            (false, true) => {
+                let departures = self.departures.get(&name).into_iter().flatten();
+                let recent = departures.filter(|(left_ms, _)| at_ms.abs_diff(*left_ms) < MEMORY_MS);
+                let points = recent.map(|(_, points)| points).sum();
+                self.joins.insert(name, Join { at_ms, points, switched_ms: 0, overruled_ms: 0 });
+            }
+            (true, false) => {
+                let crashed = after.is_some_and(|worker| worker.state == WorkerState::Down);
+                let points = if crashed { CRASH_POINTS } else { LEAVE_POINTS };
+                self.departures.entry(name).or_default().push((at_ms, points));
+            }
+            _ => {}
+        }
+    }
+
+    fn read_partition(&mut self, event: &Event, before: &Partition, after: &Partition) {
+        let is_moved = after.target.is_some() && after.target != before.target;
+        if is_moved && *event.origin.label != *ControllerName::Balancer.as_str() {
+            for name in after.owner.iter().map(|owner| &owner.worker).chain(&after.target) {
+                self.joins.entry(name.clone()).and_modify(|it| it.overruled_ms = event.time_ms);
+            }
+        }
+    }
+}
+
+/// Whether workers that join get their share promptly.
+pub(super) fn serves_joins(settings: &Settings) -> bool {
+    settings.balance_interval_ms <= INTERVAL_MS_MAX
+}
+
+fn value<T: RecordValue>(record: Option<&Versioned<Record>>) -> Option<&T> {
+    T::of(&record?.value)
+}
+
+fn is_active(worker: &Worker) -> bool {
+    worker.state == WorkerState::Active
+}
+
+fn components(worker: &Worker) -> Vec<&str> {
+    worker.labels.keys().map(String::as_str).filter(|it| it.starts_with(COMPONENT_LABEL)).collect()
+}

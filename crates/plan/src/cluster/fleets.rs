@@ -1,0 +1,75 @@
+//! Fleets: sets of active workers that can exchange partitions.
+//!
+//! Two workers are in one fleet when the labels of both satisfy some partition, directly or through other
+//! workers. No partition can move between fleets, so each fleet has its own fair share.
+
+use std::collections::BTreeMap;
+
+use quorate_core::WorkerState;
+
+use super::view::{PartitionSpec, WorkerSpec};
+
+type Labels = BTreeMap<String, String>;
+
+/// The fleets of a cluster. Each is identified by the position of its first worker.
+#[derive(Debug)]
+pub(super) struct Fleets<'a> {
+    /// Union-find forest over worker positions.
+    parents: Vec<usize>,
+    /// For each set of required labels, a worker that has them.
+    hosts: BTreeMap<&'a Labels, Option<usize>>,
+}
+
+impl<'a> Fleets<'a> {
+    /// Costs, for each distinct set of required labels, the workers that have its rarest label.
+    pub(super) fn new(workers: &[WorkerSpec], partitions: &'a [PartitionSpec]) -> Self {
+        let is_active = |at: &usize| workers[*at].state == WorkerState::Active;
+        let active: Vec<usize> = (0..workers.len()).filter(is_active).collect();
+        let mut by_label: BTreeMap<(&String, &String), Vec<usize>> = BTreeMap::new();
+        for &at in &active {
+            workers[at].labels.iter().for_each(|it| by_label.entry(it).or_default().push(at));
+        }
+        let mut fleets = Self { parents: (0..workers.len()).collect(), hosts: BTreeMap::new() };
+        for PartitionSpec { requires, .. } in partitions {
+            if fleets.hosts.contains_key(requires) {
+                continue;
+            }
+            let having = requires.iter().map(|it| by_label.get(&it).map_or(&[][..], Vec::as_slice));
+            let candidates = having.min_by_key(|it| it.len()).unwrap_or(&active);
+            let mut hosts = candidates.iter().copied().filter(|at| {
+                requires.iter().all(|(name, value)| workers[*at].labels.get(name) == Some(value))
+            });
+            let first = hosts.next();
+            first
+                .into_iter()
+                .for_each(|first| hosts.by_ref().for_each(|it| fleets.join(first, it)));
+            fleets.hosts.insert(requires, first);
+        }
+        // A parent precedes its children, so one pass points every worker at its root.
+        (0..workers.len()).for_each(|at| fleets.parents[at] = fleets.parents[fleets.parents[at]]);
+        fleets
+    }
+
+    /// The fleet of the worker at this position. An inactive worker is alone in its fleet.
+    pub(super) fn of_worker(&self, at: usize) -> usize {
+        self.parents[at]
+    }
+
+    /// The fleet that can run a partition. None: no active worker can.
+    pub(super) fn of_partition(&self, partition: &PartitionSpec) -> Option<usize> {
+        self.hosts.get(&partition.requires).copied().flatten().map(|at| self.of_worker(at))
+    }
+
+    fn join(&mut self, a: usize, b: usize) {
+        let (a, b) = (self.root(a), self.root(b));
+        self.parents[a.max(b)] = a.min(b);
+    }
+
+    fn root(&mut self, mut at: usize) -> usize {
+        while self.parents[at] != at {
+            self.parents[at] = self.parents[self.parents[at]];
+            at = self.parents[at];
+        }
+        at
+    }
+}

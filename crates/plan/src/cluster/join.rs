@@ -1,0 +1,251 @@
+//! The moves that give workers that joined their share, all in one plan.
+//!
+//! ```text
+//! State -> one view per fleet with a joiner -> joiners take up to their share -> joiners give back any excess
+//! ```
+//!
+//! Invariants: every move has a joiner at one end and lowers the larger of two loads, so planning again
+//! converges. Partitions that are being moved count at their target, and those without an owner count where
+//! they would be granted. Cooldowns and move budgets do not apply.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{
+    Name, PartitionId, Resources, State, WorkerState,
+    plan::{Move, MoveReason, Plan},
+};
+
+use super::{
+    balance::{Givers, between},
+    fleets::Fleets,
+    from_state, order,
+    policy::BalancePolicy,
+    rebalance::{Draft, part, rebalance},
+    view::{COUNTED, ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, WorkerSpec},
+};
+
+const PPM: u64 = 1_000_000;
+/// Added to every reported load, so that nearly idle partitions are spread by count and not by noise.
+const BASE_LOAD_PPM: u64 = 10_000;
+/// Maximum number of worker pairs without a useful move that are tried for one fleet,
+const MISSES_MAX: usize = 8_000;
+/// but each joiner may try this many.
+const MISSES_MIN: usize = 8;
+
+/// Workers that registered recently.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Joiners {
+    /// They get their share now.
+    pub due: BTreeSet<Name>,
+    /// They will be due shortly. Their share is left where it is, so that it moves only once.
+    pub expected: BTreeSet<Name>,
+    /// They keep restarting, and get nothing.
+    pub unstable: BTreeSet<Name>,
+}
+
+/// Plans the moves that can start now. O(all log all) when a joiner is due.
+///
+/// # Errors
+/// None for a state whose invariants hold.
+pub fn share_with(state: &State, joiners: &Joiners) -> Result<Vec<Move>, ClusterError> {
+    let policy = BalancePolicy::of(state.settings());
+    let traffic = from_state::traffic(state);
+    let mut moves = Vec::new();
+    for fleet in fleets_of(state, joiners).into_iter().flat_map(Fleet::split_by_demand) {
+        moves.extend(plan(&fleet.into_view(&traffic)?, policy, joiners));
+    }
+    Ok(moves)
+}
+
+/// Like [`rebalance`], but these active workers neither get nor give partitions for balance.
+#[must_use]
+pub fn rebalance_without(
+    view: &mut ClusterView,
+    policy: &BalancePolicy,
+    workers: &BTreeSet<Name>,
+) -> Plan {
+    let known = workers.iter().filter_map(|name| view.worker(name));
+    let active: Vec<u32> = known.filter(|worker| view.takes(*worker)).collect();
+    active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Joining);
+    let plan = rebalance(view, policy);
+    active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Active);
+    plan
+}
+
+/// The workers of a fleet, and the partitions that they can run.
+#[derive(Debug, Default)]
+struct Fleet {
+    workers: Vec<WorkerSpec>,
+    partitions: Vec<PartitionSpec>,
+}
+
+/// The fleets in which a joiner is due.
+fn fleets_of(state: &State, joiners: &Joiners) -> Vec<Fleet> {
+    let mut partitions = from_state::partitions(state, CountedAt::Target);
+    // A move in flight can get another target at no cost.
+    partitions.iter_mut().filter(|it| it.leaving.is_some()).for_each(|it| it.rests = false);
+    let owners: BTreeSet<&Name> = partitions.iter().filter_map(|it| it.worker.as_ref()).collect();
+    let mut workers = from_state::workers(state);
+    workers.retain(|it| !joiners.unstable.contains(&it.name) || owners.contains(&it.name));
+    let fleets = Fleets::new(&workers, &partitions);
+    let due = (0..workers.len()).filter(|at| joiners.due.contains(&workers[*at].name));
+    let mut found: BTreeMap<usize, Fleet> =
+        due.map(|at| (fleets.of_worker(at), Fleet::default())).collect();
+    for (at, worker) in workers.into_iter().enumerate() {
+        if let Some(fleet) = found.get_mut(&fleets.of_worker(at)) {
+            fleet.workers.push(worker);
+        }
+    }
+    let homes: Vec<_> = partitions.iter().map(|it| fleets.of_partition(it)).collect();
+    for (partition, home) in partitions.into_iter().zip(homes) {
+        if let Some(fleet) = home.and_then(|home| found.get_mut(&home)) {
+            fleet.partitions.push(partition);
+        }
+    }
+    found.into_values().collect()
+}
+
+impl Fleet {
+    /// Partitions that declare no needs weigh nothing beside those that do, so they are spread separately.
+    fn split_by_demand(self) -> Vec<Self> {
+        // Anti-affinity groups must stay in one view.
+        let constrained: BTreeSet<Name> = (self.partitions.iter())
+            .filter(|it| !it.demand.is_empty() && !it.apart.is_empty())
+            .map(|it| it.id.network.clone())
+            .collect();
+        let (counted, weighed): (Vec<_>, Vec<_>) = (self.partitions.into_iter())
+            .partition(|it| it.demand.is_empty() && !constrained.contains(&it.id.network));
+        let workers_beside = |others: &[PartitionSpec]| {
+            let mut owned: BTreeMap<&Name, u64> = BTreeMap::new();
+            let owners = others.iter().filter_map(|it| it.worker.as_ref());
+            owners.for_each(|owner| *owned.entry(owner).or_default() += 1);
+            let reduced = |worker: &WorkerSpec| {
+                let owned = owned.get(&worker.name).copied().unwrap_or(0);
+                let partitions_max = worker.partitions_max.saturating_sub(owned);
+                WorkerSpec { partitions_max, ..worker.clone() }
+            };
+            self.workers.iter().map(reduced).collect::<Vec<_>>()
+        };
+        let (for_weighed, for_counted) = (workers_beside(&counted), workers_beside(&weighed));
+        let parts = [(for_weighed, weighed), (for_counted, counted)].into_iter();
+        let parts = parts.filter(|(_, partitions)| !partitions.is_empty());
+        parts.map(|(workers, partitions)| Self { workers, partitions }).collect()
+    }
+
+    fn into_view(mut self, traffic: &[Traffic]) -> Result<ClusterView, ClusterError> {
+        if self.partitions.iter().all(|it| it.demand.is_empty()) {
+            self.count_in_millionths();
+        }
+        self.normalize_loads();
+        let ids: BTreeSet<&PartitionId> = self.partitions.iter().map(|it| &it.id).collect();
+        let inside = traffic.iter().filter(|it| ids.contains(&it.from) && ids.contains(&it.to));
+        let inside: Vec<Traffic> = inside.cloned().collect();
+        ClusterView::new(self.workers, self.partitions, &inside)
+    }
+
+    /// A need of 1 would round every reported load down to 0.
+    fn count_in_millionths(&mut self) {
+        let counted = Name::new(COUNTED).expect("the constant is a valid name");
+        let amount = |count: u64| -> Resources {
+            [(counted.clone(), count.saturating_mul(PPM))].into_iter().collect()
+        };
+        self.partitions.iter_mut().for_each(|it| it.demand = amount(1));
+        self.workers.iter_mut().for_each(|it| it.capacity = amount(it.capacity.get(&counted)));
+    }
+
+    /// Makes reported loads relative to their mean. A partition without a report then counts as average.
+    fn normalize_loads(&mut self) {
+        let weight = |load_ppm: u64| u128::from(load_ppm) + u128::from(BASE_LOAD_PPM);
+        let reported = || self.partitions.iter().filter_map(|it| it.observed_ppm);
+        let (count, sum) = (reported().count() as u128, reported().map(weight).sum::<u128>());
+        for load_ppm in self.partitions.iter_mut().filter_map(|it| it.observed_ppm.as_mut()) {
+            let relative = weight(*load_ppm).saturating_mul(count * u128::from(PPM)) / sum;
+            *load_ppm = u64::try_from(relative).unwrap_or(u64::MAX);
+        }
+    }
+}
+
+/// The loads at which a joiner starts and stops taking partitions, and above which it gives some back.
+struct Thresholds {
+    start: u64,
+    stop: u64,
+    excess: u64,
+}
+
+impl Thresholds {
+    /// Equal partitions are spread exactly. Others get the policy's tolerance, because loads fluctuate.
+    fn of(draft: &Draft<'_>) -> Self {
+        let (view, fair, tolerance) = (draft.usage.view, draft.fair, draft.policy.tolerance);
+        if view.partition_numbers().all(|it| view.busy(it) == view.busy(0)) {
+            return Self { start: fair, stop: fair, excess: fair };
+        }
+        let (above, below) = (tolerance.above_ppm.into(), PPM.min(tolerance.below_ppm.into()));
+        Self {
+            start: part(fair, PPM - below),
+            stop: part(fair, PPM - below / 5),
+            excess: part(fair, (PPM + below).saturating_add(above)),
+        }
+    }
+}
+
+fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> Vec<Move> {
+    let mut draft = Draft::new(view, policy);
+    draft.give_homes();
+    let thresholds = Thresholds::of(&draft);
+    let numbers = |names: &BTreeSet<Name>| -> BTreeSet<u32> {
+        names.iter().filter_map(|name| view.worker(name)).filter(|it| view.takes(*it)).collect()
+    };
+    let (due, expected) = (numbers(&joiners.due), numbers(&joiners.expected));
+    let takers = due.union(&expected).filter(|it| draft.usage.load(**it) < thresholds.start);
+    let takers = takers.copied().collect();
+    let mut givers = Givers::default();
+    take(&mut draft, &mut givers, takers, thresholds.stop);
+    let unstable = numbers(&joiners.unstable);
+    for &joiner in &due {
+        if draft.usage.load(joiner) > thresholds.excess {
+            give_back(&mut draft, &mut givers, joiner, &unstable);
+        }
+    }
+    let mut steps = draft.moves;
+    steps.retain(|step| step.reason == MoveReason::Balance && !expected.contains(&step.to));
+    order::waves(view, steps).into_iter().next().unwrap_or_default()
+}
+
+/// The least loaded taker repeatedly takes from the most loaded worker that has something for it.
+fn take(draft: &mut Draft<'_>, givers: &mut Givers, takers: Vec<u32>, stop: u64) {
+    let misses_max = MISSES_MIN.max(MISSES_MAX / takers.len().max(1));
+    let mut missed: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
+    let mut queue: BTreeSet<_> = takers.into_iter().map(|it| (draft.usage.load(it), it)).collect();
+    while let Some((load, to)) = queue.pop_first().filter(|(load, _)| *load < stop) {
+        let missed = missed.entry(to).or_default();
+        let mut found = None;
+        for from in draft.by_load().rev() {
+            if found.is_some() || draft.usage.load(from) <= load || missed.len() >= misses_max {
+                break;
+            }
+            if !missed.contains(&from) {
+                found = between(draft, givers, from, to);
+                missed.extend(found.is_none().then_some(from));
+            }
+        }
+        if let Some(partition) = found {
+            draft.shift(partition, to, MoveReason::Balance);
+            givers.left(draft, partition);
+            queue.insert((draft.usage.load(to), to));
+        }
+    }
+}
+
+/// A joiner has too much when it was granted the partitions of a departing worker while its share was in flight.
+fn give_back(draft: &mut Draft<'_>, givers: &mut Givers, from: u32, unstable: &BTreeSet<u32>) {
+    loop {
+        let takers = draft.by_load().filter(|it| !unstable.contains(it)).take(MISSES_MIN);
+        let mut moves = takers.filter_map(|to| Some((between(draft, givers, from, to)?, to)));
+        let found = moves.find(|(it, _)| draft.usage.load_without(from, *it) >= draft.fair);
+        drop(moves);
+        let Some((partition, to)) = found else { return };
+        draft.shift(partition, to, MoveReason::Balance);
+        givers.left(draft, partition);
+    }
+}
