@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::{
-    process::{BatchOptions, BatchProcess, Failure, Process, ProcessContext, ProcessMaker},
+    process::{
+        BatchOptions, BatchProcess, Failure, Hosting, Process, ProcessContext, ProcessMaker,
+    },
     source::{Source, SourceMaker},
 };
 
@@ -17,6 +19,15 @@ pub struct Components(BTreeMap<String, Component>);
 pub(crate) enum Component {
     Process(ProcessMaker),
     Source(SourceMaker),
+}
+
+/// Sets how the instances of the process `name` run. Does nothing for a source or an unknown name.
+#[must_use]
+pub fn hosted(mut components: Components, name: &str, hosting: Hosting) -> Components {
+    if let Some(Component::Process(maker)) = components.0.get_mut(name) {
+        maker.hosting = Some(hosting);
+    }
+    components
 }
 
 impl Components {

@@ -30,13 +30,15 @@ mod shared_flow;
 mod source;
 mod store;
 
-/// For the `quorate` command only. Not part of the released API.
+/// For the `quorate` command and the Python package only. Not part of the released API.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        components::hosted,
         failed::{DeadLetter, Overflow},
         files::read_lines,
         problems::{ReportedProblem, reported_problems},
+        process::Hosting,
     };
 }
 

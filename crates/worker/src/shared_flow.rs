@@ -6,6 +6,7 @@ use std::{
     task::{Poll, Waker},
 };
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::flow::{Flow, FlowLimits, Frame, LinkId, ProcessId, RootEvent, Undeliverable, Work};
@@ -36,17 +37,37 @@ impl SharedFlow {
         instance: usize,
         max: usize,
     ) -> Option<Vec<Work>> {
+        let begin = |flow: &mut Flow| Some(flow.begin(process, instance, max));
+        self.next(process, instance, |flow| begin(flow).filter(|work| !work.is_empty())).await
+    }
+
+    /// The oldest message for an instance whose key `claim` accepts. None: it is an instance no more.
+    pub(crate) async fn claim(
+        &self,
+        process: ProcessId,
+        instance: usize,
+        claim: impl Fn(&Bytes) -> bool,
+    ) -> Option<Work> {
+        self.next(process, instance, |flow| flow.begin_claimed(process, instance, &claim)).await
+    }
+
+    async fn next<T>(
+        &self,
+        process: ProcessId,
+        instance: usize,
+        begin: impl Fn(&mut Flow) -> Option<T>,
+    ) -> Option<T> {
         poll_fn(|context| {
             self.with(|flow| {
                 if !flow.runs(process, instance) {
                     return Poll::Ready(None);
                 }
-                let work = flow.begin(process, instance, max);
-                if work.is_empty() {
+                let work = begin(flow);
+                if work.is_none() {
                     flow.park(process, instance, context.waker());
                     return Poll::Pending;
                 }
-                Poll::Ready(Some(work))
+                Poll::Ready(work)
             })
         })
         .await

@@ -30,6 +30,9 @@ pub(super) struct Inlet {
     pub(super) is_taking: bool,
     /// Whether the sender was asked over this route to confirm that it has heard everything.
     pub(super) is_closing: bool,
+    /// Whether, when closing, it reports nothing that finished after an unfinished message. That one may have been handled
+    /// before a finished one with the same key, and redelivering it alone would reorder them.
+    pub(super) hides_gaps: bool,
     /// Whether it has confirmed that, or is gone.
     pub(super) is_closed: bool,
     /// Of a caller: whether it was without a link when callers were looked at last.
@@ -85,6 +88,7 @@ impl Inlet {
             unfinished_max: u64::MAX,
             is_taking: true,
             is_closing: false,
+            hides_gaps: false,
             is_closed: false,
             is_deserted: false,
             route: ReturnRoute::Closed,
@@ -272,7 +276,7 @@ impl Inlet {
         }
         let mut also = Vec::new();
         // At the end, too, or what was finished before an older message that was never begun would come again.
-        if self.is_cyclic || self.is_closing {
+        if self.is_cyclic || self.is_closing && !self.hides_gaps {
             let done: Vec<u64> = self.finished.above().collect();
             also = done
                 .iter()

@@ -207,14 +207,30 @@ impl Flow {
         work
     }
 
-    /// Gives an instance the retried dead letters that wait for it, ahead of all other messages. None: there are none.
+    /// Gives an instance its oldest message whose key `claim` accepts.
+    pub(crate) fn begin_claimed(
+        &mut self,
+        process: ProcessId,
+        instance: usize,
+        claim: impl Fn(&Bytes) -> bool,
+    ) -> Option<Work> {
+        let it = process_mut(&mut self.processes, process)?;
+        if it.full_outlets > 0 || !it.queue.is_settled() {
+            return None;
+        }
+        let waiting = it.queue.pop_claimed(instance, claim)?;
+        Some(begin_one(it, &mut self.inlets, waiting))
+    }
+
+    /// Gives an instance the retried dead letters whose keys `claim` accepts, ahead of all other messages. None: there are none.
     pub(crate) fn begin_retries(
         &mut self,
         process: ProcessId,
         instance: usize,
+        claim: impl Fn(&Bytes) -> bool,
     ) -> Option<Vec<Work>> {
         let it = process_mut(&mut self.processes, process)?;
-        let retries = it.queue.take_retries(instance).into_iter();
+        let retries = it.queue.take_retries(instance, claim).into_iter();
         let work: Vec<_> =
             retries.map(|waiting| begin_one(it, &mut self.inlets, waiting)).collect();
         (!work.is_empty()).then_some(work)

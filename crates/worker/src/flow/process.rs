@@ -22,6 +22,9 @@ use super::{
 };
 use crate::message::{Cause, Message, MessageId};
 
+/// How many waiting messages are searched for one whose key is free.
+const LOOKAHEAD_MAX: usize = 4_096;
+
 /// A process of a network.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProcessName {
@@ -177,6 +180,11 @@ impl Process {
         self.begun.is_empty()
     }
 
+    /// Whether a message was handled and waits for its downstream messages.
+    pub(super) fn awaits_downstream(&self) -> bool {
+        self.begun.len() > self.handling
+    }
+
     pub(super) fn begun(&mut self, ticket: Ticket) -> Option<&mut Begun> {
         self.begun.get_mut(ticket.0)
     }
@@ -294,6 +302,22 @@ impl Queue {
         next.map(|(_, waiting)| waiting)
     }
 
+    /// The oldest message for an instance whose key `claim` accepts. Messages that any instance may handle need no claim.
+    pub(super) fn pop_claimed(
+        &mut self,
+        instance: usize,
+        claim: impl Fn(&Bytes) -> bool,
+    ) -> Option<Waiting> {
+        let keyed = self.keyed.get_mut(instance)?;
+        let of_all = self.shared.front().map_or(u64::MAX, |(at, _)| *at);
+        let mut older = keyed.iter().take(LOOKAHEAD_MAX).take_while(|(at, _)| *at < of_all);
+        let next = match older.position(|(_, waiting)| claim(&waiting.message.key)) {
+            Some(at) => keyed.remove(at),
+            None => self.shared.pop_front(),
+        };
+        next.map(|(_, waiting)| waiting)
+    }
+
     /// How many messages wait.
     pub(super) fn len(&self) -> usize {
         self.shared.len() + self.keyed.iter().map(VecDeque::len).sum::<usize>()
@@ -318,13 +342,19 @@ impl Queue {
     }
 
     /// Takes out the retried dead letters that an instance may handle.
-    pub(super) fn take_retries(&mut self, instance: usize) -> Vec<Waiting> {
+    pub(super) fn take_retries(
+        &mut self,
+        instance: usize,
+        claim: impl Fn(&Bytes) -> bool,
+    ) -> Vec<Waiting> {
         let (count, shares_keyless) = (self.keyed.len(), !self.pins_keyless);
         let is_own =
             |key: &Bytes| key.is_empty() && shares_keyless || instance_of(key, count) == instance;
-        self.take_all(|it| it.message.origin.is_retry() && is_own(&it.message.key))
-            .into_values()
-            .collect()
+        self.take_all(|Waiting { message, .. }| {
+            message.origin.is_retry() && is_own(&message.key) && claim(&message.key)
+        })
+        .into_values()
+        .collect()
     }
 
     /// Whom to wake when an instance can work again.

@@ -456,6 +456,7 @@ impl Flow {
             if std::mem::replace(&mut inlet.is_closing, true) {
                 continue;
             }
+            inlet.hides_gaps = self.processes[inlet.to].awaits_downstream();
             if let ReturnRoute::Link(link, handle) = inlet.route {
                 self.links[link].next.closes.push(handle);
             }

@@ -15,12 +15,13 @@ use quorate_tls::Acceptor;
 use tokio::{
     net::TcpListener,
     sync::mpsc,
-    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
+    time::{Instant, MissedTickBehavior, interval, sleep},
 };
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     WorkerEvent, WorkerLimits, WorkerOptions,
+    drain::drain,
     loads::Loads,
     peers::Peers,
     reports::Reports,
@@ -429,46 +430,15 @@ impl Incarnation {
         self.owned.insert(id, Owned { partition, move_task });
     }
 
-    /// Lets processes take nothing new. The future waits, for a bounded time, until they have finished the rest.
     fn drain(&self, running: Vec<&Running>) -> impl Future<Output = ()> + use<> {
-        let (mut processes, mut sources) = (Vec::new(), Vec::new());
-        for running in running {
-            processes.push(running.id);
-            if running.is_source {
-                running.stop_source();
-                sources.push(running.ended.clone());
-            }
-        }
-        let (flow, max) = (self.surroundings.flow.clone(), self.limits.move_max);
-        let sources_end = async move {
-            for mut source in sources {
-                // An error: it has ended.
-                while source.changed().await.is_ok() {}
-            }
-        };
-        async move {
-            let finished = async {
-                // The inlets stay open at first: a source's messages may come back here from other partitions.
-                let mut sources_end = std::pin::pin!(sources_end);
-                let have_ended = timeout(max / 2, &mut sources_end).await.is_ok();
-                flow.with(|flow| flow.prepare_move(&processes));
-                if !have_ended {
-                    sources_end.await;
-                }
-                finish(&flow, &processes).await;
-            };
-            if timeout(max, finished).await.is_err() {
-                tracing::info!(
-                    "a partition moves before everything is finished; some of it is repeated"
-                );
-            }
-        }
+        drain(&running, self.surroundings.flow.clone(), self.limits.move_max)
     }
 
     /// A partition that was about to move stays.
     async fn stay(&mut self, id: &PartitionId) {
         let of_it = self.running.iter().filter(|(_, it)| it.partition() == *id);
         let (sources, others): (Vec<_>, Vec<_>) = of_it.partition(|(_, it)| it.is_source);
+        others.iter().for_each(|(_, it)| it.pause.set(false));
         let others: Vec<ProcessId> = others.into_iter().map(|(_, it)| it.id).collect();
         let sources: Vec<ProcessName> = sources.into_iter().map(|(name, _)| name.clone()).collect();
         self.surroundings.flow.with(|flow| flow.cancel_move(&others));
@@ -499,6 +469,7 @@ impl Incarnation {
 
     /// The worker ends: what it has begun may be finished, then everything stops.
     async fn leave(&mut self, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
+        self.owned.values_mut().for_each(|owned| owned.move_task = None);
         // As one group, so that messages still pass between its own partitions.
         let drain = self.drain(self.running.values().collect());
         drain.await;
@@ -510,14 +481,4 @@ impl Incarnation {
         let all: Vec<ProcessName> = self.running.keys().cloned().collect();
         self.stop(all, tell).await;
     }
-}
-
-/// Waits until processes have finished what they have begun, and everybody has heard it.
-async fn finish(flow: &SharedFlow, processes: &[ProcessId]) {
-    flow.moving(|flow| flow.is_idle(processes)).await;
-    let is_confirmed = |flow: &mut crate::flow::Flow| {
-        flow.confirm(processes);
-        flow.is_confirmed(processes)
-    };
-    flow.moving(is_confirmed).await;
 }

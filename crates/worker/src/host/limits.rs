@@ -68,7 +68,7 @@ define_limits! {
     attempts_max: u32 = 3, "3", Number, 1..=1000, to_u32;
     /// How many failed messages of a process are kept.
     failed_messages_max: u64 = 1_000, "1000", Number, 0..=1000000000, as_is;
-    /// How long a partition that moves may take to finish what it has begun.
+    /// How long a partition that moves may take to finish what it has begun; then calls in progress are cancelled.
     move_max: Duration = Duration::from_secs(5), "5s", Duration, 0..=3600000, Duration::from_millis;
     /// How often loads are reported.
     load_interval: Duration = Duration::from_secs(2), "2s", Duration, 100..=3600000, Duration::from_millis;

@@ -10,6 +10,7 @@
 //! with nothing.
 
 mod cpu_time;
+mod drain;
 mod incarnation;
 mod limits;
 mod loads;

@@ -22,7 +22,7 @@ use crate::{
     failed::DeadLetterQueue,
     flow::{ProcessId, ProcessName, ProcessStats},
     problems::{Problems, ProcessProblems},
-    process::{InstanceOptions, ProcessContext, Watchdog, supervise},
+    process::{InstanceOptions, Pause, ProcessContext, Watchdog, supervise},
     shared_flow::SharedFlow,
     source::{self, SourceOptions},
     store::{Fence, ProcessStore},
@@ -103,6 +103,7 @@ impl Surroundings {
                 attempts_max: running.setup.attempts.unwrap_or(self.limits.attempts_max),
                 timeout: running.setup.timeout,
                 watchdog: self.watchdog.clone(),
+                pause: running.pause.clone(),
             })
             .boxed(),
             Component::Source(maker) => source::run(SourceOptions {
@@ -131,6 +132,8 @@ impl Surroundings {
 #[derive(Debug)]
 pub(super) struct Running {
     pub(super) id: ProcessId,
+    pub(super) name: ProcessName,
+    pub(super) pause: Arc<Pause>,
     pub(super) setup: Setup,
     pub(super) problems: ProcessProblems,
     /// Since when it has messages for a receiver to which no edge is open.
@@ -166,9 +169,11 @@ impl Running {
         placement: Placement,
     ) -> Self {
         let (partition, (alive, ended)) = (watch::Sender::new(partition), watch::channel(()));
-        let context = surroundings.context(name, &setup, partition.subscribe());
+        let context = surroundings.context(name.clone(), &setup, partition.subscribe());
         let mut running = Self {
             id,
+            name,
+            pause: Arc::default(),
             setup,
             problems: context.problems.clone(),
             unreachable_since: None,
@@ -207,6 +212,10 @@ impl Running {
 
     pub(super) fn partition(&self) -> PartitionId {
         self.partition.borrow().id().clone()
+    }
+
+    pub(super) fn follow_partition(&self) -> watch::Receiver<OwnedPartition> {
+        self.partition.subscribe()
     }
 
     /// A source is to hand in nothing more.

@@ -23,7 +23,7 @@ pub(super) struct BatchInstance {
 impl BatchInstance {
     /// Works until the process is over, or has fewer instances.
     pub(super) async fn run(mut self, BatchOptions { messages_max, wait }: BatchOptions) {
-        let InstanceOptions { flow, process, number, .. } = self.options.clone();
+        let InstanceOptions { flow, process, number, pause, .. } = self.options.clone();
         while let Some(mut work) = flow.work(process, number, messages_max).await {
             let deadline = Instant::now() + wait;
             // An instance that is scaled away meanwhile still handles what it has taken.
@@ -39,7 +39,7 @@ impl BatchInstance {
                 continue;
             }
             let began = Instant::now();
-            self.handle_all(work).await;
+            pause.working(self.handle_all(work)).await;
             self.options.count_busy(began);
         }
     }
@@ -84,8 +84,9 @@ impl BatchInstance {
         Box::pin(async move {
             let letters = [Letter { message, why: why.clone(), is_excerpt: false }];
             failed.announce(&letters);
-            let (mut rest, retries) =
-                (letters.iter().collect(), || flow.with(|it| it.begin_retries(process, number)));
+            let (mut rest, retries) = (letters.iter().collect(), || {
+                flow.with(|it| it.begin_retries(process, number, |_| true))
+            });
             let max = self.options.maker.batch.map_or(1, |batch| batch.messages_max);
             while let Some(work) = failed.keep_unless(&mut rest, retries).await {
                 for batch in work.chunks(max) {
@@ -106,10 +107,11 @@ impl BatchInstance {
         let messages: Vec<&Message> = work.iter().map(|it| &it.message).collect();
         let mut attempts = Attempts::new();
         let sent = loop {
+            self.options.pause.wait().await;
             match self.handler.call(&messages, None).await {
                 Ok(output) => break output.into_parts().0.sent,
                 Err(failure) if attempts.is_final(&failure, attempts_max) => return Err(failure),
-                Err(failure) => attempts.pause(&self.options.context, &failure).await,
+                Err(failure) => attempts.back_off(&self.options, &failure).await,
             }
         };
         let batch = Arc::new(Batch::new(work, &sent));

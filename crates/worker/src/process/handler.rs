@@ -2,21 +2,15 @@
 //!
 //! Invariant: no call begins while the worker may not act for the partition.
 
-use std::{
-    panic::AssertUnwindSafe,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::time::timeout;
 
 use super::{
-    AnyProcess, Failure, FailureKind, InstanceOptions, Output, ProcessContext, ProcessMaker,
+    AnyProcess, Failure, FailureKind, InstanceOptions, Output, Pause, ProcessContext, ProcessMaker,
+    pause::CallCounter,
 };
 use crate::{backoff::Backoff, message::Message, problems::Retrying, store::next_epoch};
 
@@ -30,11 +24,9 @@ pub(super) struct Handler {
     /// None after a panic or a timeout: the next call starts a new one.
     process: Option<Box<dyn AnyProcess>>,
     calls: CallCounter,
+    /// What cancels a call. None: it is waited for.
+    cancelled_by: Option<Arc<Pause>>,
 }
-
-/// Grows when a call begins and when it ends, so that a call which lasts can be seen without reading a clock per message.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct CallCounter(Arc<AtomicU64>);
 
 /// The failed attempts at one message or batch.
 #[derive(Debug)]
@@ -44,23 +36,12 @@ pub(super) struct Attempts {
     retrying: Retrying,
 }
 
-impl CallCounter {
-    /// Identifies the call in progress, if there is one.
-    pub(crate) fn current(&self) -> Option<u64> {
-        Some(self.0.load(Ordering::Relaxed)).filter(|count| count % 2 == 1)
-    }
-
-    fn step(&self) {
-        // There is one writer.
-        self.0.store(self.0.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
-    }
-}
-
 impl Handler {
     pub(super) fn new(options: &InstanceOptions, calls: CallCounter) -> Self {
         let (maker, context) = (options.maker.clone(), options.context.clone());
         let process = make(&maker, &context).ok();
-        Self { maker, context, timeout: options.timeout, process, calls }
+        let cancelled_by = maker.hosting.is_none().then(|| options.pause.clone());
+        Self { maker, context, timeout: options.timeout, process, calls, cancelled_by }
     }
 
     /// Handles a batch or, for other components, the one message.
@@ -82,8 +63,13 @@ impl Handler {
                 process.handle(messages[0], &mut output).await
             }
         });
-        let call =
-            call.catch_unwind().map(|it| it.map_err(|_| Failure::crash("the process panicked")));
+        let call = async {
+            tokio::select! {
+                biased;
+                result = call.catch_unwind() => result.map_err(|_| Failure::crash("the process panicked")),
+                () = until_paused(self.cancelled_by.as_deref()) => Err(Failure::retry("its partition moves")),
+            }
+        };
         self.calls.step();
         let returned = match self.timeout {
             None => call.await,
@@ -108,6 +94,13 @@ impl Handler {
     }
 }
 
+async fn until_paused(pause: Option<&Pause>) {
+    match pause {
+        Some(pause) => pause.until_set().await,
+        None => std::future::pending().await,
+    }
+}
+
 fn make(maker: &ProcessMaker, context: &ProcessContext) -> Result<Box<dyn AnyProcess>, Failure> {
     let made = std::panic::catch_unwind(AssertUnwindSafe(|| maker.make(context)));
     made.map_err(|_| Failure::retry("the component panicked while it was created"))
@@ -128,8 +121,17 @@ impl Attempts {
         }
     }
 
-    pub(super) async fn pause(&mut self, context: &ProcessContext, failure: &Failure) {
-        self.retrying.failed(&context.problems, format!("a message is being retried: {failure}"));
-        self.backoff.wait().await;
+    /// Waits before the next attempt, unless the process is paused.
+    pub(super) async fn back_off(&mut self, options: &InstanceOptions, failure: &Failure) {
+        let wait = async {
+            let text = format!("a message is being retried: {failure}");
+            self.retrying.failed(&options.context.problems, text);
+            self.backoff.wait().await;
+        };
+        tokio::select! {
+            biased;
+            () = options.pause.until_set() => {}
+            () = wait => {}
+        }
     }
 }

@@ -4,6 +4,7 @@
 //! each one and slow ones hold up nobody. Saved state and dead letters are committed before their messages are reported.
 
 use std::{
+    io,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -19,10 +20,12 @@ use tokio::{
 };
 
 use super::{
-    BatchLog, Failure, ProcessContext, ProcessMaker, SavedState,
+    BatchLog, Failure, Pause, ProcessContext, ProcessMaker, SavedState,
     batches::BatchInstance,
-    handler::{Attempts, CallCounter, Handler},
+    handler::{Attempts, Handler},
+    lanes::{self, Lane},
     output::{Outcome, outgoing},
+    pause::CallCounter,
     state::{Counted, Save},
     watchdog::Watchdog,
 };
@@ -66,17 +69,29 @@ pub(crate) struct InstanceOptions {
     /// How long one attempt may take.
     pub(crate) timeout: Option<Duration>,
     pub(crate) watchdog: Watchdog,
+    pub(crate) pause: Arc<Pause>,
 }
 
 impl InstanceOptions {
-    /// Runs an instance until the process is over, or has fewer instances.
-    pub(crate) async fn run(self, calls: CallCounter) {
-        let ProcessContext { name, partition, .. } = self.context.clone();
+    /// Runs an instance until the process is over, or has fewer instances. `calls` has a counter for each concurrent call.
+    pub(super) async fn run(self, calls: Vec<CallCounter>) -> io::Result<()> {
+        let ProcessContext { name, partition, tasks, .. } = self.context.clone();
         let watched = self.watchdog.watch(name, move || partition.borrow().may_act());
-        let handler = Handler::new(&self, calls);
-        match self.maker.batch {
-            Some(batch) => watched.over(BatchInstance { options: self, handler }.run(batch)).await,
-            None => watched.over(Instance::new(self, handler).run()).await,
+        if let Some(hosting) = self.maker.hosting {
+            return hosting.run(self.work(calls), watched, &tasks).await;
+        }
+        watched.over(self.work(calls)).await;
+        Ok(())
+    }
+
+    async fn work(self, calls: Vec<CallCounter>) {
+        match (&calls[..], self.maker.batch) {
+            ([calls], None) => Instance::new(self, calls.clone(), None).run().await,
+            ([calls], Some(batch)) => {
+                let handler = Handler::new(&self, calls.clone());
+                BatchInstance { options: self, handler }.run(batch).await;
+            }
+            _ => lanes::run(self, calls).await,
         }
     }
 
@@ -94,13 +109,17 @@ impl InstanceOptions {
     }
 
     pub(super) fn count_busy(&self, since: Instant) {
-        let micros = u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX);
+        // An instance is fully busy when all its lanes are.
+        let micros = since.elapsed().as_micros() / self.maker.concurrency() as u128;
+        let micros = u64::try_from(micros).unwrap_or(u64::MAX);
         self.busy_us.fetch_add(micros, Ordering::Relaxed);
     }
 }
 
-struct Instance {
+/// Handles one message after the other: an instance, or one of its lanes.
+pub(super) struct Instance {
     options: InstanceOptions,
+    lane: Option<Lane>,
     handler: Handler,
     /// See [`Placement::role`]. Fixed at the start, like the ids of what is in flight.
     role: Arc<str>,
@@ -117,11 +136,22 @@ struct Instance {
 type Handled = (Work, Result<(Vec<Outgoing>, Option<Bytes>), Cause>);
 
 impl Instance {
-    fn new(options: InstanceOptions, handler: Handler) -> Self {
+    pub(super) fn new(options: InstanceOptions, calls: CallCounter, lane: Option<Lane>) -> Self {
+        let handler = Handler::new(&options, calls);
         let role = options.placement.borrow().role.clone();
         let (message_time, save_time) = (BATCH_TIME, Duration::ZERO);
         let (handled, saves) = (Vec::new(), Vec::new());
-        Self { options, handler, role, message_time, save_time, handled, saves, save_bytes: 0 }
+        Self {
+            options,
+            lane,
+            handler,
+            role,
+            message_time,
+            save_time,
+            handled,
+            saves,
+            save_bytes: 0,
+        }
     }
 
     async fn run(mut self) {
@@ -131,6 +161,14 @@ impl Instance {
             let count = time.as_nanos() / self.message_time.as_nanos().max(1);
             let count = usize::try_from(count).unwrap_or(BATCH_MAX).clamp(1, BATCH_MAX);
             let Some(work) = flow.work(process, number, count).await else { return };
+            self.handle_all(work).await;
+        }
+    }
+
+    /// Handles messages, and commits and reports their results.
+    pub(super) async fn handle_all(&mut self, work: Vec<Work>) {
+        let pause = self.options.pause.clone();
+        let handle = async {
             let work = self.options.without_dead_letters(work).await;
             let (began, count) = (Instant::now(), u32::try_from(work.len()).unwrap_or(u32::MAX));
             for one in work {
@@ -139,7 +177,8 @@ impl Instance {
             self.message_time = (self.message_time * 3 + began.elapsed() / count.max(1)) / 4;
             self.flush().await;
             self.options.count_busy(began);
-        }
+        };
+        pause.working(handle).await;
     }
 
     /// Handles one message, again and again until it is done or has failed for good.
@@ -152,6 +191,10 @@ impl Instance {
         }
         let mut attempts = Attempts::new();
         let result = loop {
+            if self.options.pause.is_set() {
+                self.flush().await;
+                self.options.pause.wait().await;
+            }
             match self.attempt(message).await {
                 Ok(Outcome { sent, answer }) => {
                     let name = self.options.context.name.process.as_str();
@@ -162,7 +205,7 @@ impl Instance {
                 }
                 Err(failure) => {
                     self.flush().await;
-                    attempts.pause(&self.options.context, &failure).await;
+                    attempts.back_off(&self.options, &failure).await;
                 }
             }
         };
@@ -229,8 +272,10 @@ impl Instance {
         let InstanceOptions { flow, process, number, failed, .. } = self.options.clone();
         let (tickets, letters): (Vec<_>, Vec<_>) = failures.into_iter().unzip();
         failed.announce(&letters);
+        let lane = self.lane.clone();
+        let claim = |key: &Bytes| lane.as_ref().is_none_or(|lane| lane.claim(key));
         let (mut rest, retries) =
-            (letters.iter().collect(), || flow.with(|it| it.begin_retries(process, number)));
+            (letters.iter().collect(), || flow.with(|it| it.begin_retries(process, number, claim)));
         while let Some(work) = failed.keep_unless(&mut rest, retries).await {
             for one in work {
                 self.handle(one).await;

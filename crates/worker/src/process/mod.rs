@@ -3,9 +3,12 @@
 mod batch_log;
 mod batches;
 mod handler;
+mod hosting;
 mod instance;
+mod lanes;
 mod ledger;
 mod output;
+mod pause;
 mod state;
 mod supervisor;
 mod watchdog;
@@ -18,13 +21,17 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
-pub use self::output::{Output, Sent};
 pub(crate) use self::{
     batch_log::BatchLog,
     instance::{InstanceOptions, now_ms},
+    pause::Pause,
     state::SavedState,
     supervisor::supervise,
     watchdog::Watchdog,
+};
+pub use self::{
+    hosting::Hosting,
+    output::{Output, Sent},
 };
 use crate::{
     control_groups::ControlGroups,
@@ -242,6 +249,8 @@ pub(crate) struct ProcessMaker {
     pub(crate) sees_ids: bool,
     /// Whether it loses the keys of messages without its author having asked for that.
     pub(crate) drops_keys: bool,
+    /// None: its instances are tasks of the worker's runtime.
+    pub(crate) hosting: Option<Hosting>,
     make: Arc<MakeProcess>,
 }
 
@@ -271,6 +280,7 @@ impl ProcessMaker {
             is_command: false,
             sees_ids: true,
             drops_keys: false,
+            hosting: None,
             make: Arc::new(make),
         }
     }
@@ -278,6 +288,11 @@ impl ProcessMaker {
     /// The same for commands.
     pub(crate) fn of_commands(self) -> Self {
         Self { is_command: true, sees_ids: false, ..self }
+    }
+
+    /// Maximum number of concurrent calls of one instance.
+    pub(crate) fn concurrency(&self) -> usize {
+        self.hosting.filter(|_| self.batch.is_none()).map_or(1, |it| it.concurrency.get())
     }
 
     pub(crate) fn make(&self, context: &ProcessContext) -> Box<dyn AnyProcess> {

@@ -7,7 +7,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval},
 };
 
-use super::{BatchLog, InstanceOptions, SavedState, handler::CallCounter};
+use super::{BatchLog, InstanceOptions, SavedState, pause::CallCounter};
 use crate::problems::ProblemKind;
 
 /// After how long one call counts as stuck, beyond the process's own timeout.
@@ -35,17 +35,16 @@ pub(crate) async fn supervise(mut options: InstanceOptions) {
         let count = placement.borrow_and_update().instances;
         for number in 0..count {
             instances.entry(number).or_insert_with(|| {
-                let calls = CallCounter::default();
+                let lanes = 0..options.maker.concurrency();
+                let calls: Vec<_> = lanes.map(|_| options.pause.new_counter()).collect();
                 let instance = InstanceOptions { number, ..options.clone() }.run(calls.clone());
-                tasks.spawn(async move {
-                    instance.await;
-                    number
-                });
-                Supervised { calls, seen: (None, Instant::now()) }
+                tasks.spawn(async move { instance.await.map(|()| number) });
+                let supervised = |calls| Supervised { calls, seen: (None, Instant::now()) };
+                calls.into_iter().map(supervised).collect::<Vec<_>>()
             });
         }
         tokio::select! {
-            Some(ended) = tasks.join_next() => match ended {
+            Some(ended) = tasks.join_next() => match ended.unwrap_or_else(|error| Err(error.into())) {
                 Ok(number) => drop(instances.remove(&number)),
                 Err(error) => {
                     // The worker sees that this task has ended.
@@ -57,7 +56,7 @@ pub(crate) async fn supervise(mut options: InstanceOptions) {
                 break;
             },
             _ = ticks.tick() => {
-                instances.values_mut().for_each(|instance| instance.check(&options));
+                instances.values_mut().flatten().for_each(|lane| lane.check(&options));
                 expire_callers(&options);
             }
         }

@@ -147,6 +147,10 @@ pub(crate) async fn run(options: SourceOptions) {
         () = running.run() => {}
         () = async { while placement.changed().await.is_ok() {} } => {}
     }
+    if *running.options.stop.borrow() {
+        // A move that ran out of time. Without the offset, the next owner repeats what finished last.
+        let _ = timeout(CLOSE_MAX, running.store()).await;
+    }
     running.spill().await;
 }
 

@@ -11,6 +11,7 @@ mod options;
 mod requests;
 mod rig;
 mod state;
+mod stopping;
 
 use std::{
     collections::BTreeMap,

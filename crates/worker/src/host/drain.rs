@@ -1,0 +1,149 @@
+//! Lets processes finish their messages before they move or the worker stops.
+//!
+//! When `move_max` is over, the processes are paused: calls that can be cancelled are, and every result that exists is
+//! committed and acknowledged, so that it is not produced again. A call that cannot be cancelled is waited for, and its
+//! downstream messages get more time. Its process stays paused, which bounds the number of such rounds.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use quorate_client::OwnedPartition;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+
+use super::running::Running;
+use crate::{
+    flow::{Flow, ProcessId, ProcessName},
+    process::Pause,
+    shared_flow::SharedFlow,
+};
+
+/// How often paused processes are checked.
+const POLL: Duration = Duration::from_millis(10);
+/// How long committing the last results may take, and acknowledging them.
+const REPORT_MAX: Duration = Duration::from_secs(1);
+/// A call that returns this long after the pause is late: its downstream messages get more time.
+const LATE: Duration = Duration::from_millis(100);
+/// A process whose call returns this long after the pause begins no further call.
+const SLOW: Duration = Duration::from_secs(1);
+
+/// A process that is being drained.
+struct Draining {
+    name: ProcessName,
+    pause: Arc<Pause>,
+    partition: watch::Receiver<OwnedPartition>,
+    /// How long after the last pause it was still in a call.
+    overrun: Duration,
+    stays_paused: bool,
+}
+
+/// Lets processes take nothing new. The future waits until they have finished the rest, or have had their time.
+pub(super) fn drain(
+    running: &[&Running],
+    flow: SharedFlow,
+    max: Duration,
+) -> impl Future<Output = ()> + use<> {
+    let ids: Vec<ProcessId> = running.iter().map(|it| it.id).collect();
+    let (mut processes, mut sources) = (Vec::new(), Vec::new());
+    for running in running {
+        if running.is_source {
+            running.stop_source();
+            sources.push(running.ended.clone());
+        } else {
+            processes.push(Draining::new(running));
+        }
+    }
+    async move {
+        let deadline = Instant::now() + max;
+        let (mut finished, mut time) = (pin!(finish(&flow, &ids, sources, max)), max);
+        while timeout(time, &mut finished).await.is_err() {
+            flow.with(|flow| flow.prepare_move(&ids));
+            let overrun = pause(&mut processes).await;
+            if overrun < LATE {
+                tracing::info!(
+                    "a partition moves before everything is finished; some of it is repeated"
+                );
+                break;
+            }
+            for process in &mut processes {
+                process.stays_paused |= process.overrun >= overrun.min(SLOW);
+                process.pause.set(process.stays_paused);
+            }
+            time = overrun.min(max) + REPORT_MAX;
+        }
+        // A sender that does not confirm redelivers what it has not heard of.
+        let _ = timeout_at(deadline.max(Instant::now() + REPORT_MAX), confirm(&flow, &ids)).await;
+    }
+}
+
+impl Draining {
+    fn new(running: &Running) -> Self {
+        Self {
+            name: running.name.clone(),
+            pause: running.pause.clone(),
+            partition: running.follow_partition(),
+            overrun: Duration::ZERO,
+            stays_paused: false,
+        }
+    }
+}
+
+/// Waits until processes have finished what they have begun.
+async fn finish(
+    flow: &SharedFlow,
+    ids: &[ProcessId],
+    sources: Vec<watch::Receiver<()>>,
+    max: Duration,
+) {
+    let mut sources_end = pin!(async move {
+        for mut source in sources {
+            // An error: it has ended.
+            while source.changed().await.is_ok() {}
+        }
+    });
+    // The inlets stay open at first: a source's messages may come back here from other partitions.
+    let have_ended = timeout(max / 2, &mut sources_end).await.is_ok();
+    flow.with(|flow| flow.prepare_move(ids));
+    if !have_ended {
+        sources_end.await;
+    }
+    flow.moving(|flow| flow.is_idle(ids)).await;
+}
+
+/// Waits until all senders have heard what is finished.
+async fn confirm(flow: &SharedFlow, ids: &[ProcessId]) {
+    let is_confirmed = |flow: &mut Flow| {
+        flow.confirm(ids);
+        flow.is_confirmed(ids)
+    };
+    flow.moving(is_confirmed).await;
+}
+
+/// Pauses processes and waits until they have reported their results. Returns the longest overrun of a call, or zero if the
+/// worker has lost the partition.
+async fn pause(processes: &mut [Draining]) -> Duration {
+    for process in &mut *processes {
+        process.pause.set(true);
+        process.overrun = Duration::ZERO;
+    }
+    let (began, mut longest) = (Instant::now(), Duration::ZERO);
+    while processes.iter().any(|it| it.pause.is_working()) {
+        sleep(POLL).await;
+        if !processes.iter().all(|it| it.partition.borrow().may_act()) {
+            return Duration::ZERO;
+        }
+        let elapsed = began.elapsed();
+        for it in processes.iter_mut().filter(|it| it.pause.is_calling()) {
+            if it.overrun < SLOW && elapsed >= SLOW {
+                let ProcessName { network, process } = &it.name;
+                tracing::warn!(%network, %process, "waiting for a handler to return before its partition moves");
+            }
+            (it.overrun, longest) = (elapsed, elapsed);
+        }
+        if elapsed > longest + REPORT_MAX {
+            break;
+        }
+    }
+    longest
+}

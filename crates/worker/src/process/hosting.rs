@@ -1,0 +1,42 @@
+//! Components whose code runs in an interpreter: each instance has a thread of its own, and may have concurrent calls.
+
+use std::{io, num::NonZeroUsize, sync::Arc};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use tokio::sync::oneshot;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::watchdog::Watched;
+
+/// How the instances of a component run. A graceful stop or a move waits for their calls instead of cancelling them.
+#[derive(Debug, Clone, Copy)]
+pub struct Hosting {
+    /// Runs an instance to its end on a new thread, within the context of the Tokio runtime. The component's processes are
+    /// created, called and dropped there.
+    pub spawn: fn(BoxFuture<'static, ()>) -> io::Result<()>,
+    /// Maximum number of concurrent calls of one instance, each with another key and another process. Not for batches.
+    pub concurrency: NonZeroUsize,
+}
+
+impl Hosting {
+    /// Runs an instance on its thread. Dropping this cancels it; `tasks` then waits until it has stopped.
+    pub(super) async fn run(
+        self,
+        instance: impl Future<Output = ()> + Send + 'static,
+        watched: Arc<Watched>,
+        tasks: &TaskTracker,
+    ) -> io::Result<()> {
+        let (stop, (end, ended)) = (CancellationToken::new(), oneshot::channel());
+        let _stop = stop.clone().drop_guard();
+        // Cancelled under the watchdog's eyes: dropping a process may wait for its calls.
+        let instance = async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = instance => drop(end.send(())),
+            }
+        };
+        (self.spawn)(tasks.track_future(async move { watched.over(instance).await }).boxed())?;
+        ended.await.map_err(|_| io::Error::other("its thread has ended"))
+    }
+}
