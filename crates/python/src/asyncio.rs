@@ -19,7 +19,10 @@ use pyo3::{IntoPyObjectExt as _, intern, prelude::*, sync::PyOnceLock, types::Py
 use rustix::event::{EventfdFlags, eventfd};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{error::Trouble, runtime::runtime};
+use crate::{
+    error::Trouble,
+    runtime::{InRuntime, runtime},
+};
 
 /// Makes what a future gives into a Python object, once there is time for it.
 type Making = Box<dyn for<'py> FnOnce(Python<'py>) -> PyResult<Py<PyAny>> + Send>;
@@ -106,7 +109,7 @@ impl Drain {
 struct Answer {
     /// Of the future of the loop.
     steps: Py<PyAny>,
-    _task: AbortOnDropHandle<()>,
+    _task: InRuntime<AbortOnDropHandle<()>>,
 }
 
 #[pymethods]
@@ -138,7 +141,7 @@ where
         let result = work.await;
         mailbox.put(future, Box::new(|py| into_python(py, result)));
     });
-    let answer = Answer { steps, _task: AbortOnDropHandle::new(task) };
+    let answer = Answer { steps, _task: InRuntime::new(AbortOnDropHandle::new(task)) };
     Ok(answer.into_pyobject(py)?.into_any().unbind())
 }
 

@@ -11,6 +11,7 @@ use quorate_client::{
 use crate::{
     error::Trouble,
     face::Face,
+    fork::reseed_after_fork,
     locks::{HeldLock, Leader, Turn},
     network::{AppliedNetwork, Caller},
     record::{Record, Scan},
@@ -24,8 +25,8 @@ use crate::{
 /// A client of a cluster. Its calls give what is to be awaited, or wait themselves.
 #[pyclass(frozen, subclass, module = "quorate")]
 pub(crate) struct Client {
-    pub(crate) client: quorate_client::Client,
-    face: Face,
+    pub(crate) client: InRuntime<quorate_client::Client>,
+    pub(crate) face: Face,
 }
 
 #[pymethods]
@@ -51,6 +52,7 @@ impl Client {
         if let Some(reason) = reason {
             config = config.with_reason(reason);
         }
+        reseed_after_fork()?;
         let _runtime = runtime()?.enter();
         let secured = || -> Result<Security, quorate_client::security::TlsError> {
             let security = match ca {
@@ -66,8 +68,7 @@ impl Client {
         let security = secured().map_err(|error| exception(Trouble::new("Rejected", error)))?;
         let client = quorate_client::Client::secured(config, security);
         let client = client.map_err(|error| exception(error.into()))?;
-        let face = if blocking { Face::Blocking } else { Face::Awaited };
-        Ok(Self { client, face })
+        Ok(Self { client: InRuntime::new(client), face: Face::new(blocking) })
     }
 
     #[getter]
@@ -83,14 +84,14 @@ impl Client {
 
     fn close(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let client = self.client.clone();
-        self.face.run(py, async move {
+        self.face.close(py, || async move {
             client.close().await;
             Ok(())
         })
     }
 
     fn get(&self, py: Python<'_>, key: Text, local: bool) -> PyResult<Py<PyAny>> {
-        let call = self.client.get(key.0.clone());
+        let call = self.client.checked()?.get(key.0.clone());
         let call = if local { call.local() } else { call };
         self.face.run(py, async move {
             let found = call.await?.value;
@@ -106,9 +107,9 @@ impl Client {
         value: Text,
         session: Option<Py<Session>>,
     ) -> PyResult<Py<PyAny>> {
-        let mut call = self.client.put(key.0, value.0);
+        let mut call = self.client.checked()?.put(key.0, value.0);
         if let Some(session) = session {
-            call = call.bound_to(&*session.get().session);
+            call = call.bound_to(session.get().session.checked()?);
         }
         self.face.run(py, async move { Ok(call.await?.revision().get()) })
     }
@@ -116,19 +117,20 @@ impl Client {
     /// Deletes an entry, or all whose keys begin so. Gives how many.
     fn delete(&self, py: Python<'_>, key: Text, is_prefix: bool) -> PyResult<Py<PyAny>> {
         let call = match is_prefix {
-            true => self.client.delete(entries(key.0)),
-            false => self.client.delete(key.0),
+            true => self.client.checked()?.delete(entries(key.0)),
+            false => self.client.checked()?.delete(key.0),
         };
         self.face.run(py, async move { Ok(call.await?.value.deleted) })
     }
 
     fn count(&self, py: Python<'_>, prefix: Text) -> PyResult<Py<PyAny>> {
-        let call = self.client.count(entries(prefix.0));
+        let call = self.client.checked()?.count(entries(prefix.0));
         self.face.run(py, async move { Ok(call.await?.value) })
     }
 
-    fn scan(&self, prefix: Text, page: u32) -> Scan {
-        Scan::new(self.face, self.client.range(entries(prefix.0)).limit(page).without_count())
+    fn scan(&self, prefix: Text, page: u32) -> PyResult<Scan> {
+        let call = self.client.checked()?.range(entries(prefix.0));
+        Ok(Scan::new(self.face, call.limit(page).without_count()))
     }
 
     fn transaction(
@@ -138,16 +140,16 @@ impl Client {
         then: Vec<PyRef<'_, Step>>,
         otherwise: Vec<PyRef<'_, Step>>,
     ) -> PyResult<Py<PyAny>> {
-        let mut builder = self.client.transaction();
+        let mut builder = self.client.checked()?.transaction();
         for test in when {
             builder = test.add_to(builder);
         }
         for step in then {
-            builder = step.add_to(builder);
+            builder = step.add_to(builder)?;
         }
         builder = builder.or_else();
         for step in otherwise {
-            builder = step.add_to(builder);
+            builder = step.add_to(builder)?;
         }
         let call = builder.commit();
         self.face.run(py, async move { Ok(TransactionResult::new(&call.await?)) })
@@ -165,7 +167,7 @@ impl Client {
             true => Some(Start::Snapshot),
             false => since.as_ref().map(watch::start).transpose()?,
         };
-        Ok(Watch::new(&self.client, self.face, prefix.0, start, with_previous))
+        Ok(Watch::new(self.client.checked()?, self.face, prefix.0, start, with_previous))
     }
 
     fn open_session(&self, py: Python<'_>, ttl: f64) -> PyResult<Py<PyAny>> {
@@ -186,7 +188,7 @@ impl Client {
         within: Option<f64>,
     ) -> PyResult<Py<PyAny>> {
         let (client, face) = (self.client.clone(), self.face);
-        let session = session.get().session.clone();
+        let session = session.get().session.checked()?.clone();
         let within = within.map(seconds).transpose()?;
         self.face.run(py, async move {
             let turn = Turn::take(&client, &session, &queue, value.map(|it| it.0), within).await?;
@@ -217,7 +219,7 @@ impl Client {
     }
 
     fn delete_network(&self, py: Python<'_>, of: &str) -> PyResult<Py<PyAny>> {
-        let call = self.client.delete_network(&name(of)?);
+        let call = self.client.checked()?.delete_network(&name(of)?);
         self.face.run(py, async move { Ok(call.await?.revision().get()) })
     }
 

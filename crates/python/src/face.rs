@@ -1,29 +1,44 @@
 //! How Python gets what a call gives.
 
-use std::{future::Future, time::Duration};
+use std::{
+    future::Future,
+    io,
+    os::fd::{AsRawFd as _, OwnedFd},
+    sync::Arc,
+    time::Duration,
+};
 
-use pyo3::prelude::*;
-use tokio::time::timeout;
+use pyo3::{exceptions::PyRuntimeError, prelude::*, sync::PyOnceLock};
+use rustix::event::{EventfdFlags, eventfd};
+use tokio::{sync::oneshot, time::timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     asyncio::{awaitable, into_python},
     error::Trouble,
-    runtime::runtime,
+    fork::{Owner, reseed_after_fork},
+    runtime::{InRuntime, runtime},
 };
 
 /// How often whoever waits looks whether it was interrupted, such as by Ctrl-C.
 const LOOKS_EVERY: Duration = Duration::from_millis(50);
 
-/// See the module.
+/// See the module. It serves only the process that made it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Face {
-    /// As something to await.
-    Awaited,
-    /// The calling thread waits for it, and others run meanwhile.
-    Blocking,
+pub(crate) struct Face {
+    /// Whether the caller waits for the result. Else it gets something to await.
+    is_blocking: bool,
+    pub(crate) owner: Owner,
 }
 
+/// Makes an eventfd readable when it is dropped.
+struct Wake(Arc<OwnedFd>);
+
 impl Face {
+    pub(crate) fn new(is_blocking: bool) -> Self {
+        Self { is_blocking, owner: Owner::current() }
+    }
+
     /// Works on a future.
     pub(crate) fn run<T>(
         self,
@@ -33,15 +48,33 @@ impl Face {
     where
         T: for<'py> IntoPyObject<'py> + Send + 'static,
     {
-        match self {
-            Self::Awaited => awaitable(py, work),
-            Self::Blocking => into_python(py, wait(py, work)?),
+        self.owner.check()?;
+        if self.is_blocking { into_python(py, wait(py, work)?) } else { awaitable(py, work) }
+    }
+
+    /// Gives something up. In a forked child that does nothing: the parent still has it.
+    pub(crate) fn close<F>(self, py: Python<'_>, close: impl FnOnce() -> F) -> PyResult<Py<PyAny>>
+    where
+        F: Future<Output = Result<(), Trouble>> + Send + 'static,
+    {
+        if self.owner.is_current() {
+            return self.run(py, close());
         }
+        Self::new(self.is_blocking).run(py, async { Ok(()) })
     }
 }
 
-/// Waits for a future, or for a signal whose handler raises something.
-pub(crate) fn wait<T: Send>(py: Python<'_>, work: impl Future<Output = T> + Send) -> PyResult<T> {
+/// Waits for a future, or for a signal whose handler raises something. Other threads and greenlets run meanwhile.
+pub(crate) fn wait<T: Send + 'static>(
+    py: Python<'_>,
+    work: impl Future<Output = T> + Send + 'static,
+) -> PyResult<T> {
+    static GREEN_WAIT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    let wait_read = GREEN_WAIT.import(py, "quorate._threads", "green_wait")?.call0()?;
+    if !wait_read.is_none() {
+        return wait_in_greenlet(&wait_read, work);
+    }
+    reseed_after_fork()?;
     let runtime = runtime()?;
     let mut work = Box::pin(work);
     loop {
@@ -51,5 +84,29 @@ pub(crate) fn wait<T: Send>(py: Python<'_>, work: impl Future<Output = T> + Send
             Ok(result) => return Ok(result),
             Err(_) => py.check_signals()?,
         }
+    }
+}
+
+/// The future runs as a task: a suspended greenlet's stack is moved away, so no other thread may refer to it.
+fn wait_in_greenlet<T: Send + 'static>(
+    wait_read: &Bound<'_, PyAny>,
+    work: impl Future<Output = T> + Send + 'static,
+) -> PyResult<T> {
+    let event = Arc::new(eventfd(0, EventfdFlags::CLOEXEC).map_err(io::Error::from)?);
+    let (wake, (sender, mut result)) = (Wake(event.clone()), oneshot::channel());
+    let task = InRuntime::new(AbortOnDropHandle::new(runtime()?.spawn(async move {
+        let _wake = wake;
+        // The greenlet may have been killed.
+        let _ = sender.send(work.await);
+    })));
+    wait_read.call1((event.as_raw_fd(),))?;
+    task.checked()?;
+    result.try_recv().map_err(|_| PyRuntimeError::new_err("the call panicked"))
+}
+
+impl Drop for Wake {
+    fn drop(&mut self) {
+        // The one write to an eventfd cannot fail.
+        let _ = rustix::io::write(&self.0, &1_u64.to_ne_bytes());
     }
 }

@@ -12,8 +12,10 @@ mod asyncio;
 mod client;
 mod error;
 mod face;
+mod fork;
 mod gate;
 mod locks;
+mod logs;
 mod network;
 mod record;
 mod runtime;
@@ -33,6 +35,7 @@ mod _native {
         client::Client,
         gate::close,
         locks::{HeldLock, Leader},
+        logs::{next_log, set_log_levels},
         network::{AppliedNetwork, Caller},
         record::{Change, Record, Scan},
         session::Session,

@@ -149,11 +149,12 @@ impl HeldLock {
 
     #[getter]
     fn is_held(&self) -> bool {
-        self.turn.lock().as_ref().is_some_and(|turn| turn.is_held())
+        self.face.owner.is_current() && self.turn.lock().as_ref().is_some_and(|turn| turn.is_held())
     }
 
     /// Waits until it is lost or released.
     fn lost(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        self.face.owner.check()?;
         let lost = self.look(|turn| async move { turn.lost().await });
         self.face.run(py, async move {
             lost.await;
@@ -163,6 +164,7 @@ impl HeldLock {
 
     /// Says something else of a leader.
     fn proclaim(&self, py: Python<'_>, value: Text) -> PyResult<Py<PyAny>> {
+        self.face.owner.check()?;
         let said = self.look(|turn| async move {
             match &**turn {
                 Turn::Leadership(it) => it.proclaim(value.0).await.map_err(Trouble::from),
@@ -175,14 +177,16 @@ impl HeldLock {
     }
 
     fn release(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let (turn, lookers) = (self.turn.lock().take(), self.lookers.clone());
-        self.released.cancel();
-        lookers.close();
-        self.face.run(py, async move {
-            lookers.wait().await;
-            match turn.and_then(Arc::into_inner) {
-                Some(turn) => Ok(turn.into_inner().give_up().await?),
-                None => Ok(()),
+        self.face.close(py, || {
+            let (turn, lookers) = (self.turn.lock().take(), self.lookers.clone());
+            self.released.cancel();
+            lookers.close();
+            async move {
+                lookers.wait().await;
+                match turn.and_then(Arc::into_inner) {
+                    Some(turn) => Ok(turn.into_inner().give_up().await?),
+                    None => Ok(()),
+                }
             }
         })
     }

@@ -16,6 +16,7 @@ use crate::{
     client::seconds,
     error::Trouble,
     face::Face,
+    runtime::InRuntime,
     text::{Data, Text},
 };
 
@@ -56,7 +57,7 @@ impl AppliedNetwork {
 /// Hands messages to a process.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Caller {
-    caller: quorate_worker::Caller,
+    caller: InRuntime<quorate_worker::Caller>,
     face: Face,
 }
 
@@ -69,7 +70,7 @@ impl Caller {
     ) -> Result<Self, Trouble> {
         let options = CallerOptions::default();
         let caller = quorate_worker::Caller::new(client, network, process, options).await?;
-        Ok(Self { caller, face })
+        Ok(Self { caller: InRuntime::new(caller), face })
     }
 }
 

@@ -9,7 +9,7 @@ use quorate_client::{Call, Error, Page, Response, ResumeToken, WatchedChange, re
 use quorate_core::{ClusterId, Key, KeyedRecord, RestoreEpoch, Revision, Versioned};
 use tokio::sync::Mutex;
 
-use crate::{error::Trouble, face::Face, text::to_str};
+use crate::{error::Trouble, face::Face, runtime::InRuntime, text::to_str};
 
 /// An entry that was found.
 #[derive(Clone, PartialEq)]
@@ -77,12 +77,12 @@ type Pages = BoxStream<'static, Result<Response<Page>, Error>>;
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Scan {
     face: Face,
-    pages: Arc<Mutex<Pages>>,
+    pages: InRuntime<Arc<Mutex<Pages>>>,
 }
 
 impl Scan {
     pub(crate) fn new(face: Face, call: Call<Range>) -> Self {
-        Self { face, pages: Arc::new(Mutex::new(call.pages().boxed())) }
+        Self { face, pages: InRuntime::new(Arc::new(Mutex::new(call.pages().boxed()))) }
     }
 }
 

@@ -1,35 +1,39 @@
 //! The runtime on which everything runs that Python calls.
 
-use std::{env, io, ops::Deref, process, sync::OnceLock};
+use std::ops::Deref;
 
-use pyo3::{PyResult, exceptions::PyRuntimeError};
+use pyo3::{PyResult, exceptions::PyOSError};
 use tokio::runtime::{Builder, Runtime};
-use tracing_subscriber::filter::LevelFilter;
 
-/// With the process that made it: the threads of a runtime are not in a process that was forked from it.
-static RUNTIME: OnceLock<(u32, Runtime)> = OnceLock::new();
+use crate::{
+    fork::{Owner, PerProcess},
+    logs,
+};
 
-/// See the module.
+static RUNTIME: PerProcess<std::io::Result<Runtime>> = PerProcess::new();
+
+/// See the module. A forked child gets a new one.
 pub(crate) fn runtime() -> PyResult<&'static Runtime> {
-    let (owner, runtime) = RUNTIME.get_or_init(|| {
-        log();
-        let built = Builder::new_multi_thread().thread_name("quorate").enable_all().build();
-        (process::id(), built.expect("this process can start threads"))
+    let started = RUNTIME.get_or_init(|| {
+        logs::start()?;
+        Builder::new_multi_thread().thread_name("quorate").enable_all().build()
     });
-    if *owner == process::id() {
-        return Ok(runtime);
-    }
-    let why = "quorate was used before this process was forked; start processes with the method \"spawn\", or use quorate only \
-               in them";
-    Err(PyRuntimeError::new_err(why))
+    let failed = |error| PyOSError::new_err(format!("quorate cannot start its threads: {error}"));
+    started.as_ref().map_err(failed)
 }
 
-/// Something that tells the cluster when it is dropped, for which it needs the runtime. Python drops it anywhere.
-pub(crate) struct InRuntime<T>(Option<T>);
+/// Something that tells the cluster when it is dropped, for which it needs the runtime. Python drops it anywhere. A forked
+/// child leaks it: it is the parent's.
+pub(crate) struct InRuntime<T>(Option<T>, Owner);
 
 impl<T> InRuntime<T> {
     pub(crate) fn new(value: T) -> Self {
-        Self(Some(value))
+        Self(Some(value), Owner::current())
+    }
+
+    /// Fails in a forked child.
+    pub(crate) fn checked(&self) -> PyResult<&T> {
+        self.1.check().map(|()| &**self)
     }
 
     pub(crate) fn into_inner(mut self) -> T {
@@ -47,18 +51,10 @@ impl<T> Deref for InRuntime<T> {
 
 impl<T> Drop for InRuntime<T> {
     fn drop(&mut self) {
-        // A fork of this program has nothing to tell.
+        if !self.1.is_current() {
+            return std::mem::forget(self.0.take());
+        }
         let _context = runtime().map(Runtime::enter);
         self.0 = None;
     }
-}
-
-/// Writes what nobody is told otherwise to standard error: warnings, or what `QUORATE_LOG` says.
-fn log() {
-    let level = env::var("QUORATE_LOG").ok().and_then(|level| level.parse().ok());
-    let subscriber = tracing_subscriber::fmt()
-        .with_writer(io::stderr)
-        .with_max_level(level.unwrap_or(LevelFilter::WARN));
-    // A program that embeds Python may have a subscriber of its own.
-    let _ = subscriber.try_init();
 }

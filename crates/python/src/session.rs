@@ -20,12 +20,12 @@ impl Session {
 
     #[getter]
     fn is_valid(&self) -> bool {
-        self.session.is_valid()
+        self.session.checked().is_ok_and(|session| session.is_valid())
     }
 
     #[getter]
     fn remaining(&self) -> f64 {
-        self.session.remaining().as_secs_f64()
+        self.session.checked().map_or(0.0, |session| session.remaining().as_secs_f64())
     }
 
     /// Waits until it is lost.
@@ -39,6 +39,6 @@ impl Session {
 
     fn close(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let session = self.session.clone();
-        self.face.run(py, async move { Ok(session.close().await?) })
+        self.face.close(py, || async move { Ok(session.close().await?) })
     }
 }

@@ -61,15 +61,15 @@ enum Doing {
 }
 
 impl Step {
-    pub(crate) fn add_to(&self, builder: TransactionBuilder) -> TransactionBuilder {
-        match &self.0 {
+    pub(crate) fn add_to(&self, builder: TransactionBuilder) -> PyResult<TransactionBuilder> {
+        Ok(match &self.0 {
             Doing::Get(key) => builder.get(key.0.clone()),
             Doing::Put(key, value, None) => builder.put(key.0.clone(), value.0.clone()),
             Doing::Put(key, value, Some(session)) => {
-                builder.put_bound(key.0.clone(), value.0.clone(), &*session.get().session)
+                builder.put_bound(key.0.clone(), value.0.clone(), session.get().session.checked()?)
             }
             Doing::Delete(range) => builder.delete(range.clone()),
-        }
+        })
     }
 }
 

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     face::Face,
     record::{Change, read_token},
+    runtime::InRuntime,
 };
 
 /// How many changes are handed over at once, about.
@@ -24,7 +25,7 @@ const CHANGES_MAX: usize = 512;
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Watch {
     face: Face,
-    stream: Arc<tokio::sync::Mutex<Stream>>,
+    stream: InRuntime<Arc<tokio::sync::Mutex<Stream>>>,
     closed: CancellationToken,
     ready: Arc<Mutex<VecDeque<News>>>,
 }
@@ -56,7 +57,7 @@ impl Watch {
         let after_seen = if is_free { Start::From(seen.next()) } else { Start::Now };
         let start = start.unwrap_or(after_seen);
         let watch = client.watch(WatchOptions { start, ..options });
-        let stream = Arc::new(tokio::sync::Mutex::new(Stream { watch, anew }));
+        let stream = InRuntime::new(Arc::new(tokio::sync::Mutex::new(Stream { watch, anew })));
         Self { face, stream, closed: CancellationToken::new(), ready: Arc::default() }
     }
 }
@@ -91,7 +92,7 @@ pub(crate) fn start(since: &Bound<'_, PyAny>) -> PyResult<Start> {
 impl Watch {
     /// Waits until there is something to take.
     fn fill(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let (stream, ready) = (self.stream.clone(), self.ready.clone());
+        let (stream, ready) = (self.stream.checked()?.clone(), self.ready.clone());
         let closed = self.closed.clone();
         self.face.run(py, async move {
             let mut stream = stream.lock().await;
@@ -116,7 +117,9 @@ impl Watch {
 
     /// Lets whoever waits go: nothing more comes.
     fn close(&self) {
-        self.closed.cancel();
+        if self.face.owner.is_current() {
+            self.closed.cancel();
+        }
     }
 
     #[getter]

@@ -6,6 +6,7 @@ import re
 import subprocess
 
 import pytest
+from programs import Programs
 
 import quorate
 
@@ -38,6 +39,14 @@ def client(quorate_cluster):
     with quorate_cluster.client() as client:
         client.delete_prefix("")
         yield client
+
+
+@pytest.fixture
+def programs(quorate_cluster, client, tmp_path):
+    """Starts programs, which end with the test."""
+    programs = Programs(tmp_path, quorate_cluster.endpoints)
+    yield programs
+    programs.end()
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable
 
-from quorate import _native
+from quorate import _logs, _native
 
 # How long handlers that still work may take.
 _LEAVES_WITHIN_S = 2.0
@@ -18,7 +18,9 @@ releases: list[Callable[[], None]] = []
 def _end() -> None:
     for release in releases:
         release()
-    if not _native.close(_LEAVES_WITHIN_S):
+    have_left = _native.close(_LEAVES_WITHIN_S)
+    _logs.deliver(_LEAVES_WITHIN_S)
+    if not have_left:
         print("quorate: a handler or a source does not return; the program ends without it", file=sys.stderr)
         logging.shutdown()
         sys.stdout.flush()

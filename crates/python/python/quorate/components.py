@@ -1,19 +1,21 @@
 """Functions and classes as components: what a worker runs."""
 
 import asyncio
+import functools
 import inspect
 import itertools
 import json
-import threading
+import weakref
 from collections.abc import AsyncIterable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, TypeVar, overload
 
-from quorate._ending import releases
+from quorate import _event_loop
 from quorate._native import Message
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 _ATTRIBUTE = "__quorate_component__"
+_CONCURRENCY_MAX = 1_000
 
 
 @dataclass(frozen=True)
@@ -40,13 +42,20 @@ class Component:
     keeps_state: bool = False
     batch: int | None = None
     wait: float = 0.0
+    concurrency: int = 1
+
+    @property
+    def is_async(self) -> bool:
+        """Whether its handler is an `async def`."""
+        handle = getattr(self.function, "handle", None) if inspect.isclass(self.function) else self.function
+        return inspect.iscoroutinefunction(handle) or inspect.isasyncgenfunction(handle)
 
 
 @overload
 def process(function: _Function) -> _Function: ...
 @overload
 def process(
-    *, name: str | None = None, state: bool = False, batch: int | None = None, wait: float = 0.01
+    *, name: str | None = None, state: bool = False, batch: int | None = None, wait: float = 0.01, concurrency: int = 1
 ) -> Callable[[_Function], _Function]: ...
 def process(
     function: _Function | None = None,
@@ -55,12 +64,15 @@ def process(
     state: bool = False,
     batch: int | None = None,
     wait: float = 0.01,
+    concurrency: int = 1,
 ) -> _Function | Callable[[_Function], _Function]:
     """Makes a function that takes a message, or a class with a method `handle` that does, a process.
 
     What it yields, or returns, is sent on: text, bytes, a `Send`, or anything that JSON has. With `state`, `message.state` is
     what `message.save` saved last for the message's key, and each message counts once. With `batch` it gets a list of up to so
     many messages, collected for `wait` seconds. A parameter named `config` gets what the network says for the process.
+
+    With `concurrency`, each instance of an `async` handler has up to that many calls in progress, each for another key.
 
     >>> import quorate
     >>> @quorate.process
@@ -72,10 +84,15 @@ def process(
 
     if state and batch is not None:
         raise ValueError("a process that handles batches keeps no state")
+    if not isinstance(concurrency, int) or not 1 <= concurrency <= _CONCURRENCY_MAX:
+        raise ValueError(f"concurrency must be an integer from 1 to {_CONCURRENCY_MAX}, and is {concurrency!r}")
 
     def mark(function: _Function) -> _Function:
         own = name or function.__name__
-        return _mark(function, Component(own, function, keeps_state=state, batch=batch, wait=wait))
+        component = Component(own, function, keeps_state=state, batch=batch, wait=wait, concurrency=concurrency)
+        if concurrency > 1 and (batch is not None or not component.is_async):
+            raise ValueError(f"concurrency needs an `async def` handler without `batch`; give {own} more `instances` instead")
+        return _mark(function, component)
 
     return mark if function is None else mark(function)
 
@@ -127,21 +144,67 @@ def collect(components: Iterable[Component]) -> dict[str, Component]:
     return found
 
 
-def make_handler(component: Component, config: str) -> Callable[[Any], None]:
+def make_handler(component: Component, config: str) -> Callable[..., object]:
     """What the native worker calls with each message, or with a list of them."""
+    if component.is_async:
+        return _AsyncHandler(component, config).start
+    handle = _instantiate(component, config)
+
+    def call(given: Any) -> None:
+        for item in _sent(handle(given)):
+            _send(given[0] if component.batch else given, item)
+
+    return call
+
+
+class _AsyncHandler:
+    """One instance of an async process. Its object is created, called and released on the event loop's thread."""
+
+    def __init__(self, component: Component, config: str) -> None:
+        self._component, self._config = component, config
+        self._loop = _event_loop.shared()
+        # Empty until the first call.
+        self._made: list[Callable[[Any], Any]] = []
+        self._in_call: dict[str, asyncio.Event] = {}
+        weakref.finalize(self, self._loop.call_soon_threadsafe, self._made.clear)
+
+    def start(self, given: Any, done: Callable[[BaseException | None], None]) -> Callable[[], object]:
+        """Starts a call, and returns what cancels it."""
+        return _event_loop.start(self._loop, functools.partial(self._call, given), done)
+
+    async def _call(self, given: Any) -> None:
+        sender: Message = given[0] if self._component.batch else given
+        key = sender.key or sender.id
+        # A call that has timed out may still be cleaning up.
+        while earlier := self._in_call.get(key):
+            await earlier.wait()
+        self._in_call[key] = asyncio.Event()
+        try:
+            if not self._made:
+                self._made.append(_instantiate(self._component, self._config))
+            result = self._made[0](given)
+            result = await result if inspect.isawaitable(result) else result
+            if isinstance(result, AsyncIterable):
+                async for item in result:
+                    _send(sender, item)
+            else:
+                for item in _as_items(result):
+                    _send(sender, item)
+        finally:
+            self._in_call.pop(key).set()
+
+
+def _instantiate(component: Component, config: str) -> Callable[[Any], Any]:
     handle: Any = component.function
     if inspect.isclass(handle):
         made: Any = handle(**_asked(handle, config=json.loads(config)))
         handle = made.handle
-    more = _asked(handle, config=json.loads(config))
+    return functools.partial(handle, **_asked(handle, config=json.loads(config)))
 
-    def call(given: Any) -> None:
-        sender: Message = given[0] if component.batch else given
-        for item in _sent(handle(given, **more)):
-            sent = item if isinstance(item, Send) else Send(item)
-            sender.send(sent.data, sent.key, sent.port)
 
-    return call
+def _send(sender: Message, item: object) -> None:
+    sent = item if isinstance(item, Send) else Send(item)
+    sender.send(sent.data, sent.key, sent.port)
 
 
 def open_source(component: Component, config: str, position: bytes | None) -> Iterator[tuple[Any, ...]]:
@@ -170,44 +233,23 @@ def _asked(function: Callable[..., Any], **offered: object) -> dict[str, Any]:
 def _sent(given: Any) -> Iterable[Any]:
     """What a handler sends: all that it yields, or the one thing that it returns."""
     if inspect.isawaitable(given):
-        given = _wait(given)
-    if isinstance(given, (AsyncIterable, Iterator)):
-        return _items(given)
+        given = _event_loop.wait(given)
+    return _iterate(given) if isinstance(given, AsyncIterable) else _as_items(given)
+
+
+def _as_items(given: Any) -> Iterable[Any]:
+    if isinstance(given, Iterator):
+        return given
     return () if given is None else (given,)
 
 
 def _items(given: Any) -> Iterable[Any]:
     if inspect.isawaitable(given):
-        given = _wait(given)
+        given = _event_loop.wait(given)
     return _iterate(given) if isinstance(given, AsyncIterable) else given
 
 
 def _iterate(items: AsyncIterable[Any]) -> Iterator[Any]:
     iterator, end = aiter(items), object()
-    while (item := _wait(anext(iterator, end))) is not end:
+    while (item := _event_loop.wait(anext(iterator, end))) is not end:
         yield item
-
-
-_starting = threading.Lock()
-_loop: asyncio.AbstractEventLoop | None = None
-
-
-def _wait(awaitable: Any) -> Any:
-    """Waits for something of asyncio. All handlers share one loop, in a thread of its own."""
-    global _loop
-    with _starting:
-        if _loop is None:
-            _loop = asyncio.new_event_loop()
-            releases.append(_cancel)
-            threading.Thread(target=_loop.run_forever, name="quorate-asyncio", daemon=True).start()
-
-    async def run() -> Any:
-        return await awaitable
-
-    return asyncio.run_coroutine_threadsafe(run(), _loop).result()
-
-
-def _cancel() -> None:
-    """Ends what handlers wait for."""
-    if _loop is not None:
-        _loop.call_soon_threadsafe(lambda: [task.cancel() for task in asyncio.all_tasks(_loop)])

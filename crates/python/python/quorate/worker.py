@@ -40,9 +40,9 @@ class Worker:
                 continue
             make = functools.partial(make_handler, component)
             if component.batch is not None:
-                self._native.add_batches(component.name, make, component.batch, component.wait)
+                self._native.add_batches(component.name, make, component.is_async, component.batch, component.wait)
             else:
-                self._native.add_process(component.name, make, component.keeps_state)
+                self._native.add_process(component.name, make, component.is_async, component.keeps_state, component.concurrency)
 
     def run(self, tell: Callable[[str, str], None] = lambda what, of: None) -> None:
         """Runs until it is stopped. `tell` hears what happens."""

@@ -1,10 +1,13 @@
 //! Workers that run processes written in Python.
 
+mod instance;
 mod message;
 mod process;
 mod source;
 
-use std::{collections::BTreeMap, net::ToSocketAddrs as _, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap, net::ToSocketAddrs as _, num::NonZeroUsize, sync::Arc, time::Duration,
+};
 
 use parking_lot::Mutex;
 use pyo3::{
@@ -13,22 +16,25 @@ use pyo3::{
 };
 use quorate_client::SessionOptions;
 use quorate_core::{Name, Resources};
-use quorate_worker::{Components, WorkerEvent, WorkerOptions};
+use quorate_worker::{
+    Components, WorkerEvent, WorkerOptions,
+    internal::{Hosting, hosted},
+};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 pub(crate) use self::message::Message;
 use self::{
-    process::{PythonBatches, PythonProcess, batch_options},
+    process::{PythonProcess, batch_options},
     source::PythonSource,
 };
 use crate::{
     client::{Client, seconds},
     error::Trouble,
     face::wait,
-    gate::ENDING,
-    runtime::runtime,
+    gate::gate,
+    runtime::{InRuntime, runtime},
     text::name,
 };
 
@@ -38,12 +44,12 @@ type Maker = Py<PyAny>;
 /// A worker. See `quorate/worker.py`, which makes it.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Worker {
-    client: quorate_client::Client,
+    client: InRuntime<quorate_client::Client>,
     name: Name,
     options: WorkerOptions,
     /// None: it has run.
     components: Mutex<Option<Components>>,
-    stop: CancellationToken,
+    stop: InRuntime<CancellationToken>,
 }
 
 #[pymethods]
@@ -69,32 +75,48 @@ impl Worker {
         let options =
             WorkerOptions { address, capacity, labels, session, ..WorkerOptions::new(listen) };
         Ok(Self {
-            client: client.client.clone(),
+            client: InRuntime::new(client.client.checked()?.clone()),
             name: name(of)?,
             options,
             components: Mutex::new(Some(Components::default())),
-            stop: ENDING.child_token(),
+            stop: InRuntime::new(gate().ending.child_token()),
         })
     }
 
-    /// Adds a process that handles one message after the other.
-    fn add_process(&self, component: String, make: Maker, keeps_state: bool) {
+    /// Adds a process that handles single messages.
+    fn add_process(
+        &self,
+        component: &str,
+        make: Maker,
+        is_async: bool,
+        keeps_state: bool,
+        concurrency: NonZeroUsize,
+    ) {
         let make = Arc::new(make);
-        self.add(|all| match keeps_state {
+        self.add_hosted(component, concurrency, |all| match keeps_state {
             true => all.configured_process(component, move |config| {
-                PythonProcess::<true>::new(&make, config)
+                PythonProcess::<true>::new(&make, config, is_async)
             }),
             false => all.configured_process(component, move |config| {
-                PythonProcess::<false>::new(&make, config)
+                PythonProcess::<false>::new(&make, config, is_async)
             }),
         });
     }
 
     /// Adds a process that handles several messages as one.
-    fn add_batches(&self, component: String, make: Maker, most: usize, wait: f64) -> PyResult<()> {
+    fn add_batches(
+        &self,
+        component: &str,
+        make: Maker,
+        is_async: bool,
+        most: usize,
+        wait: f64,
+    ) -> PyResult<()> {
         let (make, options) = (Arc::new(make), batch_options(most, seconds(wait)?)?);
-        let make = move |config: &Value| PythonBatches::new(&make, config);
-        self.add(|all| all.configured_batches(component, options, make));
+        let make = move |config: &Value| PythonProcess::<false>::new(&make, config, is_async);
+        self.add_hosted(component, NonZeroUsize::MIN, |all| {
+            all.configured_batches(component, options, make)
+        });
         Ok(())
     }
 
@@ -109,11 +131,11 @@ impl Worker {
 
     /// Runs until it is stopped. `tell` is called with what happens.
     fn run(&self, py: Python<'_>, tell: Py<PyAny>) -> PyResult<()> {
+        let client = self.client.checked()?.clone();
         let components = self.components.lock().take();
         let components = components
             .ok_or_else(|| PyRuntimeError::new_err("a worker runs once: make another one"))?;
-        let (client, name, options) =
-            (self.client.clone(), self.name.clone(), self.options.clone());
+        let (name, options) = (self.name.clone(), self.options.clone());
         let worker = quorate_worker::Worker::new(client, name, options, components);
         let (events, mut heard) = mpsc::unbounded_channel();
         let stop = self.stop.clone();
@@ -121,22 +143,36 @@ impl Worker {
         let running = runtime()?.spawn(async move {
             worker.run(stop.cancelled(), |event| drop(events.send(event))).await
         });
-        let running = AbortOnDropHandle::new(running);
-        while let Some(event) = wait(py, heard.recv())? {
+        let running = InRuntime::new(AbortOnDropHandle::new(running));
+        let next =
+            |mut heard: mpsc::UnboundedReceiver<_>| async { Some((heard.recv().await?, heard)) };
+        while let Some((event, rest)) = wait(py, next(heard))? {
+            heard = rest;
             tell.call1(py, told(event))?;
         }
-        let ended = wait(py, running)?;
+        let ended = wait(py, running.into_inner())?;
         let ended = ended.map_err(|error| PyRuntimeError::new_err(error.to_string()))?;
         ended.map_err(|error| Trouble::from(error).into_exception(py))
     }
 
     /// Lets it end: its partitions move to other workers.
     fn stop(&self) {
-        self.stop.cancel();
+        if let Ok(stop) = self.stop.checked() {
+            stop.cancel();
+        }
     }
 }
 
 impl Worker {
+    fn add_hosted(
+        &self,
+        name: &str,
+        concurrency: NonZeroUsize,
+        more: impl FnOnce(Components) -> Components,
+    ) {
+        self.add(|all| hosted(more(all), name, Hosting { spawn: instance::spawn, concurrency }));
+    }
+
     fn add(&self, more: impl FnOnce(Components) -> Components) {
         let mut components = self.components.lock();
         *components = components.take().map(more);

@@ -5,41 +5,46 @@ use std::{sync::Arc, time::Duration};
 use pyo3::{exceptions::PyValueError, intern, prelude::*, sync::PyOnceLock, types::PyList};
 use quorate_worker::{BatchOptions, BatchProcess, Failure, Message, Output, Process};
 use serde_json::Value;
-use tokio::task::block_in_place;
 
-use super::{BATCH_WAIT_MAX, Maker};
-use crate::gate::enter;
+use super::{BATCH_WAIT_MAX, Maker, instance::Instance};
 
-/// One that handles messages one after the other, and may keep state.
-pub(super) struct PythonProcess<const KEEPS_STATE: bool>(Handler);
-
-/// One that handles several as one.
-pub(super) struct PythonBatches(Handler);
-
-/// The function that handles messages. Made when the first one comes: what goes wrong then is told of that message.
-struct Handler {
-    make: Arc<Maker>,
-    config: String,
-    made: Option<Py<PyAny>>,
-}
-
-impl Handler {
-    fn new(make: &Arc<Maker>, config: &Value) -> Self {
-        Self { make: make.clone(), config: config.to_string(), made: None }
-    }
-
-    fn call<'py>(&mut self, py: Python<'py>, given: impl IntoPyObject<'py>) -> PyResult<()> {
-        let handler = match &self.made {
-            Some(made) => made,
-            None => self.made.insert(self.make.call1(py, (&self.config,))?),
-        };
-        handler.call1(py, (given,)).map(drop)
-    }
+/// Handles single messages, and may keep state, or batches.
+pub(super) struct PythonProcess<const KEEPS_STATE: bool> {
+    instance: Arc<Instance>,
+    is_async: bool,
 }
 
 impl<const KEEPS_STATE: bool> PythonProcess<KEEPS_STATE> {
-    pub(super) fn new(make: &Arc<Maker>, config: &Value) -> Self {
-        Self(Handler::new(make, config))
+    pub(super) fn new(make: &Arc<Maker>, config: &Value, is_async: bool) -> Self {
+        Self { instance: Instance::current(make, config), is_async }
+    }
+
+    /// Calls the handler: with a list, or with the one message.
+    async fn call(
+        &self,
+        messages: &[&Message],
+        is_batch: bool,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
+        let running = self.instance.enter(|py| {
+            let new = |it: &&Message| Py::new(py, super::Message::new(it, output.state()));
+            let all: Vec<_> = messages.iter().map(new).collect::<PyResult<_>>()?;
+            let given = match is_batch {
+                true => PyList::new(py, &all)?.into_any(),
+                false => all[0].bind(py).clone().into_any(),
+            };
+            if self.is_async {
+                return Ok(Some((self.instance.start(&given)?, all)));
+            }
+            self.instance.handler(py)?.call1((given,))?;
+            all.iter().for_each(|message| message.get().leave(output));
+            Ok(None)
+        })?;
+        if let Some((coroutine, all)) = running {
+            coroutine.await?;
+            all.iter().for_each(|message| message.get().leave(output));
+        }
+        Ok(())
     }
 }
 
@@ -47,38 +52,13 @@ impl<const SAVES: bool> Process for PythonProcess<SAVES> {
     const KEEPS_STATE: bool = SAVES;
 
     async fn handle(&mut self, message: &Message, output: &mut Output) -> Result<(), Failure> {
-        handled(|py| {
-            let given = Bound::new(py, super::Message::new(message, output.state()))?;
-            self.0.call(py, &given)?;
-            given.get().leave(output);
-            Ok(())
-        })
+        self.call(&[message], false, output).await
     }
 }
 
-impl PythonBatches {
-    pub(super) fn new(make: &Arc<Maker>, config: &Value) -> Self {
-        Self(Handler::new(make, config))
-    }
-}
-
-/// Does what a handler does.
-fn handled(work: impl FnOnce(Python<'_>) -> PyResult<()>) -> Result<(), Failure> {
-    let run = |py: Python<'_>| work(py).map_err(|error| failure(py, &error));
-    // Others of this thread go on elsewhere meanwhile.
-    let done = block_in_place(|| enter(run));
-    done.unwrap_or_else(|| Err(Failure::retry("the program ends")))
-}
-
-impl BatchProcess for PythonBatches {
+impl BatchProcess for PythonProcess<false> {
     async fn handle(&mut self, messages: &[&Message], output: &mut Output) -> Result<(), Failure> {
-        handled(|py| {
-            let given = messages.iter().map(|it| Bound::new(py, super::Message::new(it, None)));
-            let given: Vec<_> = given.collect::<PyResult<_>>()?;
-            self.0.call(py, PyList::new(py, &given)?)?;
-            given.iter().for_each(|message| message.get().leave(output));
-            Ok(())
-        })
+        self.call(messages, true, output).await
     }
 }
 

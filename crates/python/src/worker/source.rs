@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::{Maker, process::failure};
 use crate::{
-    gate::enter,
+    gate::gate,
     text::{Data, Text},
 };
 
@@ -33,7 +33,7 @@ impl PythonSource {
         let (config, position) = (config.to_string(), position.map(<[u8]>::to_vec));
         let open = open.clone();
         let iterate = move || {
-            enter(|py| {
+            gate().enter(|py| {
                 let iterated = iterate(py, &open, &config, position.as_deref(), &records);
                 if let Err(error) = iterated {
                     // It is opened anew where it stands.

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Callable, Iterable
 from types import TracebackType
 from typing import Self
 
-from quorate import _native
+from quorate import _logs, _native
 from quorate._native import AppliedNetwork, Condition, Leader, Record, Step, TransactionResult
 from quorate._options import Path, options
 from quorate.network import Network
@@ -43,6 +43,7 @@ class Client:
         key: Path | None = None,
         token_file: Path | None = None,
     ) -> None:
+        _logs.update_levels()
         found = options(endpoints, label, ca=ca, cert=cert, key=key, token_file=token_file)
         self.native = _native.Client(**found, blocking=True, timeout=timeout, reason=reason)
         self._callers: dict[tuple[str, str], _native.Caller] = {}
