@@ -1,29 +1,56 @@
 //! A connection whose requests show the client's token, if it has one.
 
 use std::{
+    fmt,
     sync::Arc,
     task::{Context, Poll},
 };
 
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Either},
+};
 use http::{HeaderValue, header::AUTHORIZATION};
 use tonic::{
     body::Body,
     codegen::Service,
-    transport::{self, Channel, channel::ResponseFuture},
+    transport::{self, Channel, channel},
 };
 
-use crate::token_file::TokenFile;
+use crate::{internal::InProcess, token_file::TokenFile};
+
+/// The response to a request on either [`Carrier`].
+pub(crate) type ResponseFuture = Either<
+    channel::ResponseFuture,
+    BoxFuture<'static, Result<http::Response<Body>, transport::Error>>,
+>;
+
+/// What carries requests to a coordinator.
+#[derive(Clone)]
+pub(crate) enum Carrier {
+    Network(Channel),
+    InProcess(InProcess),
+}
+
+impl fmt::Debug for Carrier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Network(channel) => channel.fmt(f),
+            Self::InProcess(_) => f.write_str("InProcess"),
+        }
+    }
+}
 
 /// See the module.
 #[derive(Debug, Clone)]
 pub(crate) struct AuthorizedChannel {
-    channel: Channel,
+    carrier: Carrier,
     token: Option<Arc<TokenFile>>,
 }
 
 impl AuthorizedChannel {
-    pub(crate) fn new(channel: Channel, token: Option<Arc<TokenFile>>) -> Self {
-        Self { channel, token }
+    pub(crate) fn new(carrier: Carrier, token: Option<Arc<TokenFile>>) -> Self {
+        Self { carrier, token }
     }
 
     /// The token that requests show now.
@@ -38,13 +65,19 @@ impl Service<http::Request<Body>> for AuthorizedChannel {
     type Future = ResponseFuture;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.channel.poll_ready(context)
+        match &mut self.carrier {
+            Carrier::Network(channel) => channel.poll_ready(context),
+            Carrier::InProcess(_) => Poll::Ready(Ok(())),
+        }
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> ResponseFuture {
         if let Some(token) = self.token() {
             request.headers_mut().insert(AUTHORIZATION, token.as_ref().clone());
         }
-        self.channel.call(request)
+        match &mut self.carrier {
+            Carrier::Network(channel) => Either::Left(channel.call(request)),
+            Carrier::InProcess(service) => Either::Right(service(request).map(Ok).boxed()),
+        }
     }
 }

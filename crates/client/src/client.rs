@@ -9,6 +9,7 @@ use crate::{
     endpoint_pool::EndpointPool,
     error::Error,
     exactly_once::Writes,
+    internal::Embedding,
     security::Security,
     session::{Keeper, Link},
     watermark::Watermark,
@@ -59,9 +60,17 @@ impl Client {
     /// # Errors
     /// When the configuration is wrong.
     pub fn secured(config: ClientConfig, security: Security) -> Result<Self, Error> {
-        let pool = EndpointPool::new(&config, &security)?;
+        Self::embedded(config, security, Embedding::default())
+    }
+
+    pub(crate) fn embedded(
+        config: ClientConfig,
+        security: Security,
+        embedding: Embedding,
+    ) -> Result<Self, Error> {
+        let pool = EndpointPool::new(&config, &security, &embedding)?;
         let endpoints = pool.endpoints().cloned().collect();
-        let link = Arc::new(Link { config, pool, watermark: Watermark::default() });
+        let link = Arc::new(Link { config, pool, watermark: Watermark::default(), embedding });
         let (keeper, writes) = (Keeper::new(link.clone()), Writes::default());
         Ok(Self(Arc::new(Shared { link, endpoints, security, keeper, writes })))
     }

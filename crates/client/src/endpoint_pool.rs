@@ -20,9 +20,10 @@ use tokio::time::Instant;
 use tonic::transport::Endpoint as Transport;
 
 use crate::{
-    authorized::AuthorizedChannel,
+    authorized::{AuthorizedChannel, Carrier},
     config::{Backoff, ClientConfig, Endpoint, FirstEndpoint},
     error::Error,
+    internal::Embedding,
     pipeline::Pipeline,
     security::Security,
 };
@@ -89,14 +90,18 @@ struct Health {
 }
 
 impl EndpointPool {
-    pub(crate) fn new(config: &ClientConfig, security: &Security) -> Result<Self, Error> {
+    pub(crate) fn new(
+        config: &ClientConfig,
+        security: &Security,
+        embedding: &Embedding,
+    ) -> Result<Self, Error> {
         if config.endpoints.is_empty() {
             return Err(Error::invalid("endpoints", "must not be empty"));
         }
         let members: Vec<_> = config
             .endpoints
             .iter()
-            .map(|text| Member::new(text, config, security))
+            .map(|text| Member::new(text, config, security, embedding))
             .collect::<Result<_, _>>()?;
         let preferred = match config.first {
             FirstEndpoint::First => 0,
@@ -202,7 +207,12 @@ pub(crate) fn delay(backoff: Backoff, failures: u32) -> Duration {
 }
 
 impl Member {
-    fn new(text: &str, config: &ClientConfig, security: &Security) -> Result<Self, Error> {
+    fn new(
+        text: &str,
+        config: &ClientConfig,
+        security: &Security,
+        embedding: &Embedding,
+    ) -> Result<Self, Error> {
         let endpoint = Endpoint::parse(text)?;
         let transport = Transport::from_shared(format!("http://{endpoint}"))
             .map_err(|error| Error::invalid("endpoints", format!("{text:?}: {error}")))?
@@ -223,9 +233,13 @@ impl Member {
             .connector(tcp, config.connect_timeout)
             .map_err(|error| Error::invalid("security", error.to_string()))?;
         let channels = (0..config.connections_per_endpoint.get()).map(|_| {
-            let channel = transport.connect_with_connector_lazy(connector.clone());
-            let channel = AuthorizedChannel::new(channel, security.token());
-            (channel.clone(), Arc::new(Pipeline::new(channel, config.message_bytes_max)))
+            let carrier = match &embedding.in_process {
+                Some(service) => Carrier::InProcess(service.clone()),
+                None => Carrier::Network(transport.connect_with_connector_lazy(connector.clone())),
+            };
+            let channel = AuthorizedChannel::new(carrier, security.token());
+            let pipeline = Pipeline::new(channel.clone(), config.message_bytes_max, embedding);
+            (channel, Arc::new(pipeline))
         });
         let channels = channels.collect();
         Ok(Self {

@@ -30,6 +30,8 @@ pub mod definition;
 mod endpoint_pool;
 pub mod error;
 mod exactly_once;
+#[doc(hidden)]
+pub mod internal;
 pub mod locks;
 pub mod network;
 pub mod network_file;

@@ -27,11 +27,14 @@ use quorate_proto::v1::{
     self, pipelined_answer::Answer, pipelined_call::Request as Asked,
     store_service_client::StoreServiceClient,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    runtime::Handle,
+    sync::{mpsc, oneshot},
+};
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Code, Status};
 
-use crate::{authorized::AuthorizedChannel, sent_mark::SentMark};
+use crate::{authorized::AuthorizedChannel, internal::Embedding, sent_mark::SentMark};
 
 /// The largest request that goes on the stream, bytes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -94,6 +97,8 @@ pub(crate) struct Pipeline {
     message_bytes_max: usize,
     /// The coordinator has no such streams.
     is_unknown: AtomicBool,
+    /// Runs the stream. None: the runtime of the first caller.
+    runtime: Option<Handle>,
     /// The way to the stream, and the token that it was opened with.
     queue: Mutex<Option<Queue>>,
 }
@@ -119,9 +124,15 @@ enum Told {
 }
 
 impl Pipeline {
-    pub(crate) fn new(channel: AuthorizedChannel, message_bytes_max: usize) -> Self {
-        let (is_unknown, queue) = (AtomicBool::new(false), Mutex::default());
-        Self { channel, message_bytes_max, is_unknown, queue }
+    pub(crate) fn new(
+        channel: AuthorizedChannel,
+        message_bytes_max: usize,
+        embedding: &Embedding,
+    ) -> Self {
+        // A call in this process has no framing and no system call to share with others.
+        let is_unknown = AtomicBool::new(embedding.in_process.is_some());
+        let (queue, runtime) = (Mutex::default(), embedding.runtime.clone());
+        Self { channel, message_bytes_max, is_unknown, queue, runtime }
     }
 
     /// Asks on the stream.
@@ -165,7 +176,7 @@ impl Pipeline {
                 let (sender, waiting) = mpsc::channel(QUEUE_MAX);
                 let client = StoreServiceClient::new(self.channel.clone())
                     .max_decoding_message_size(self.message_bytes_max);
-                tokio::spawn(run(client, waiting));
+                self.runtime.clone().unwrap_or_else(Handle::current).spawn(run(client, waiting));
                 queue.insert((sender, token)).0.clone()
             }
         }

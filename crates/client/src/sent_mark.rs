@@ -16,15 +16,10 @@ use std::{
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use tonic::{
-    Status,
-    body::Body,
-    codegen::Service,
-    transport::{self, channel::ResponseFuture},
-};
+use tonic::{Status, body::Body, codegen::Service, transport};
 
 use crate::{
-    authorized::AuthorizedChannel,
+    authorized::{AuthorizedChannel, ResponseFuture},
     pipeline::{Pipeline, Pipelined},
 };
 

@@ -39,6 +39,9 @@ impl Session {
     /// Becomes a candidate, and waits until it leads. The election is the prefix of its keys, such
     /// as `elections/scheduler`.
     ///
+    /// The name is used as given. Python and the `quorate` crate use the prefix `elections/NAME`: pass
+    /// that to share an election with them.
+    ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
     /// use quorate_client::SessionOptions;

@@ -24,6 +24,9 @@ impl Session {
     /// its keys, such as `locks/backup`. The same session may ask more than once, and waits for
     /// itself.
     ///
+    /// The name is used as given. `quorate lock NAME`, Python and the `quorate` crate use the prefix
+    /// `lock/NAME`: pass that to share a lock with them.
+    ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
     /// use quorate_client::SessionOptions;

@@ -20,7 +20,7 @@ use quorate_proto::{
     Reason,
     convert::{Start, WatchEvent},
 };
-use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
+use tokio::{sync::watch, task::JoinHandle};
 
 use super::{KIND, LockError, LockLoss};
 use crate::{
@@ -169,7 +169,7 @@ impl Drop for Place {
         // Else it goes with its session.
         if !self.left
             && self.session.is_valid()
-            && let Ok(runtime) = Handle::try_current()
+            && let Some(runtime) = self.client().link().embedding.runtime()
         {
             let delete = self.client().delete(&self.key).into_future();
             runtime.spawn(delete);

@@ -86,7 +86,7 @@ impl Keeper {
                 tried: TriedEndpoints::default(),
                 rounds: 0,
             };
-            table.task = Some(tokio::spawn(task.run()));
+            table.task = self.link.embedding.runtime().map(|runtime| runtime.spawn(task.run()));
         }
         drop(table);
         self.kept.added.notify_one();

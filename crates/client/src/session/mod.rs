@@ -39,6 +39,7 @@ use crate::{
     config::ClientConfig,
     endpoint_pool::EndpointPool,
     error::{Error, ErrorKind},
+    internal::Embedding,
     watermark::Watermark,
 };
 
@@ -54,6 +55,7 @@ pub(crate) struct Link {
     pub(crate) config: ClientConfig,
     pub(crate) pool: EndpointPool,
     pub(crate) watermark: Watermark,
+    pub(crate) embedding: Embedding,
 }
 
 /// How a session is held.

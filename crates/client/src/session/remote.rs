@@ -13,7 +13,7 @@ use quorate_proto::{
     ConvertError,
     v1::{self, session_service_client::SessionServiceClient},
 };
-use tokio::{runtime::Handle, time::timeout};
+use tokio::time::timeout;
 
 use super::{Clock, Link, has_ended};
 use crate::{
@@ -119,7 +119,7 @@ pub(crate) async fn close(client: &Client, id: SessionId) -> Result<(), Error> {
 
 /// Tries once to close a session, if there is a runtime to do it in. The cluster ends it anyway.
 pub(crate) fn close_in_background(link: &Arc<Link>, id: SessionId) {
-    let Ok(runtime) = Handle::try_current() else { return };
+    let Some(runtime) = link.embedding.runtime() else { return };
     let link = link.clone();
     runtime.spawn(async move {
         let Some(index) = link.pool.pick(&mut TriedEndpoints::default()) else { return };

@@ -1,0 +1,47 @@
+//! What the `quorate` crate needs to embed a client. Not part of the released API.
+
+use std::{any::Any, fmt, sync::Arc};
+
+use futures::future::BoxFuture;
+use tokio::runtime::Handle;
+use tonic::body::Body;
+
+use crate::{client::Client, config::ClientConfig, error::Error, security::Security};
+
+/// Serves gRPC calls without a connection.
+pub type InProcess =
+    Arc<dyn Fn(http::Request<Body>) -> BoxFuture<'static, http::Response<Body>> + Send + Sync>;
+
+/// Where a client runs. The default is the caller's runtime, with network connections.
+#[derive(Clone, Default)]
+pub struct Embedding {
+    /// Runs connections and keep-alives.
+    pub runtime: Option<Handle>,
+    /// Dropped with the last user of the client, such as the owner of that runtime.
+    pub owner: Option<Arc<dyn Any + Send + Sync>>,
+    /// Replaces the connections to all endpoints.
+    pub in_process: Option<InProcess>,
+}
+
+impl Embedding {
+    /// Makes a client that runs here.
+    ///
+    /// # Errors
+    /// When the configuration is invalid.
+    pub fn client(&self, config: ClientConfig, security: Security) -> Result<Client, Error> {
+        let _entered = self.runtime.as_ref().map(Handle::enter);
+        Client::embedded(config, security, self.clone())
+    }
+
+    /// The runtime for background tasks. None: there is none, as in a destructor on a plain thread.
+    pub(crate) fn runtime(&self) -> Option<Handle> {
+        self.runtime.clone().or_else(|| Handle::try_current().ok())
+    }
+}
+
+impl fmt::Debug for Embedding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut embedding = f.debug_struct("Embedding");
+        embedding.field("in_process", &self.in_process.is_some()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,102 @@
+//! A sharded HTTP service. `POST /carts/ID` adds an item to a cart and returns the number of its items.
+//! Any copy takes the request, and redirects it to the cart's owner.
+//!
+//! ```text
+//! carts DATA_DIR HTTP_ADDRESS PEER_ADDRESS [SEED,SEED,SEED [CLIENT_ADDRESS [WEB_UI_ADDRESS]]]
+//!
+//! seeds=127.0.0.1:7201,127.0.0.1:7202,127.0.0.1:7203
+//! for n in 1 2 3; do carts data/$n 127.0.0.1:808$n 127.0.0.1:720$n $seeds & done
+//! curl -L -X POST 127.0.0.1:8081/carts/17
+//! ```
+
+use std::sync::Arc;
+
+use axum::{
+    extract::{Path, State},
+    http::{StatusCode, Uri},
+    response::{IntoResponse as _, Redirect, Response},
+};
+use quorate::{Client, Node, Route, Router};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::Mutex,
+};
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+const SHARDS: u32 = 64;
+
+struct Carts {
+    client: Client,
+    router: Router,
+    /// Only a shard's owner writes to it, so a local mutex makes read-modify-write atomic.
+    locks: [Mutex<()>; SHARDS as usize],
+}
+
+impl Carts {
+    async fn add_item(&self, cart: &str, uri: &Uri) -> Result<Response, Failure> {
+        let key = format!("carts/{cart}");
+        let shard = match self.router.route(&key).await? {
+            Route::Local(shard) => shard,
+            Route::Remote(owner) => {
+                return Ok(Redirect::temporary(&format!("http://{owner}{uri}")).into_response());
+            }
+        };
+        let _turn = self.locks[shard.number() as usize].lock().await;
+        let items = match self.client.value(&key).await? {
+            Some(items) => str::from_utf8(&items)?.parse::<u64>()? + 1,
+            None => 1,
+        };
+        // Fenced: the write fails if another copy has taken the shard over since the read.
+        shard.put(key, items.to_string()).await?;
+        Ok(format!("{items}\n").into_response())
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Failure> {
+    tracing_subscriber::fmt()
+        .with_writer(std::io::stderr)
+        .with_env_filter("warn,quorate=info")
+        .init();
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [data_dir, http, peer, optional @ ..] = arguments.as_slice() else {
+        return Err("usage: carts DATA_DIR HTTP_ADDRESS PEER_ADDRESS [SEEDS [CLIENT_ADDRESS [WEB_UI_ADDRESS]]]".into());
+    };
+    let listener = tokio::net::TcpListener::bind(http).await?;
+
+    let seeds = optional.iter().take(1).flat_map(|seeds| seeds.split(','));
+    let mut node = Node::builder("shop", data_dir).listen(peer).seeds(seeds);
+    if let Some(address) = optional.get(1) {
+        node = node.listen_clients(address);
+    }
+    if let Some(address) = optional.get(2) {
+        node = node.listen_http(address);
+    }
+    let node = node.start().await?;
+    let client = node.client();
+    let shards = client.shards("carts", SHARDS).serve_at(listener.local_addr()?).await?;
+    let locks = std::array::from_fn(|_| Mutex::new(()));
+    let carts = Arc::new(Carts { client, router: shards.router(), locks });
+
+    let add_item = async |State(carts): State<Arc<Carts>>, Path(cart): Path<String>, uri: Uri| {
+        let added = carts.add_item(&cart, &uri).await;
+        added.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")))
+    };
+    let app = axum::Router::new().route("/carts/{cart}", axum::routing::post(add_item));
+    let mut terminate = signal(SignalKind::terminate())?;
+    let stop = async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = tokio::signal::ctrl_c() => {}
+        }
+        // The server keeps running meanwhile, and redirects to the new owners.
+        shards.leave().await;
+    };
+    tokio::select! {
+        served = axum::serve(listener, app.with_state(carts)).with_graceful_shutdown(stop) => served?,
+        failure = node.failed() => return Err(failure.into()),
+    }
+    node.shutdown().await;
+    Ok(())
+}

@@ -1,0 +1,39 @@
+//! Configuration that every copy reads from memory and that changes without a restart.
+//!
+//! `cargo run --example live_config`. In a service with a client address, an operator changes it with
+//! `quorate kv put tuning '{"batch": 500}'`.
+
+#![expect(clippy::print_stdout, reason = "an example shows what happens")]
+
+use quorate::Node;
+use serde::Deserialize;
+
+#[derive(Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Tuning {
+    batch: u32,
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        Self { batch: 100 }
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let data = tempfile::tempdir()?;
+    let node = Node::builder("shop", data.path()).listen("127.0.0.1:0").start().await?;
+    let client = node.client();
+
+    let mut tuning = client.follow::<Tuning>("tuning").await?;
+    println!("batch is {}", tuning.get().batch);
+
+    // An invalid value is logged and ignored.
+    client.put("tuning", r#"{"batch": "many"}"#).await?;
+    client.put("tuning", r#"{"batch": 500}"#).await?;
+    println!("batch is {}", tuning.changed().await?.batch);
+
+    node.shutdown().await;
+    Ok(())
+}

@@ -1,0 +1,97 @@
+//! The threads and tasks that work for a client, apart from the host's runtime.
+//!
+//! Invariant: no background task waits for a task of the host, except with a timeout.
+
+use std::{thread, time::Duration};
+
+use tokio::{
+    runtime::{Builder, Handle, Runtime},
+    time::Instant,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use crate::Error;
+
+/// The pause before a background task retries a failed call.
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// How often a failure that persists is logged.
+const LOG_EVERY: Duration = Duration::from_secs(10);
+
+/// A runtime that may be dropped anywhere, also in an async context.
+#[derive(Debug)]
+pub(crate) struct Threads {
+    handle: Handle,
+    runtime: Option<Runtime>,
+    join_max: Option<Duration>,
+}
+
+impl Threads {
+    /// With `join_max`, dropping it waits that long for its threads, so they must not drop it themselves.
+    pub(crate) fn start(workers: usize, join_max: Option<Duration>) -> Result<Self, Error> {
+        let mut builder = Builder::new_multi_thread();
+        let built = builder.worker_threads(workers).thread_name("quorate").enable_all().build();
+        let runtime = built.map_err(|error| Error::Start(format!("no threads: {error}")))?;
+        Ok(Self { handle: runtime.handle().clone(), runtime: Some(runtime), join_max })
+    }
+
+    pub(crate) fn handle(&self) -> &Handle {
+        &self.handle
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        let Some(runtime) = self.runtime.take() else { return };
+        match self.join_max {
+            None => runtime.shutdown_background(),
+            // Tokio refuses to wait on a thread that belongs to a runtime.
+            Some(timeout) => thread::scope(|scope| {
+                scope.spawn(move || runtime.shutdown_timeout(timeout));
+            }),
+        }
+    }
+}
+
+/// What the background tasks of one client share.
+#[derive(Debug, Clone)]
+pub(crate) struct Background {
+    /// A client that the host never uses, so a blocked host task cannot hold one of its locks.
+    pub(crate) control: quorate_client::Client,
+    pub(crate) runtime: Handle,
+    /// The tasks that own something in the cluster.
+    pub(crate) owners: TaskTracker,
+    /// Cancelled when they are to give it up gracefully.
+    pub(crate) closing: CancellationToken,
+    /// Cancelled when they are to give it up without waiting for the host.
+    pub(crate) aborting: CancellationToken,
+}
+
+impl Background {
+    pub(crate) fn new(control: quorate_client::Client, runtime: Handle) -> Self {
+        let aborting = CancellationToken::new();
+        let closing = aborting.child_token();
+        Self { control, runtime, owners: TaskTracker::new(), closing, aborting }
+    }
+
+    /// Hands off all shards and singletons, and waits for that.
+    pub(crate) async fn close(&self) {
+        self.closing.cancel();
+        self.owners.close();
+        self.owners.wait().await;
+    }
+}
+
+/// Limits the log lines of a failure that is retried.
+#[derive(Debug, Default)]
+pub(crate) struct LogLimit(Option<Instant>);
+
+impl LogLimit {
+    /// Whether to log now.
+    pub(crate) fn is_due(&mut self) -> bool {
+        let is_due = self.0.is_none_or(|last| last.elapsed() >= LOG_EVERY);
+        if is_due {
+            self.0 = Some(Instant::now());
+        }
+        is_due
+    }
+}

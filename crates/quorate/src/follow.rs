@@ -1,0 +1,124 @@
+//! A JSON value in the store that stays current in memory: live configuration.
+
+use std::sync::Arc;
+
+use quorate_client::IntoKey as _;
+use quorate_core::{Filter, Kind, Record, text_file};
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use crate::{Client, Error, background::LogLimit, mirror::Mirror};
+
+/// The latest valid value of a key. Cheap to clone. See [`Client::follow`].
+#[derive(Debug)]
+pub struct Followed<T> {
+    value: watch::Receiver<Arc<T>>,
+    problem: watch::Receiver<Option<String>>,
+}
+
+impl Client {
+    /// Reads a key as JSON and keeps the value current.
+    ///
+    /// A key that does not exist decodes as `null`, or else as `{}`. So `Option<T>` and structs with
+    /// `#[serde(default)]` need no initial value. A later value that cannot be decoded is logged and
+    /// ignored: the last valid one stays.
+    ///
+    /// # Errors
+    /// [`Error::Decode`] when the current value cannot be decoded, and [`Error::Call`].
+    pub async fn follow<T>(&self, key: &str) -> Result<Followed<T>, Error>
+    where
+        T: DeserializeOwned + Send + Sync + 'static,
+    {
+        let key_prefix = key.to_owned().into();
+        let filter = Filter { kinds: vec![Kind::Entry], key_prefix, ..Filter::default() };
+        // A snapshot is no older than what the client has seen, so this makes it linearizable.
+        self.get(key).await?;
+        let mirror = Mirror::open(&self.raw, filter).await?;
+        let first = decode(key, mirror.records().get(&key.into_key()))?;
+        let (values, value) = watch::channel(Arc::new(first));
+        let (problems, problem) = watch::channel(None);
+        self.background.runtime.spawn(update(key.to_owned(), mirror, values, problems));
+        Ok(Followed { value, problem })
+    }
+}
+
+impl<T> Followed<T> {
+    /// The latest valid value, from memory.
+    #[must_use]
+    pub fn get(&self) -> Arc<T> {
+        self.value.borrow().clone()
+    }
+
+    /// Waits for a value that this handle has not returned here before. A slow reader skips values.
+    /// Cancel-safe.
+    ///
+    /// # Errors
+    /// [`Error::Stopped`] after the node was shut down.
+    pub async fn changed(&mut self) -> Result<Arc<T>, Error> {
+        self.value.changed().await.map_err(|_| Error::Stopped)?;
+        Ok(self.value.borrow_and_update().clone())
+    }
+
+    /// Why the value may be outdated: the stored one is invalid, or the cluster is unreachable.
+    /// None: neither is known to be the case.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        match self.problem.has_changed() {
+            Ok(_) => self.problem.borrow().clone(),
+            Err(_) => Some(Error::Stopped.to_string()),
+        }
+    }
+}
+
+impl<T> Clone for Followed<T> {
+    fn clone(&self) -> Self {
+        Self { value: self.value.clone(), problem: self.problem.clone() }
+    }
+}
+
+/// Runs until the last handle is dropped.
+async fn update<T: DeserializeOwned>(
+    name: String,
+    mut mirror: Mirror,
+    values: watch::Sender<Arc<T>>,
+    problems: watch::Sender<Option<String>>,
+) {
+    let (key, mut log, mut invalid) = (name.as_str().into_key(), LogLimit::default(), None);
+    loop {
+        let changed = tokio::select! {
+            () = values.closed() => return,
+            changed = mirror.next() => changed,
+        };
+        match changed {
+            Ok(changed) if changed.iter().any(|(changed, _)| *changed == key) => {
+                let decoded = decode(&name, mirror.records().get(&key));
+                invalid = decoded.as_ref().err().map(ToString::to_string);
+                problems.send_replace(invalid.clone());
+                match decoded {
+                    Ok(value) => drop(values.send_replace(Arc::new(value))),
+                    Err(error) => tracing::warn!(%error, "keeping the last valid value"),
+                }
+            }
+            Ok(_) => drop(problems.send_replace(invalid.clone())),
+            Err(error) => {
+                if log.is_due() {
+                    tracing::warn!(key = name, %error, "cannot follow a key; retrying");
+                }
+                problems.send_replace(Some(error.to_string()));
+            }
+        }
+    }
+}
+
+fn decode<T: DeserializeOwned>(key: &str, record: Option<&Record>) -> Result<T, Error> {
+    let decoded = match record {
+        Some(Record::Entry(entry)) => text_file::decode(entry.value.to_vec())
+            .map_err(|error| error.to_string())
+            .and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string())),
+        _ => serde_json::from_str("null").or_else(|_| serde_json::from_str("{}")).map_err(|_| {
+            "it does not exist; write it first, or follow an Option or a type with #[serde(default)]"
+                .to_owned()
+        }),
+    };
+    decoded.map_err(|cause| Error::Decode { key: key.to_owned(), cause })
+}

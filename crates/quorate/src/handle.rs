@@ -1,0 +1,120 @@
+//! [`Client`]: the handle through which a program uses its cluster.
+
+use std::{ops::Deref, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use quorate_client::{ClientConfig, SessionOptions, internal::Embedding, security::Security};
+use quorate_core::Record;
+use tokio::runtime::Handle;
+
+use crate::{
+    Error,
+    background::{Background, Threads},
+    host::{Host, Probe},
+};
+
+/// A client of one cluster. Cheap to clone.
+///
+/// It dereferences to [`RawClient`](crate::store::RawClient) for keys, transactions, watches and
+/// administration, and adds shards, singletons, followed values, and locks with the names that Python
+/// and the `quorate` command use.
+#[derive(Debug, Clone)]
+pub struct Client {
+    pub(crate) raw: quorate_client::Client,
+    pub(crate) background: Arc<Background>,
+    pub(crate) session_ttl: Duration,
+    #[cfg_attr(not(feature = "worker"), expect(dead_code, reason = "a worker has its own client"))]
+    pub(crate) embedding: Embedding,
+    /// None: the tokio runtime of whoever starts shards or a singleton.
+    host: Option<Host>,
+}
+
+impl Client {
+    /// A client of the coordinators at these client addresses, `host:port`. It connects on first use,
+    /// and starts one thread for connections and keep-alives.
+    ///
+    /// # Errors
+    /// When an address is invalid.
+    pub fn connect(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Result<Self, Error> {
+        Self::connect_with(ClientConfig::new(endpoints), Security::default())
+    }
+
+    /// Like [`Client::connect`], with timeouts, TLS or a token.
+    ///
+    /// # Errors
+    /// When the configuration is invalid.
+    pub fn connect_with(config: ClientConfig, security: Security) -> Result<Self, Error> {
+        let threads = Threads::start(1, None)?;
+        let runtime = threads.handle().clone();
+        let embedding = Embedding { owner: Some(Arc::new(threads)), ..Embedding::default() };
+        Self::embedded(config, security, runtime, embedding)
+    }
+
+    pub(crate) fn embedded(
+        config: ClientConfig,
+        security: Security,
+        runtime: Handle,
+        embedding: Embedding,
+    ) -> Result<Self, Error> {
+        let embedding = Embedding { runtime: Some(runtime.clone()), ..embedding };
+        // Background tasks only make calls that are safe to retry.
+        let control = embedding.client(config.clone().without_exactly_once(), security.clone())?;
+        let raw = embedding.client(config, security)?;
+        Ok(Self::of(raw, Background::new(control, runtime), embedding))
+    }
+
+    fn of(raw: quorate_client::Client, background: Background, embedding: Embedding) -> Self {
+        let (background, session_ttl) = (Arc::new(background), SessionOptions::default().ttl);
+        Self { raw, background, session_ttl, embedding, host: None }
+    }
+
+    /// A handle whose shards and singletons use another session TTL than 10 s. Other copies take
+    /// them over this long after this process dies, is cut off, or blocks its runtime.
+    #[must_use]
+    pub fn with_session_ttl(&self, ttl: Duration) -> Self {
+        Self { session_ttl: ttl, ..self.clone() }
+    }
+
+    /// The value of a key, read linearizably. None: it does not exist. `get` also returns its revisions.
+    ///
+    /// # Errors
+    /// When the cluster is unreachable, or refuses.
+    pub async fn value(&self, key: &str) -> Result<Option<Bytes>, quorate_client::Error> {
+        Ok(self.get(key).await?.value.and_then(|found| match &found.value {
+            Record::Entry(entry) => Some(entry.value.clone()),
+            _ => None,
+        }))
+    }
+
+    /// Hands off all shards and singletons of this client and its clones, and waits for that. Call it
+    /// before the process exits; otherwise they move only after the session TTL. Keys stay usable.
+    pub async fn close(&self) {
+        self.background.close().await;
+        self.raw.close().await;
+    }
+
+    /// The event loop of the caller.
+    pub(crate) fn host(&self) -> Host {
+        self.host.clone().unwrap_or_else(|| Host::of(Handle::current()))
+    }
+}
+
+impl Deref for Client {
+    type Target = quorate_client::Client;
+
+    fn deref(&self) -> &Self::Target {
+        &self.raw
+    }
+}
+
+/// Wraps a client that already has threads of its own: those of `runtime`.
+#[must_use]
+pub fn from_raw(raw: quorate_client::Client, runtime: Handle) -> Client {
+    Client::of(raw.clone(), Background::new(raw, runtime), Embedding::default())
+}
+
+/// A handle whose host is an event loop other than tokio's.
+#[must_use]
+pub fn with_probe(client: &Client, probe: Probe) -> Client {
+    Client { host: Some(Host(probe)), ..client.clone() }
+}

@@ -1,0 +1,231 @@
+//! Configures and starts a [`Node`].
+
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+
+use quorate_client::{ClientConfig, internal::Embedding, security::Security};
+use quorate_core::Name;
+use quorate_node::{
+    config::{SecurityMode, ServerConfig},
+    internal::{self, Sockets},
+};
+use tokio::{net::TcpListener, sync::watch, time::timeout};
+
+use super::{Node, Running, calls};
+use crate::{
+    Client, Error,
+    background::{LogLimit, Threads},
+};
+
+const DEFAULT_LISTEN: &str = "127.0.0.1:7201";
+/// What errors call the coordinator when it has no client address.
+const IN_PROCESS: &str = "in-process:1";
+/// How long blocking work may delay the end of the node's threads.
+const JOIN_MAX: Duration = Duration::from_secs(30);
+
+type Configure = Box<dyn FnOnce(&mut ServerConfig) + Send>;
+
+/// The configuration of a [`Node`]. All copies of a service use the same one, except for their own
+/// addresses.
+#[must_use = "call start"]
+pub struct NodeBuilder {
+    name: String,
+    data_dir: PathBuf,
+    peer: Listen,
+    client: Option<String>,
+    http: Option<String>,
+    seeds: Vec<String>,
+    start_timeout: Duration,
+    changes: Vec<Configure>,
+}
+
+enum Listen {
+    Address(String),
+    Socket(std::net::TcpListener),
+}
+
+impl NodeBuilder {
+    pub(super) fn new(name: &str, data_dir: PathBuf) -> Self {
+        Self {
+            name: name.to_owned(),
+            data_dir,
+            peer: Listen::Address(DEFAULT_LISTEN.to_owned()),
+            client: None,
+            http: None,
+            seeds: Vec::new(),
+            start_timeout: Duration::MAX,
+            changes: Vec::new(),
+        }
+    }
+
+    /// Where it listens for other members, `host:port`. The default is `127.0.0.1:7201`.
+    pub fn listen(self, address: impl ToString) -> Self {
+        Self { peer: Listen::Address(address.to_string()), ..self }
+    }
+
+    /// Like [`NodeBuilder::listen`], on a bound socket. Tests use it to learn free ports in advance.
+    pub fn listen_on(self, socket: std::net::TcpListener) -> Self {
+        Self { peer: Listen::Socket(socket), ..self }
+    }
+
+    /// Where other members reach it, if that is neither its listen address nor one of the seeds.
+    pub fn advertise(self, address: impl ToString) -> Self {
+        let address = address.to_string();
+        self.configure(|server| server.config.advertise.peer = Some(address))
+    }
+
+    /// The peer addresses of the founding members, usually three. They found the cluster once all of
+    /// them run, and they vote. Any other copy joins without a vote. Without seeds, this node is a
+    /// cluster of its own.
+    pub fn seeds(self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
+        Self { seeds: seeds.into_iter().map(|seed| seed.to_string()).collect(), ..self }
+    }
+
+    /// Also serves gRPC clients, such as the `quorate` command and Python, at this address.
+    pub fn listen_clients(self, address: impl ToString) -> Self {
+        Self { client: Some(address.to_string()), ..self }
+    }
+
+    /// Also serves the web UI, metrics and health probes at this address.
+    pub fn listen_http(self, address: impl ToString) -> Self {
+        Self { http: Some(address.to_string()), ..self }
+    }
+
+    /// Requires TLS on every socket, and mutual TLS between members. The files are PEM, and are reloaded
+    /// when they change. Only a certificate for one of the names in `members` may join.
+    pub fn tls(
+        self,
+        ca: impl Into<PathBuf>,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+        members: impl IntoIterator<Item = impl ToString>,
+    ) -> Self {
+        let files = (ca.into(), certificate.into(), key.into());
+        let members = members.into_iter().map(|name| name.to_string()).collect();
+        self.configure(|ServerConfig { security, .. }| {
+            (security.ca, security.certificate, security.key) = files;
+            (security.mode, security.members) = (Some(SecurityMode::Tls), members);
+        })
+    }
+
+    /// Gives the vote of a member that has been unreachable for this long to a non-voting member.
+    /// Off by default.
+    pub fn replace_voters_after(self, delay: Duration) -> Self {
+        let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+        self.configure(move |server| {
+            server.seeds.iter_mut().for_each(|it| it.replace_voters_after_ms = Some(delay_ms));
+        })
+    }
+
+    /// Makes [`NodeBuilder::start`] fail after this long, naming what it waited for. By default it waits
+    /// forever, and logs that.
+    pub fn start_timeout(self, timeout: Duration) -> Self {
+        Self { start_timeout: timeout, ..self }
+    }
+
+    /// Changes anything else that `quorate serve` reads from its file: Raft timing, limits, initial
+    /// settings, the administrator's account.
+    pub fn configure(mut self, change: impl FnOnce(&mut ServerConfig) + Send + 'static) -> Self {
+        self.changes.push(Box::new(change));
+        self
+    }
+
+    /// Founds, joins or rejoins the cluster. Returns when a leader has a quorum, so the first call of
+    /// the client succeeds.
+    ///
+    /// # Errors
+    /// [`Error::Start`], with the cause.
+    pub async fn start(self) -> Result<Node, Error> {
+        let workers = std::thread::available_parallelism().map_or(2, usize::from);
+        let threads = Threads::start(workers.clamp(2, 4), Some(JOIN_MAX))?;
+        let (waiting, waits_for) = watch::channel("the data directory".to_owned());
+        let limit = self.start_timeout;
+        let started = timeout(limit, async {
+            let serving = threads.handle().spawn(self.serve(waiting.clone()));
+            let (coordinator, security) = serving.await.map_err(failed)??;
+            let node = assemble(coordinator, security, threads)?;
+            wait_for_quorum(&node, &waiting).await?;
+            Ok(node)
+        });
+        started.await.unwrap_or_else(|_| {
+            Err(failed(format!("after {limit:?}, still waiting for {}", *waits_for.borrow())))
+        })
+    }
+
+    /// Runs on the node's threads, which then drive its sockets.
+    async fn serve(
+        self,
+        waiting: watch::Sender<String>,
+    ) -> Result<(quorate_node::Node, Security), Error> {
+        let name =
+            Name::new(&self.name).map_err(|error| failed(format!("cluster name: {error}")))?;
+        let mut server = ServerConfig::seeded(name, self.data_dir, self.seeds);
+        self.changes.into_iter().for_each(|change| change(&mut server));
+        let peer = match self.peer {
+            Listen::Address(address) => bind(&address).await?,
+            Listen::Socket(socket) => {
+                socket.set_nonblocking(true).map_err(failed)?;
+                TcpListener::from_std(socket).map_err(failed)?
+            }
+        };
+        let client = futures::future::OptionFuture::from(self.client.as_deref().map(bind));
+        let http = futures::future::OptionFuture::from(self.http.as_deref().map(bind));
+        let sockets =
+            Sockets { peer, client: client.await.transpose()?, http: http.await.transpose()? };
+        let files = server.security.files();
+        let node = internal::serve_reporting(server, sockets, waiting).await.map_err(failed)?;
+        // The client needs no certificate, but the links of a worker or caller that it starts do.
+        let security = files.map(Security::read).transpose().map_err(failed)?;
+        Ok((node, security.unwrap_or_default()))
+    }
+}
+
+impl std::fmt::Debug for NodeBuilder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut builder = f.debug_struct("NodeBuilder");
+        builder.field("name", &self.name).field("data_dir", &self.data_dir);
+        builder.field("seeds", &self.seeds).finish_non_exhaustive()
+    }
+}
+
+fn failed(cause: impl std::fmt::Display) -> Error {
+    Error::Start(cause.to_string())
+}
+
+async fn bind(address: &str) -> Result<TcpListener, Error> {
+    let bound = TcpListener::bind(address).await;
+    bound.map_err(|error| failed(format!("cannot listen on {address:?}: {error}")))
+}
+
+fn assemble(
+    coordinator: quorate_node::Node,
+    security: Security,
+    threads: Threads,
+) -> Result<Node, Error> {
+    let (routes, runtime) = (Arc::new(internal::routes(&coordinator)), threads.handle().clone());
+    let in_process = Some(calls::service(Arc::downgrade(&routes), runtime.clone()));
+    let address: SocketAddr = coordinator.client_address();
+    let endpoint = if address.port() == 0 { IN_PROCESS.to_owned() } else { address.to_string() };
+    let embedding = Embedding { in_process, ..Embedding::default() };
+    let client = Client::embedded(ClientConfig::new([endpoint]), security, runtime, embedding)?;
+    Ok(Node { client, running: Some(Running { coordinator, routes, threads }) })
+}
+
+/// Waits until a linearizable read succeeds.
+async fn wait_for_quorum(node: &Node, waiting: &watch::Sender<String>) -> Result<(), Error> {
+    const QUORUM: &str = "a leader: a majority of the voters must run and reach each other";
+    waiting.send_replace(QUORUM.to_owned());
+    let mut log = LogLimit::default();
+    loop {
+        let read = tokio::select! {
+            biased;
+            failure = node.failed() => return Err(failure),
+            read = node.client.get("ready").into_future() => read,
+        };
+        match read {
+            Ok(_) => return Ok(()),
+            Err(error) if !error.is_retryable() => return Err(error.into()),
+            Err(error) if log.is_due() => tracing::warn!(%error, "waiting for {QUORUM}"),
+            Err(_) => {}
+        }
+    }
+}

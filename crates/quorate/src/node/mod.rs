@@ -1,0 +1,131 @@
+//! [`Node`]: a coordinator in this process, on threads of its own.
+//!
+//! Invariant: when a node was dropped or shut down, its threads have ended and its sockets and data
+//! directory are free, whatever handles still exist.
+
+mod builder;
+mod calls;
+
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, thread, time::Duration};
+
+use quorate_core::MemberId;
+use tokio::{sync::oneshot, time::timeout};
+use tonic::service::Routes;
+
+pub use self::builder::NodeBuilder;
+use crate::{Client, Error, background::Threads};
+
+/// How long a dropped node tries to release its shards and singletons. Otherwise they expire.
+const RELEASE_MAX: Duration = Duration::from_secs(1);
+
+/// A coordinator in this process. Several can run in one process.
+///
+/// Stop it with [`Node::shutdown`]. Dropping it also stops it, but blocks the calling thread, and its
+/// shards are lost without a handoff.
+pub struct Node {
+    client: Client,
+    /// None only while it stops.
+    running: Option<Running>,
+}
+
+struct Running {
+    coordinator: quorate_node::Node,
+    /// The client holds them weakly.
+    routes: Arc<Routes>,
+    threads: Threads,
+}
+
+impl Node {
+    /// Begins to configure a member of the cluster `name`, with its data in `data_dir`.
+    pub fn builder(name: &str, data_dir: impl Into<PathBuf>) -> NodeBuilder {
+        NodeBuilder::new(name, data_dir.into())
+    }
+
+    /// A client that calls this coordinator without a socket. It has every permission, also with TLS.
+    #[must_use]
+    pub fn client(&self) -> Client {
+        self.client.clone()
+    }
+
+    /// The id that this member was given when it founded or joined the cluster.
+    #[must_use]
+    pub fn member_id(&self) -> MemberId {
+        self.coordinator().coordinator().member_id()
+    }
+
+    /// Where it listens for other members.
+    #[must_use]
+    pub fn peer_address(&self) -> SocketAddr {
+        self.coordinator().peer_address()
+    }
+
+    /// Where it listens for clients, if it does.
+    #[must_use]
+    pub fn client_address(&self) -> Option<SocketAddr> {
+        Some(self.coordinator().client_address()).filter(|address| address.port() != 0)
+    }
+
+    /// Where it serves the web UI, metrics and health probes, if it does.
+    #[must_use]
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        Some(self.coordinator().metrics_address()).filter(|address| address.port() != 0)
+    }
+
+    /// Completes when the coordinator has stopped serving: its disk failed, or it was removed from the
+    /// cluster. The process continues, and loses its shards. Shut the node down, then exit or start
+    /// another one.
+    pub async fn failed(&self) -> Error {
+        Error::Failed(self.coordinator().failed().await.to_string())
+    }
+
+    /// Stops gracefully: hands off shards and singletons, transfers Raft leadership, and closes the
+    /// data directory. Keep reading [`Shards::next`](crate::Shards::next) meanwhile, if you read it.
+    pub async fn shutdown(mut self) {
+        self.client.background.close().await;
+        let (stopped, wait) = oneshot::channel::<()>();
+        self.stop(stopped);
+        drop(wait.await);
+    }
+
+    fn coordinator(&self) -> &quorate_node::Node {
+        &self.running.as_ref().expect("a node that can be borrowed is running").coordinator
+    }
+
+    /// Stops on a new thread, because the caller's may belong to a runtime. Drops `done` afterwards.
+    fn stop(&mut self, done: impl Send + 'static) {
+        let Some(Running { coordinator, routes, threads }) = self.running.take() else { return };
+        let client = self.client.clone();
+        let stop = move || {
+            threads.handle().block_on(async {
+                client.background.aborting.cancel();
+                if timeout(RELEASE_MAX, client.close()).await.is_err() {
+                    tracing::debug!("the node's sessions expire instead of closing");
+                }
+                drop(routes);
+                coordinator.shutdown().await;
+            });
+            drop(threads);
+            drop(done);
+        };
+        if let Err(error) = thread::Builder::new().name("quorate-stop".into()).spawn(stop) {
+            tracing::warn!(%error, "no thread for a graceful shutdown; stopping abruptly");
+        }
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let (stopped, wait) = std::sync::mpsc::channel::<()>();
+        self.stop(stopped);
+        // Fails when the sender is dropped.
+        while wait.recv().is_ok() {}
+    }
+}
+
+impl std::fmt::Debug for Node {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut node = f.debug_struct("Node");
+        node.field("member", &self.member_id()).field("peer", &self.peer_address());
+        node.finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,101 @@
+//! Locks and elections under the names that Python and the `quorate` command use.
+
+use std::{ops::Deref, time::Duration};
+
+use bytes::Bytes;
+use quorate_client::{Error, Leader, LeaderWatch, Leadership, Lock, LockError, SessionOptions};
+use quorate_core::SessionId;
+
+use crate::Client;
+
+fn lock_prefix(name: &str) -> String {
+    format!("lock/{name}")
+}
+
+pub(crate) fn election_prefix(name: &str) -> String {
+    format!("elections/{name}")
+}
+
+/// A session (a lease) that is kept alive until it is closed or its last clone is dropped.
+///
+/// Its keep-alives do not depend on the host's runtime: a blocked host keeps its locks.
+#[derive(Debug, Clone)]
+pub struct Session(quorate_client::Session);
+
+impl Client {
+    /// Opens a session, for locks, elections and keys that end with it.
+    ///
+    /// # Errors
+    /// When the cluster is unreachable, or refuses.
+    pub async fn open_session(&self, options: SessionOptions) -> Result<Session, Error> {
+        self.raw.open_session(options).await.map(Session)
+    }
+
+    /// The leader of an election or singleton. None: there is none.
+    ///
+    /// # Errors
+    /// When the cluster is unreachable.
+    pub async fn leader(&self, election: &str) -> Result<Option<Leader>, Error> {
+        self.raw.leader(&election_prefix(election)).await
+    }
+
+    /// Follows the leader of an election or singleton.
+    #[must_use]
+    pub fn watch_leader(&self, election: &str) -> LeaderWatch {
+        self.raw.watch_leader(&election_prefix(election))
+    }
+}
+
+impl Session {
+    /// Waits for a lock. It is the same lock as `quorate lock NAME` and Python's `lock(NAME)`: its keys
+    /// are under `lock/NAME/`.
+    ///
+    /// # Errors
+    /// When the session is lost, or a call fails.
+    pub async fn lock(&self, name: &str) -> Result<Lock, LockError> {
+        self.0.lock(&lock_prefix(name)).await
+    }
+
+    /// Like [`Session::lock`], with a timeout.
+    ///
+    /// # Errors
+    /// Also [`LockError::Timeout`].
+    pub async fn lock_within(&self, name: &str, timeout: Duration) -> Result<Lock, LockError> {
+        self.0.lock_within(&lock_prefix(name), timeout).await
+    }
+
+    /// Takes a lock if it is free.
+    ///
+    /// # Errors
+    /// As [`Session::lock`].
+    pub async fn try_lock(&self, name: &str) -> Result<Option<Lock>, LockError> {
+        self.0.try_lock(&lock_prefix(name)).await
+    }
+
+    /// Waits until this session leads an election. It is the same election as Python's and as that of
+    /// [`Client::singleton`]: its keys are under `elections/NAME/`.
+    ///
+    /// # Errors
+    /// As [`Session::lock`].
+    pub async fn campaign(
+        &self,
+        election: &str,
+        value: impl Into<Bytes>,
+    ) -> Result<Leadership, LockError> {
+        self.0.campaign(&election_prefix(election), value).await
+    }
+}
+
+impl Deref for Session {
+    type Target = quorate_client::Session;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl From<&Session> for SessionId {
+    fn from(session: &Session) -> Self {
+        session.id()
+    }
+}

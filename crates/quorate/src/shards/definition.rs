@@ -1,0 +1,186 @@
+//! How a shard set is stored: its network, its workers' names and labels, and the key hash.
+//!
+//! All of this is a stored format, shared between releases and languages.
+
+use std::{collections::BTreeMap, net::SocketAddr};
+
+use quorate_client::{ErrorKind, LockError, SessionOptions, WorkerProfile};
+use quorate_core::{
+    Name, NetworkSpec, Partition, PartitionPolicy, PlacedProcess, Process, Resources,
+    component::{COMPONENT_VALUE, component_label},
+};
+
+use crate::{Client, Error};
+
+/// One copy must be able to own all shards within the default `session_records_max`.
+const COUNT_MAX: u32 = 4_096;
+/// Leaves room for an address in the names of workers.
+const NAME_BYTES_MAX: usize = 64;
+const COMPONENT: &str = "shard";
+const PROCESS_PREFIX: &str = "shard-";
+
+/// The shard of a key: CRC-32, as in zlib, modulo the count.
+pub(super) fn shard_of(key: &[u8], count: u32) -> u32 {
+    crc32fast::hash(key) % count
+}
+
+/// The shard numbers of a partition's processes. There is one, unless an operator merged partitions.
+pub(super) fn numbers(processes: &[PlacedProcess]) -> impl Iterator<Item = u32> {
+    processes.iter().filter_map(|it| it.id.as_str().strip_prefix(PROCESS_PREFIX)?.parse().ok())
+}
+
+/// A valid name and count.
+#[derive(Debug, Clone)]
+pub(super) struct Definition {
+    pub(super) name: Name,
+    pub(super) count: u32,
+}
+
+impl Definition {
+    pub(super) fn new(name: &str, count: u32) -> Result<Self, Error> {
+        let invalid = |rule: String| Error::Invalid(format!("shard set {name:?}: {rule}"));
+        if name.len() > NAME_BYTES_MAX {
+            return Err(invalid(format!("the name must have at most {NAME_BYTES_MAX} bytes")));
+        }
+        if !(1..=COUNT_MAX).contains(&count) {
+            return Err(invalid(format!("the count must be 1 to {COUNT_MAX}, not {count}")));
+        }
+        Ok(Self { name: Name::new(name).map_err(|error| invalid(error.to_string()))?, count })
+    }
+
+    /// The label that the shards require and their workers have. Its value is the count, so a copy with
+    /// another count is never granted a shard.
+    fn label(&self) -> (String, String) {
+        (format!("shards:{}", self.name), self.count.to_string())
+    }
+
+    /// Whether a partition belongs to this set, and not to a later one with the same name.
+    pub(super) fn includes(&self, partition: &Partition) -> bool {
+        let (label, count) = self.label();
+        partition.requires.get(&label) == Some(&count)
+    }
+
+    /// What the names of its workers begin with.
+    pub(super) fn worker_prefix(&self) -> String {
+        format!("{}.", self.name)
+    }
+
+    /// The worker that serves the set at an address.
+    pub(super) fn worker(&self, address: &str) -> Result<(Name, WorkerProfile), Error> {
+        let is_wildcard = |at: SocketAddr| at.ip().is_unspecified() || at.port() == 0;
+        if address.is_empty() || address.parse().is_ok_and(is_wildcard) {
+            return Err(Error::Invalid(format!(
+                "cannot serve {} at {address:?}: give an address at which other copies reach this one",
+                self.name
+            )));
+        }
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        let mut name = self.worker_prefix() + &address.replace(|c| !is_plain(c), "-");
+        // Only `host:port` is sure to stay distinct from other addresses.
+        if name.len() > Name::LEN_MAX || !address.replacen(':', "", 1).chars().all(is_plain) {
+            let hash = format!("-{:08x}", crc32fast::hash(address.as_bytes()));
+            name.truncate(Name::LEN_MAX - hash.len());
+            name.push_str(&hash);
+        }
+        let name = Name::new(&name).map_err(|error| Error::Invalid(error.to_string()))?;
+        let component = (component_label(COMPONENT), COMPONENT_VALUE.to_owned());
+        let labels = BTreeMap::from([self.label(), component]);
+        Ok((name, WorkerProfile { address: address.to_owned(), labels, ..Default::default() }))
+    }
+
+    fn spec(&self) -> NetworkSpec {
+        let name = |text: &str| Name::new(text).expect("the text is a valid name");
+        // The balancer scales declared needs by reported loads, so a shard must declare one.
+        let needs: Resources = [(name("cpu_millis"), 1_000)].into_iter().collect();
+        // Ids are padded, so that shard N is partition N.
+        let process = |number: u32| Process {
+            needs: needs.clone(),
+            requires: BTreeMap::from([self.label()]),
+            ..Process::new(name(&format!("{PROCESS_PREFIX}{number:04}")), COMPONENT)
+        };
+        let (partitions, strategy) = (self.count, name("round-robin"));
+        NetworkSpec {
+            processes: (0..self.count).map(process).collect(),
+            connections: Vec::new(),
+            policy: PartitionPolicy { partitions, strategy, ..PartitionPolicy::default() },
+            connection: Default::default(),
+        }
+    }
+
+    /// Whether the set exists. An error when its name is taken by something else.
+    pub(super) async fn exists(&self, client: &Client) -> Result<bool, Error> {
+        let network = match client.get_network(&self.name).await {
+            Ok(found) => found.value.network.value,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+            Err(error) => return Err(error.into()),
+        };
+        let (Self { name, count }, (label, wanted)) = (self, self.label());
+        match network.spec.processes.first().and_then(|it| it.requires.get(&label)) {
+            Some(found) if *found == wanted => Ok(true),
+            Some(found) => Err(Error::Invalid(format!(
+                "shard set {name} has {found} shards, not {count}. To change the count, stop all copies \
+                 and run `quorate network delete {name}`, or use another name"
+            ))),
+            None => {
+                Err(Error::Invalid(format!("the network {name} exists and is not a shard set")))
+            }
+        }
+    }
+
+    /// Creates the set unless it exists.
+    pub(super) async fn create(&self, client: &Client) -> Result<(), Error> {
+        if self.exists(client).await? {
+            return Ok(());
+        }
+        // Applying a network replaces it, so copies that start together take turns.
+        let session = client.raw.open_session(SessionOptions::new(client.session_ttl)).await?;
+        let _turn = match session.lock(&format!("networks/{}/creating", self.name)).await {
+            Ok(lock) => lock,
+            Err(LockError::Call(error)) => return Err(error.into()),
+            Err(error) => return Err(Error::Start(format!("shard set {}: {error}", self.name))),
+        };
+        if !self.exists(client).await? {
+            client.apply_network(&self.name, self.spec()).await?;
+        }
+        Ok(session.close().await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The vectors of docs/shards.md, from Python's `zlib.crc32`.
+    #[test]
+    fn the_key_hash_is_the_documented_one() {
+        let vectors = [("", 0), ("cart/17", 61), ("123456789", 38), ("größe", 9)];
+        for (key, shard) in vectors {
+            assert_eq!(shard_of(key.as_bytes(), 64), shard, "{key:?}");
+        }
+    }
+
+    #[test]
+    fn different_addresses_are_different_workers() {
+        let carts = Definition::new("carts", 64).unwrap();
+        let name = |address: &str| carts.worker(address).unwrap().0.to_string();
+        assert_eq!(name("10.0.0.7:8080"), "carts.10.0.0.7-8080");
+        assert_ne!(name("[1::2:3]:80"), name("[1:2::3]:80"));
+        assert_ne!(name("http://ä/"), name("http://ö/"));
+        let long = "h".repeat(200);
+        assert_ne!(name(&format!("{long}:1")), name(&format!("{long}:2")));
+    }
+
+    #[test]
+    fn unusable_names_counts_and_addresses_are_refused() {
+        for (name, count) in [("", 1), ("a b", 1), (&"n".repeat(65), 1), ("a", 0), ("a", 4_097)] {
+            assert!(
+                matches!(Definition::new(name, count), Err(Error::Invalid(_))),
+                "{name} {count}"
+            );
+        }
+        let carts = Definition::new("carts", 64).unwrap();
+        for address in ["", "0.0.0.0:8080", "[::]:8080", "10.0.0.7:0"] {
+            assert!(matches!(carts.worker(address), Err(Error::Invalid(_))), "{address}");
+        }
+    }
+}

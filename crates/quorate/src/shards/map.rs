@@ -1,0 +1,107 @@
+//! Follows which other copy owns each shard, and writes that to the table.
+
+use std::sync::Arc;
+
+use quorate_client::{Client, Error};
+use quorate_core::{Filter, Key, Kind, Name, Partition, PartitionState, Record};
+
+use super::{
+    definition::{Definition, numbers},
+    table::Table,
+};
+use crate::{
+    background::LogLimit,
+    mirror::{Changed, Mirror},
+};
+
+/// See the module. Dropping it stops the table.
+pub(super) struct Map {
+    definition: Definition,
+    /// This process, whose shards the owner publishes.
+    own: Option<Name>,
+    partitions: Mirror,
+    workers: Mirror,
+    table: Arc<Table>,
+}
+
+impl Map {
+    /// Fills the table.
+    pub(super) async fn open(
+        client: &Client,
+        definition: Definition,
+        own: Option<Name>,
+        table: Arc<Table>,
+    ) -> Result<Self, Error> {
+        let (network, key_prefix) =
+            (Some(definition.name.clone()), definition.worker_prefix().into());
+        let partitions = Filter { kinds: vec![Kind::Partition], network, ..Filter::default() };
+        let workers = Filter { kinds: vec![Kind::Worker], key_prefix, ..Filter::default() };
+        let (partitions, workers) =
+            tokio::try_join!(Mirror::open(client, partitions), Mirror::open(client, workers))?;
+        let map = Self { definition, own, partitions, workers, table };
+        map.publish_all();
+        Ok(map)
+    }
+
+    /// Keeps the table current.
+    pub(super) async fn run(mut self) {
+        let mut log = LogLimit::default();
+        loop {
+            let followed = tokio::select! {
+                changed = self.partitions.next() => changed.map(|changed| self.update(&changed)),
+                changed = self.workers.next() => changed.map(|changed| {
+                    if !changed.is_empty() {
+                        self.publish_all();
+                    }
+                }),
+            };
+            let problem = followed.err().map(|error| error.to_string());
+            if let Some(error) = problem.as_ref().filter(|_| log.is_due()) {
+                tracing::warn!(set = %self.definition.name, error, "cannot follow the shard map; retrying");
+            }
+            self.table.set_problem(problem);
+        }
+    }
+
+    fn update(&self, changed: &Changed) {
+        for (_, previous) in changed {
+            let Some(Record::Partition(previous)) = previous else { continue };
+            // A deleted partition's shards may be in another one already.
+            if previous.state != PartitionState::Deleted {
+                numbers(&previous.processes).for_each(|number| self.table.set_remote(number, None));
+            }
+        }
+        let current = changed.iter().filter_map(|(key, _)| self.partitions.records().get(key));
+        current.for_each(|record| self.publish(record));
+    }
+
+    fn publish_all(&self) {
+        self.partitions.records().values().for_each(|record| self.publish(record));
+    }
+
+    fn publish(&self, record: &Record) {
+        let Record::Partition(partition) = record else { return };
+        if partition.state != PartitionState::Deleted && self.definition.includes(partition) {
+            let address = self.address(partition);
+            numbers(&partition.processes).for_each(|it| self.table.set_remote(it, address.clone()));
+        }
+    }
+
+    /// None: the partition is this process's, has no owner, or its owner is handing it off.
+    fn address(&self, partition: &Partition) -> Option<Arc<str>> {
+        let worker = &partition.owner.as_ref()?.worker;
+        if partition.state != PartitionState::Assigned || Some(worker) == self.own.as_ref() {
+            return None;
+        }
+        match self.workers.records().get(&Key::worker(worker))? {
+            Record::Worker(worker) => Some(worker.address.as_str().into()),
+            _ => None,
+        }
+    }
+}
+
+impl Drop for Map {
+    fn drop(&mut self) {
+        self.table.stop();
+    }
+}

@@ -1,0 +1,163 @@
+//! Shards: a fixed number of key groups, each owned by one copy of a service at a time.
+//!
+//! A shard set is a network with one process per partition, and each copy is a worker. Placement,
+//! balancing, epochs, `quorate partition explain` and the web UI therefore apply unchanged.
+//!
+//! ```text
+//! cluster --owner: this copy's grants--> table <--map: everybody else's-- cluster
+//!              |                           |
+//!            events                      router
+//! ```
+
+mod definition;
+mod events;
+mod map;
+mod owner;
+mod router;
+mod shard;
+mod table;
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{sync::oneshot, task::JoinHandle};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use self::{definition::Definition, events::Events, owner::Owner};
+pub use self::{
+    events::ShardEvent,
+    router::{Route, Router},
+    shard::{Shard, ShardGuard},
+};
+use crate::{Client, Error};
+
+const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Client {
+    /// A set of `count` shards, 1 to 4,096. All copies must use the same count, and it cannot change
+    /// later. Choose at least ten times the largest number of copies.
+    pub fn shards(&self, name: &str, count: u32) -> ShardSet {
+        let (client, name) = (self.clone(), name.to_owned());
+        ShardSet { client, name, count, handoff_timeout: HANDOFF_TIMEOUT }
+    }
+}
+
+/// A shard set that this process may serve or route to. See [`Client::shards`].
+#[derive(Debug, Clone)]
+#[must_use = "call serve_at or router"]
+pub struct ShardSet {
+    client: Client,
+    name: String,
+    count: u32,
+    handoff_timeout: Duration,
+}
+
+impl ShardSet {
+    /// How long a shard that must move waits for its [`ShardGuard`]s before it is released anyway.
+    /// The default is 10 s.
+    pub fn handoff_timeout(self, timeout: Duration) -> Self {
+        Self { handoff_timeout: timeout, ..self }
+    }
+
+    /// Creates the set unless it exists, and takes this copy's share of it. Routers elsewhere get
+    /// `address`, which also identifies this copy across restarts.
+    ///
+    /// After a crash, it waits until the previous run's session has expired.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] when the set exists with another count, or another live process serves it at
+    /// this address; [`Error::Call`].
+    pub async fn serve_at(self, address: impl ToString) -> Result<Shards, Error> {
+        let background = &self.client.background;
+        if background.closing.is_cancelled() {
+            return Err(Error::Stopped);
+        }
+        let definition = Definition::new(&self.name, self.count)?;
+        let (worker, profile) = definition.worker(&address.to_string())?;
+        definition.create(&self.client).await?;
+        let router = Router::open(&self.client, &definition, Some(worker.clone())).await?;
+        let (events, stop) = (Arc::<Events>::default(), background.closing.child_token());
+        let owner = Owner {
+            client: self.client.clone(),
+            host: self.client.host(),
+            definition,
+            worker,
+            profile,
+            handoff_timeout: self.handoff_timeout,
+            table: router.table().clone(),
+            events: events.clone(),
+            stop: stop.clone(),
+        };
+        let (registered, registration) = oneshot::channel();
+        let task = background.owners.spawn_on(owner.run(registered), &background.runtime);
+        let (unsubscribe, _stop_on_drop) = (Unsubscribe(events), stop.clone().drop_guard());
+        registration.await.map_err(|_| Error::Stopped)??;
+        Ok(Shards { router, events: unsubscribe, task, stop, _stop_on_drop })
+    }
+
+    /// A router for a program that owns no shards, such as a gateway. The set need not exist yet.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] when the set exists with another count; [`Error::Call`].
+    pub async fn router(self) -> Result<Router, Error> {
+        let definition = Definition::new(&self.name, self.count)?;
+        definition.exists(&self.client).await?;
+        Router::open(&self.client, &definition, None).await
+    }
+}
+
+/// This copy's share of a shard set. Dropping it hands the shards off in the background.
+#[derive(Debug)]
+#[must_use = "dropping it gives the shards up"]
+pub struct Shards {
+    router: Router,
+    events: Unsubscribe,
+    task: JoinHandle<()>,
+    stop: CancellationToken,
+    _stop_on_drop: DropGuard,
+}
+
+/// Keeps unread events from delaying a handoff once nobody can read them.
+#[derive(Debug)]
+struct Unsubscribe(Arc<Events>);
+
+impl Drop for Unsubscribe {
+    fn drop(&mut self) {
+        self.0.unsubscribe();
+    }
+}
+
+impl Shards {
+    /// A router that returns [`Route::Local`] for this copy's shards. It outlives this handle.
+    #[must_use]
+    pub fn router(&self) -> Router {
+        self.router.clone()
+    }
+
+    /// The shards that this copy serves now, by number.
+    #[must_use]
+    pub fn owned(&self) -> Vec<Shard> {
+        self.router.table().local()
+    }
+
+    /// The next change of ownership. None: this copy has left the set. Cancel-safe.
+    ///
+    /// Reading events is optional. After you have read a shard's `Gained`, its handoff waits for you to
+    /// read and drop its `Leaving`. Requests can reach a shard before you read its `Gained`.
+    pub async fn next(&mut self) -> Option<ShardEvent> {
+        self.events.0.next().await
+    }
+
+    /// Starts to leave the set: [`Shards::next`] returns `Leaving` for each shard, then None.
+    /// [`Client::close`] and `Node::shutdown` do this too.
+    pub fn stop(&self) {
+        self.stop.cancel();
+    }
+
+    /// Leaves the set without further events. Returns when the shards are released.
+    pub async fn leave(self) {
+        self.stop.cancel();
+        drop(self.events);
+        // An error means that the node was shut down, which ends the ownership too.
+        drop(self.task.await);
+    }
+}

@@ -1,0 +1,319 @@
+//! The background task that owns this copy's shards.
+//!
+//! ```text
+//! granted -> routed here -> asked for -> requests finish -> Leaving is dropped -> released
+//!                 \______________ session lost, host blocked, handoff timeout ______-> Lost
+//! ```
+//!
+//! Invariant: a shard is released only when it has no guards, or after the handoff timeout, and
+//! `is_owned` is false by then.
+
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+
+use futures::{
+    FutureExt as _, StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
+use quorate_client::{
+    OwnedPartition, Ownership, OwnershipEvent, Reason, SessionOptions, WorkerProfile,
+};
+use quorate_core::{Epoch, LoadId, Name, PartitionId, SessionId};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{
+    Shard, ShardEvent,
+    definition::{Definition, numbers},
+    events::Events,
+    table::Table,
+};
+use crate::{
+    Client, Error,
+    background::{LogLimit, RETRY_AFTER},
+    host::Host,
+};
+
+/// How many TTLs a previous run's session may hold the address. A new leader restarts the count.
+const PREVIOUS_RUN_TTLS: u32 = 3;
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+/// See the module.
+pub(super) struct Owner {
+    pub(super) client: Client,
+    pub(super) host: Host,
+    pub(super) definition: Definition,
+    pub(super) worker: Name,
+    pub(super) profile: WorkerProfile,
+    pub(super) handoff_timeout: Duration,
+    pub(super) table: Arc<Table>,
+    pub(super) events: Arc<Events>,
+    pub(super) stop: CancellationToken,
+}
+
+impl Owner {
+    /// Serves until it is stopped. `registered` gets the outcome of the first registration.
+    pub(super) async fn run(self, registered: oneshot::Sender<Result<(), Error>>) {
+        let mut holder = Holder::new(&self);
+        let outcome = self.stop.run_until_cancelled(holder.register()).await;
+        let outcome = outcome.unwrap_or(Err(Error::Stopped));
+        let is_registered = outcome.is_ok();
+        // A caller that gave up has cancelled `stop`.
+        drop(registered.send(outcome));
+        if !is_registered {
+            return holder.leave().await;
+        }
+        let (set, ttl) = (&self.definition.name, self.client.session_ttl);
+        loop {
+            tokio::select! {
+                biased;
+                () = self.client.background.aborting.cancelled() => {}
+                () = self.host.blocked(ttl) => {
+                    tracing::warn!(%set, blocked = ?ttl, "the host is blocked; giving up its shards");
+                }
+                () = holder.serve() => {}
+            }
+            holder.leave().await;
+            if self.stop.is_cancelled()
+                || self.stop.run_until_cancelled(self.host.responds()).await.is_none()
+            {
+                return;
+            }
+            tracing::info!(%set, "the host responds again; taking shards");
+            holder = Holder::new(&self);
+        }
+    }
+
+    fn control(&self) -> &quorate_client::Client {
+        &self.client.background.control
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.events.finish();
+    }
+}
+
+/// The worker, from its registration until it leaves.
+struct Holder<'a> {
+    owner: &'a Owner,
+    ownership: Ownership,
+    /// Cancelling a token starts the handoff of that ownership.
+    handoffs: BTreeMap<(PartitionId, Epoch), CancellationToken>,
+    tenures: FuturesUnordered<BoxFuture<'a, Tenure<'a>>>,
+    reporter: Option<AbortOnDropHandle<()>>,
+}
+
+impl<'a> Holder<'a> {
+    fn new(owner: &'a Owner) -> Self {
+        let options = SessionOptions::new(owner.client.session_ttl);
+        let ownership =
+            owner.control().own_partitions(&owner.worker, owner.profile.clone(), options);
+        Self {
+            owner,
+            ownership,
+            handoffs: BTreeMap::new(),
+            tenures: FuturesUnordered::new(),
+            reporter: None,
+        }
+    }
+
+    async fn register(&mut self) -> Result<(), Error> {
+        let Owner { client, definition, profile: WorkerProfile { address, .. }, .. } = self.owner;
+        let (set, mut log) = (&definition.name, LogLimit::default());
+        let give_up_at = Instant::now() + client.session_ttl * PREVIOUS_RUN_TTLS;
+        loop {
+            match self.ownership.next().await {
+                Ok(event) => {
+                    self.handle(event);
+                    return Ok(());
+                }
+                Err(error) if error.reason() != Some(Reason::AlreadyExists) => {
+                    return Err(error.into());
+                }
+                Err(_) if Instant::now() >= give_up_at => {
+                    let message = format!("another live process serves {set} at {address}");
+                    return Err(Error::Invalid(message));
+                }
+                Err(_) if log.is_due() => {
+                    tracing::info!(%set, address, "waiting for the previous session at this address to expire");
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns when it was stopped and has handed off every shard.
+    async fn serve(&mut self) {
+        let owner = self.owner;
+        let set = &owner.definition.name;
+        // Drained first, so that a released shard is not granted to this worker again.
+        let mut drain = pin!(async {
+            owner.stop.cancelled().await;
+            if let Err(error) = owner.control().drain_worker(&owner.worker).await {
+                tracing::debug!(%set, %error, "the worker was not drained");
+            }
+        });
+        let (mut is_drained, mut retry_at, mut log) = (false, None, LogLimit::default());
+        while !(is_drained && self.tenures.is_empty()) {
+            let ownership = &mut self.ownership;
+            let next = async move {
+                if let Some(at) = retry_at {
+                    sleep_until(at).await;
+                }
+                ownership.next().await
+            };
+            tokio::select! {
+                biased;
+                Some(tenure) = self.tenures.next() => {
+                    self.handoffs.remove(&key(&tenure.partition));
+                    self.ownership.release(&tenure.partition);
+                }
+                () = &mut drain, if !is_drained => {
+                    is_drained = true;
+                    self.handoffs.values().for_each(CancellationToken::cancel);
+                }
+                event = next => {
+                    retry_at = event.is_err().then(|| Instant::now() + RETRY_AFTER);
+                    match event {
+                        Ok(event) => self.handle(event),
+                        Err(error) if log.is_due() => tracing::warn!(%set, %error, "cannot take shards; retrying"),
+                        Err(_) => {}
+                    }
+                }
+            }
+        }
+    }
+
+    fn handle(&mut self, event: OwnershipEvent) {
+        let owner = self.owner;
+        match event {
+            OwnershipEvent::Registered(session) => {
+                let reporting = report_loads(owner.control().clone(), owner.table.clone(), session);
+                self.reporter = Some(AbortOnDropHandle::new(tokio::spawn(reporting)));
+            }
+            OwnershipEvent::Assigned(partition) | OwnershipEvent::Changed(partition) => {
+                if self.handoffs.contains_key(&key(&partition)) {
+                    // A move was called off. Its handoff has begun and cannot be undone.
+                } else if owner.stop.is_cancelled() {
+                    self.ownership.release(&partition);
+                } else {
+                    let handoff = CancellationToken::new();
+                    self.handoffs.insert(key(&partition), handoff.clone());
+                    self.tenures.push(Tenure::begin(owner, partition).run(handoff).boxed());
+                }
+            }
+            OwnershipEvent::ReleaseRequested(partition) | OwnershipEvent::Deleted(partition) => {
+                match self.handoffs.get(&key(&partition)) {
+                    Some(handoff) => handoff.cancel(),
+                    None => self.ownership.release(&partition),
+                }
+            }
+            OwnershipEvent::SessionLost(loss) => {
+                tracing::warn!(set = %owner.definition.name, ?loss, "the session and its shards are lost; registering again");
+                self.reporter = None;
+            }
+            // A tenure notices the end of its own epoch.
+            _ => {}
+        }
+    }
+
+    /// Gives up all shards immediately, and removes the worker.
+    async fn leave(self) {
+        let Self { owner, ownership, mut tenures, .. } = self;
+        let ended = async { while tenures.next().await.is_some() {} };
+        // Its first poll ends every epoch, which ends the tenures.
+        let (left, ()) = futures::join!(ownership.leave(), ended);
+        if let Err(error) = left {
+            tracing::warn!(set = %owner.definition.name, %error, "cannot leave; the shards move when the session expires");
+        }
+    }
+}
+
+fn key(partition: &OwnedPartition) -> (PartitionId, Epoch) {
+    (partition.id().clone(), partition.epoch())
+}
+
+/// The shards of one partition in one epoch. Dropping it tells routers and host that it has ended.
+struct Tenure<'a> {
+    owner: &'a Owner,
+    partition: OwnedPartition,
+    shards: Vec<Shard>,
+    is_handed_off: bool,
+}
+
+impl<'a> Tenure<'a> {
+    fn begin(owner: &'a Owner, partition: OwnedPartition) -> Self {
+        let shard = |number| Shard::new(number, partition.clone(), owner.client.raw.clone());
+        let shards: Vec<_> = numbers(partition.processes()).map(shard).collect();
+        for shard in &shards {
+            owner.table.publish(shard);
+            owner.events.gained(shard);
+        }
+        Self { owner, partition, shards, is_handed_off: false }
+    }
+
+    /// Returns when the partition is to be released.
+    async fn run(mut self, handoff: CancellationToken) -> Self {
+        self.is_handed_off = tokio::select! {
+            biased;
+            () = self.partition.ended() => false,
+            is_handed_off = handoff.cancelled().then(|()| self.hand_off()) => is_handed_off,
+        };
+        self
+    }
+
+    /// Waits for routed requests, then for the host. False: they took too long.
+    async fn hand_off(&self) -> bool {
+        let handoff_timeout = &self.owner.handoff_timeout;
+        let finished = join_all(self.shards.iter().map(|shard| self.hand_off_shard(shard)));
+        let is_finished = timeout(*handoff_timeout, finished).await.is_ok();
+        if !is_finished {
+            tracing::warn!(
+                shard = %self.partition.id(),
+                timeout = ?handoff_timeout,
+                "releasing a shard whose guard was not dropped or whose Leaving event was not read"
+            );
+        }
+        is_finished
+    }
+
+    async fn hand_off_shard(&self, shard: &Shard) {
+        self.owner.table.withdraw(shard);
+        shard.unguarded().await;
+        self.owner.events.leaving(shard);
+        shard.unguarded().await;
+    }
+}
+
+impl Drop for Tenure<'_> {
+    fn drop(&mut self) {
+        for shard in &self.shards {
+            self.owner.table.withdraw(shard);
+            let last = (!self.is_handed_off).then(|| ShardEvent::Lost(shard.clone()));
+            self.owner.events.ended(shard, last);
+        }
+    }
+}
+
+/// Sends the loads that the host has reported.
+async fn report_loads(client: quorate_client::Client, table: Arc<Table>, session: SessionId) {
+    let mut log = LogLimit::default();
+    loop {
+        sleep(REPORT_EVERY).await;
+        let load = |shard: &Shard| {
+            Some((LoadId::Partition(shard.partition().id().clone()), shard.load_ppm()?))
+        };
+        let loads: Vec<_> = table.local().iter().filter_map(load).collect();
+        if !loads.is_empty()
+            && let Err(error) = client.report_loads(session, loads).await
+            && log.is_due()
+        {
+            tracing::warn!(%error, "cannot report the loads of shards");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Finds the owner of a key's shard in a local copy of the shard map.
+
+use std::{sync::Arc, time::Duration};
+
+use quorate_core::Name;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    ShardGuard,
+    definition::{Definition, shard_of},
+    map::Map,
+    table::Table,
+};
+use crate::{Client, Error};
+
+/// Where a key is served.
+#[derive(Debug)]
+pub enum Route {
+    /// Here. Keep the guard while you handle the request: a handoff waits for it.
+    Local(ShardGuard),
+    /// At the address that the owner passed to [`serve_at`](crate::ShardSet::serve_at). The map can lag,
+    /// and names a dead owner until its session expires. So the receiver must route again, and the
+    /// sender must be ready to retry.
+    Remote(Arc<str>),
+}
+
+/// Maps keys to the owners of their shards, without a call to the cluster. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Router(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    definition: Definition,
+    table: Arc<Table>,
+    timeout: Duration,
+    _map: AbortOnDropHandle<()>,
+}
+
+impl Router {
+    /// `own` is the worker of this process, if it serves the set.
+    pub(super) async fn open(
+        client: &Client,
+        definition: &Definition,
+        own: Option<Name>,
+    ) -> Result<Self, Error> {
+        let (definition, table) = (definition.clone(), Arc::new(Table::new(definition.count)));
+        let map = Map::open(&client.raw, definition.clone(), own, table.clone()).await?;
+        let _map = AbortOnDropHandle::new(client.background.runtime.spawn(map.run()));
+        let timeout = client.session_ttl + client.config().timeout;
+        Ok(Self(Arc::new(Shared { definition, table, timeout, _map })))
+    }
+
+    pub(super) fn table(&self) -> &Arc<Table> {
+        &self.0.table
+    }
+
+    /// The shard of a key: its CRC-32, as in zlib, modulo the count. This never changes.
+    #[must_use]
+    pub fn shard_of(&self, key: impl AsRef<[u8]>) -> u32 {
+        shard_of(key.as_ref(), self.0.definition.count)
+    }
+
+    /// Where a key is served. None: its shard has no owner, or is moving.
+    #[must_use]
+    pub fn try_route(&self, key: impl AsRef<[u8]>) -> Option<Route> {
+        self.0.table.route(self.shard_of(key))
+    }
+
+    /// Where a key is served. Waits while its shard has no owner or is moving.
+    ///
+    /// # Errors
+    /// [`Error::NoOwner`] after the session TTL plus the client's timeout, 15 s by default.
+    /// [`Error::Stopped`] after the node was shut down.
+    pub async fn route(&self, key: impl AsRef<[u8]>) -> Result<Route, Error> {
+        let number = self.shard_of(key);
+        match self.0.table.route(number) {
+            Some(route) => Ok(route),
+            None => {
+                let found = timeout(self.0.timeout, self.wait_for_owner(number)).await;
+                found.unwrap_or_else(|_| Err(self.no_owner(number)))
+            }
+        }
+    }
+
+    async fn wait_for_owner(&self, number: u32) -> Result<Route, Error> {
+        let table = &self.0.table;
+        loop {
+            let changed = table.changed();
+            if let Some(route) = table.route(number) {
+                return Ok(route);
+            }
+            if table.is_stopped() {
+                return Err(Error::Stopped);
+            }
+            changed.await;
+        }
+    }
+
+    fn no_owner(&self, shard: u32) -> Error {
+        let set = self.0.definition.name.to_string();
+        let cause = match self.0.table.problem() {
+            Some(problem) => format!("the shard map is outdated: {problem}"),
+            None => {
+                format!("does a copy serve the set? See `quorate partition explain {set}/{shard}`")
+            }
+        };
+        Error::NoOwner { set, shard, waited: self.0.timeout, cause }
+    }
+}

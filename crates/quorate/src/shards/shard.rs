@@ -1,0 +1,123 @@
+//! One shard in one epoch of its ownership.
+
+use std::{ops::Deref, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_client::{
+    Call, Client, IntoKey, IntoRange, OwnedPartition, TransactionBuilder, transaction::Commit,
+};
+use quorate_core::Epoch;
+use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
+
+/// A shard that this process owns, or owned, in one epoch. Cheap to clone. Holding one does not delay
+/// a handoff; a [`ShardGuard`] does.
+#[derive(Clone)]
+pub struct Shard(Arc<State>);
+
+struct State {
+    number: u32,
+    partition: OwnedPartition,
+    client: Client,
+    guards: TaskTracker,
+    load: Mutex<Option<f64>>,
+}
+
+/// Keeps a shard from being handed off until it is dropped, for at most the handoff timeout.
+#[derive(Debug)]
+pub struct ShardGuard {
+    shard: Shard,
+    _token: TaskTrackerToken,
+}
+
+impl Shard {
+    pub(super) fn new(number: u32, partition: OwnedPartition, client: Client) -> Self {
+        let guards = TaskTracker::new();
+        // Closing a tracker only lets its wait end; it still hands out tokens.
+        guards.close();
+        Self(Arc::new(State { number, partition, client, guards, load: Mutex::default() }))
+    }
+
+    /// Its number, from 0 to the count minus 1.
+    #[must_use]
+    pub fn number(&self) -> u32 {
+        self.0.number
+    }
+
+    /// The fencing token of this ownership: every later owner of the shard has a higher one. Pass it
+    /// to an external system that rejects lower ones.
+    #[must_use]
+    pub fn epoch(&self) -> Epoch {
+        self.0.partition.epoch()
+    }
+
+    /// Whether this process still owns it. It turns false before another process is granted the shard,
+    /// also when this one is paused or cut off. Once false, always false.
+    #[must_use]
+    pub fn is_owned(&self) -> bool {
+        self.0.partition.may_act()
+    }
+
+    /// Waits until [`Shard::is_owned`] is false.
+    pub async fn ended(&self) {
+        self.0.partition.ended().await;
+    }
+
+    /// Starts a fenced transaction: once this epoch has ended, it fails with `STALE_EPOCH` and changes
+    /// nothing.
+    pub fn transaction(&self) -> TransactionBuilder {
+        self.0.client.transaction().guard_partition(self.0.partition.id().clone(), self.epoch())
+    }
+
+    /// A fenced write. See [`Shard::transaction`].
+    pub fn put(&self, key: impl IntoKey, value: impl Into<Bytes>) -> Call<Commit> {
+        self.transaction().put(key, value).commit()
+    }
+
+    /// A fenced delete. See [`Shard::transaction`].
+    pub fn delete(&self, keys: impl IntoRange) -> Call<Commit> {
+        self.transaction().delete(keys).commit()
+    }
+
+    /// Tells the balancer how busy the shard is, from 0 (idle) to 1 (fully busy); other values are
+    /// clamped. The latest value is sent once a second. Without reports, all shards count as equal.
+    pub fn report_load(&self, load: f64) {
+        if !load.is_nan() {
+            *self.0.load.lock() = Some(load.clamp(0.0, 1.0));
+        }
+    }
+
+    /// The reported load, in parts per million.
+    #[expect(clippy::cast_possible_truncation, reason = "the load is between 0 and 1")]
+    pub(super) fn load_ppm(&self) -> Option<u64> {
+        self.0.load.lock().map(|load| (load * 1e6) as u64)
+    }
+
+    pub(super) fn partition(&self) -> &OwnedPartition {
+        &self.0.partition
+    }
+
+    pub(super) fn guard(&self) -> ShardGuard {
+        ShardGuard { shard: self.clone(), _token: self.0.guards.token() }
+    }
+
+    /// Waits until it has no guards.
+    pub(super) async fn unguarded(&self) {
+        self.0.guards.wait().await;
+    }
+}
+
+impl std::fmt::Debug for Shard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut shard = f.debug_struct("Shard");
+        shard.field("number", &self.number()).field("epoch", &self.epoch()).finish_non_exhaustive()
+    }
+}
+
+impl Deref for ShardGuard {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.shard
+    }
+}

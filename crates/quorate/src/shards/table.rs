@@ -1,0 +1,98 @@
+//! Where each shard of a set is served, as far as this process knows. Routers read it without waiting.
+//!
+//! Invariant: once [`Table::withdraw`] returns, no new guard of that shard is handed out.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{Notify, futures::Notified};
+
+use super::{Route, Shard};
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Table {
+    slots: Box<[RwLock<Slot>]>,
+    changed: Notify,
+    /// Why the table may be outdated.
+    problem: Mutex<Option<String>>,
+    is_stopped: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Slot {
+    local: Option<Shard>,
+    remote: Option<Arc<str>>,
+}
+
+impl Table {
+    pub(super) fn new(count: u32) -> Self {
+        let slots = (0..count).map(|_| RwLock::default()).collect();
+        Self { slots, changed: Notify::new(), problem: Mutex::default(), is_stopped: false.into() }
+    }
+
+    /// None: the shard has no owner, or is moving.
+    pub(super) fn route(&self, number: u32) -> Option<Route> {
+        let slot = self.slots.get(number as usize)?.read();
+        match &slot.local {
+            Some(shard) if shard.is_owned() => Some(Route::Local(shard.guard())),
+            _ => slot.remote.clone().map(Route::Remote),
+        }
+    }
+
+    /// The shards that are served here, by number.
+    pub(super) fn local(&self) -> Vec<Shard> {
+        let shards = self.slots.iter().filter_map(|slot| slot.read().local.clone());
+        shards.filter(Shard::is_owned).collect()
+    }
+
+    /// Routes a shard's requests to this process.
+    pub(super) fn publish(&self, shard: &Shard) {
+        self.change(shard.number(), |slot| slot.local = Some(shard.clone()));
+    }
+
+    /// Stops that, unless a later epoch has replaced this one.
+    pub(super) fn withdraw(&self, shard: &Shard) {
+        self.change(shard.number(), |slot| {
+            drop(slot.local.take_if(|it| it.epoch() == shard.epoch()))
+        });
+    }
+
+    pub(super) fn set_remote(&self, number: u32, address: Option<Arc<str>>) {
+        self.change(number, |slot| slot.remote = address);
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        self.problem.lock().clone()
+    }
+
+    pub(super) fn set_problem(&self, problem: Option<String>) {
+        *self.problem.lock() = problem;
+    }
+
+    /// Nothing updates the table any more, so it forgets the other owners.
+    pub(super) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::SeqCst);
+        self.slots.iter().for_each(|slot| slot.write().remote = None);
+        self.changed.notify_waiters();
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Ordering::SeqCst)
+    }
+
+    /// Completes at the first change after this call.
+    pub(super) fn changed(&self) -> Notified<'_> {
+        self.changed.notified()
+    }
+
+    fn change(&self, number: u32, change: impl FnOnce(&mut Slot)) {
+        if let Some(slot) = self.slots.get(number as usize) {
+            change(&mut slot.write());
+            self.changed.notify_waiters();
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! A job that runs on one copy of a service at a time.
+//!
+//! ```text
+//! open a session -> campaign -> run the job on the host -> cancel it -> close the session -> again
+//! ```
+//!
+//! Invariant: [`SingletonContext::is_held`] is false before another copy can lead.
+
+use std::{sync::Arc, time::Duration};
+
+use quorate_client::{Leadership, LockError, Session, SessionOptions, TransactionBuilder};
+use quorate_core::Epoch;
+use tokio::{
+    runtime::Handle,
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::AbortOnDropHandle,
+};
+
+use crate::{
+    Client,
+    background::{Background, LogLimit},
+    host::Host,
+    session::election_prefix,
+};
+
+/// The pause before this copy campaigns again.
+const RESTART_AFTER: Duration = Duration::from_secs(1);
+
+/// The error of a singleton's job. It is logged.
+pub type JobError = Box<dyn std::error::Error + Send + Sync>;
+
+/// This copy's candidacy for a singleton. Dropping it cancels the job and resigns in the background.
+#[derive(Debug)]
+#[must_use = "dropping a singleton cancels its job"]
+pub struct Singleton {
+    task: JoinHandle<()>,
+    stop: DropGuard,
+}
+
+/// One run of a singleton's job. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct SingletonContext {
+    client: quorate_client::Client,
+    session: Session,
+    leadership: Arc<Leadership>,
+}
+
+impl Client {
+    /// Runs `job` on this runtime while this copy leads the election `name`, so on one copy at a time.
+    ///
+    /// The job's future is dropped when leadership is lost. If the job returns or panics, this copy
+    /// resigns and campaigns again a second later, so the job starts again somewhere. A runtime that
+    /// stays blocked for the session TTL resigns too.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    pub fn singleton<F, Job>(&self, name: &str, job: F) -> Singleton
+    where
+        F: Fn(SingletonContext) -> Job + Send + Sync + 'static,
+        Job: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let (runtime, job) = (Handle::current(), Arc::new(job));
+        let start = move |context| {
+            let job = job.clone();
+            AbortOnDropHandle::new(runtime.spawn(async move { job(context).await }))
+        };
+        let stop = self.background.closing.child_token();
+        let candidate = Candidate {
+            name: name.to_owned(),
+            client: self.raw.clone(),
+            background: self.background.clone(),
+            host: self.host(),
+            ttl: self.session_ttl,
+            start: Box::new(start),
+            stop: stop.clone(),
+        };
+        let task = self.background.owners.spawn_on(candidate.run(), &self.background.runtime);
+        Singleton { task, stop: stop.drop_guard() }
+    }
+}
+
+impl Singleton {
+    /// Cancels the job, waits until it has ended, and resigns.
+    pub async fn stop(self) {
+        drop(self.stop);
+        // An error means that the node was shut down, which ends the job too.
+        drop(self.task.await);
+    }
+}
+
+impl SingletonContext {
+    /// The fencing token of this run: every later run, on any copy, has a higher one.
+    #[must_use]
+    pub fn epoch(&self) -> Epoch {
+        self.leadership.epoch()
+    }
+
+    /// Whether this copy still leads. Check it before an external effect. Once false, always false.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.leadership.is_held()
+    }
+
+    /// Starts a fenced transaction. Once another copy can lead, it fails with `SESSION_EXPIRED`. If an
+    /// operator deletes the election's key, its precondition fails.
+    pub fn transaction(&self) -> TransactionBuilder {
+        self.client.transaction().guard_session(&self.session).when_exists(self.leadership.key())
+    }
+}
+
+type RunningJob = AbortOnDropHandle<Result<(), JobError>>;
+
+struct Candidate {
+    name: String,
+    client: quorate_client::Client,
+    background: Arc<Background>,
+    host: Host,
+    ttl: Duration,
+    start: Box<dyn Fn(SingletonContext) -> RunningJob + Send + Sync>,
+    stop: CancellationToken,
+}
+
+impl Candidate {
+    async fn run(self) {
+        let mut log = LogLimit::default();
+        while !self.stop.is_cancelled() {
+            if let Err(error) = self.term().await
+                && log.is_due()
+            {
+                tracing::warn!(singleton = self.name, %error, "cannot campaign; retrying");
+            }
+            let pause = async {
+                sleep(RESTART_AFTER).await;
+                self.host.responds().await;
+            };
+            self.stop.run_until_cancelled(pause).await;
+        }
+    }
+
+    /// Campaigns and runs the job under one session.
+    async fn term(&self) -> Result<(), LockError> {
+        let label = Some(format!("singleton {}", self.name));
+        let options = SessionOptions { label, ..SessionOptions::new(self.ttl) };
+        let opening = self.background.control.open_session(options);
+        let Some(session) = self.stop.run_until_cancelled(opening).await else { return Ok(()) };
+        let session = session?;
+        // Dropping the leadership resigns, so it is kept until the job has ended.
+        let (mut leadership, mut job) = (None, None);
+        let led = tokio::select! {
+            biased;
+            () = self.stop.cancelled() => Ok(()),
+            () = self.host.blocked(self.ttl) => {
+                tracing::warn!(singleton = self.name, blocked = ?self.ttl, "the host is blocked; resigning");
+                job = None;
+                Ok(())
+            }
+            led = self.lead(&session, &mut leadership, &mut job) => led,
+        };
+        if let Some(job) = job {
+            job.abort();
+            let ended = self.background.aborting.run_until_cancelled(timeout(self.ttl, job)).await;
+            if matches!(ended, Some(Err(_))) {
+                tracing::warn!(
+                    singleton = self.name,
+                    "the cancelled job does not yield; resigning"
+                );
+            }
+        }
+        if let Err(error) = session.close().await {
+            tracing::debug!(singleton = self.name, %error, "the session expires instead of closing");
+        }
+        led
+    }
+
+    /// Returns when the job has ended or must be cancelled. In the second case, `job` holds it.
+    async fn lead(
+        &self,
+        session: &Session,
+        leadership: &mut Option<Arc<Leadership>>,
+        job: &mut Option<RunningJob>,
+    ) -> Result<(), LockError> {
+        let (singleton, label) = (self.name.as_str(), self.client.config().label.clone());
+        let won = session.campaign(&election_prefix(singleton), label).await?;
+        let leadership = leadership.insert(Arc::new(won));
+        tracing::info!(singleton, epoch = %leadership.epoch(), "starting the job");
+        let (client, session) = (self.client.clone(), session.clone());
+        let context = SingletonContext { client, session, leadership: leadership.clone() };
+        let ended = tokio::select! {
+            biased;
+            loss = leadership.lost() => {
+                tracing::warn!(singleton, ?loss, "leadership is lost; cancelling the job");
+                return Ok(());
+            }
+            ended = job.insert((self.start)(context)) => ended,
+        };
+        *job = None;
+        match ended {
+            Ok(Ok(())) => tracing::info!(singleton, "the job returned; resigning"),
+            Ok(Err(error)) => tracing::error!(singleton, %error, "the job failed; resigning"),
+            Err(error) => tracing::error!(singleton, %error, "the job did not finish; resigning"),
+        }
+        Ok(())
+    }
+}

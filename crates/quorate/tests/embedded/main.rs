@@ -1,0 +1,12 @@
+//! The crate as a service uses it: real nodes in this process, on loopback.
+
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+mod follow;
+mod guest;
+mod node;
+mod rig;
+mod secured;
+mod shards;
+mod singleton;
+mod worker;

@@ -1,0 +1,115 @@
+//! Start and stop of a node, and its client.
+
+use std::time::Duration;
+
+use quorate::{
+    Error, Node, ShardEvent,
+    store::{ErrorKind, SessionOptions, Start, WatchEvent, WatchOptions, WriteOutcome},
+};
+
+use crate::rig::{Rig, event, remote, serve, single, soon};
+
+#[tokio::test]
+async fn dropping_a_node_frees_its_directory_while_handles_live() {
+    let rig = Rig::new(1);
+    let node = rig.builder(0).start().await.unwrap();
+    assert_eq!((node.client_address(), node.http_address()), (None, None));
+    let client = node.client();
+    client.put("k", "1").await.unwrap();
+    let mut shards = serve(&client, 1, 0).await;
+    let ShardEvent::Gained(shard) = event(&mut shards).await else { panic!("not gained") };
+    let mut followed = client.follow::<u32>("k").await.unwrap();
+    let mut watch = client.watch(WatchOptions { start: Start::Snapshot, ..Default::default() });
+    watch.next().await.unwrap();
+    let session = client.open_session(SessionOptions::default()).await.unwrap();
+    let _lock = session.lock("held").await.unwrap();
+
+    drop(node);
+    for database in ["log", "state"] {
+        std::fs::File::open(rig.dir(0).join(database).join("db")).unwrap().try_lock().unwrap();
+    }
+    let node = rig.builder(0).start().await.unwrap();
+    assert_eq!(node.client().value("k").await.unwrap().unwrap(), "1");
+
+    assert!(!shard.is_owned());
+    assert!(matches!(event(&mut shards).await, ShardEvent::Lost(_)));
+    assert!(shards.next().await.is_none());
+    assert!(matches!(shards.router().route("k").await, Err(Error::Stopped)));
+    assert!(matches!(followed.changed().await, Err(Error::Stopped)));
+    let error = client.put("k", "2").await.unwrap_err();
+    assert_eq!((error.kind(), error.outcome()), (ErrorKind::Rejected, WriteOutcome::NotApplied));
+    assert!(error.to_string().contains("the embedded node was shut down"), "{error}");
+    soon("the watch ends", async { while watch.next().await.is_ok() {} }).await;
+}
+
+#[tokio::test]
+async fn a_start_that_times_out_names_what_is_missing_and_can_be_retried() {
+    let rig = Rig::new(3);
+    let error = rig.builder(0).start_timeout(Duration::from_secs(5)).start().await.unwrap_err();
+    assert!(error.to_string().contains(&rig.peer(1).to_string()), "{error}");
+    drop(rig.start().await);
+    let error = rig.builder(0).start_timeout(Duration::from_secs(5)).start().await.unwrap_err();
+    assert!(error.to_string().contains("a majority of the voters"), "{error}");
+    assert_eq!(rig.start().await.len(), 3);
+}
+
+#[tokio::test]
+async fn a_start_that_fails_says_why() {
+    let (rig, _node) = single().await;
+    let taken = rig.builder(1).listen(rig.peer(0)).start().await.unwrap_err().to_string();
+    assert!(taken.contains(&format!("cannot listen on \"{}\"", rig.peer(0))), "{taken}");
+    let name = Node::builder("my shop", rig.dir(1)).start().await.unwrap_err().to_string();
+    assert!(name.contains("cluster name: \"my shop\""), "{name}");
+    let shared = rig.builder(0).listen(rig.peer(1)).start().await.unwrap_err().to_string();
+    assert!(shared.contains(rig.dir(0).to_str().unwrap()), "{shared}");
+}
+
+#[tokio::test]
+async fn calls_without_a_quorum_end_at_their_deadline() {
+    let rig = Rig::new(3);
+    let mut nodes = rig.start().await;
+    nodes.truncate(1);
+    let client = nodes[0].client();
+    let timeout = Duration::from_millis(300);
+    let read = soon("the read", client.get("k").timeout(timeout).into_future()).await;
+    assert_eq!(read.unwrap_err().kind(), ErrorKind::Unavailable);
+    soon("the write", client.put("k", "1").timeout(timeout).into_future()).await.unwrap_err();
+    client.get("k").local().await.unwrap();
+    soon("the shutdown", nodes.remove(0).shutdown()).await;
+}
+
+#[tokio::test]
+async fn a_slow_in_process_watcher_gets_every_change_and_delays_no_write() {
+    let (_rig, node) = single().await;
+    let (client, value) = (node.client(), vec![b'x'; 100_000]);
+    let start = Start::From(client.put("k", "").await.unwrap().revision());
+    let filter = quorate::store::Filter { key_prefix: "k".into(), ..Default::default() };
+    let mut watch = client.watch(WatchOptions { start, filter, ..Default::default() });
+    watch.next().await.unwrap();
+    let writer = remote(&node);
+    let mut written = Vec::new();
+    for _ in 0..50 {
+        written.push(writer.put("k", value.clone()).await.unwrap().revision());
+    }
+    let mut seen = Vec::new();
+    while seen.last() != written.last() {
+        if let WatchEvent::Changes { revision, .. } = soon("a change", watch.next()).await.unwrap()
+        {
+            seen.push(revision);
+        }
+    }
+    assert!(seen.ends_with(&written));
+}
+
+#[tokio::test]
+async fn a_copy_with_an_empty_disk_rejoins_as_a_new_member() {
+    let rig = Rig::new(3);
+    let mut nodes = rig.start().await;
+    nodes[0].client().put("k", "kept").await.unwrap();
+    let lost = nodes[2].member_id();
+    nodes.remove(2).shutdown().await;
+    std::fs::remove_dir_all(rig.dir(2)).unwrap();
+    let rejoined = rig.builder(2).start().await.unwrap();
+    assert_ne!(rejoined.member_id(), lost);
+    assert_eq!(rejoined.client().value("k").await.unwrap().unwrap(), "kept");
+}
