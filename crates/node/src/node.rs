@@ -115,7 +115,7 @@ impl Node {
         Self::serve_on(config.into(), listeners).await
     }
 
-    /// Like [`Node::start`], with everything that `quorate serve` knows: security, too.
+    /// Like [`Node::start`], with everything that `quorate serve` knows: security and seeds, too.
     ///
     /// # Errors
     /// [`StartError`].

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     bootstrap::{self, BootstrapError, Entrance, Introduction, Joined},
     clock::{Clock, LeaderClock},
-    config::Config,
+    config::{Config, Member},
     consensus::{
         self, Raft,
         confirmed::Confirmed,
@@ -253,8 +253,8 @@ impl Replica {
     pub async fn join(&self) -> Result<Coordinator, StartError> {
         let transport = &self.environment.transport;
         check_identity(&self.storage)?;
-        let is_new = self.storage.identity().is_none()
-            || (self.seeded.is_some() && !self.storage.has_data());
+        // Never with seeds, on purpose: a founder with an empty log may be an early copy of a disk.
+        let is_new = self.storage.identity().is_none();
         let entrance =
             Entrance::new(self.introduction.clone(), transport, self.config.raft.call_max());
         let joined = self.bootstrap(&entrance).await?;
@@ -293,7 +293,7 @@ impl Replica {
         self.admit(&parts, serving, is_new || joined.initialise).await;
         self.attend(&parts, published.clone(), joined.enter.then_some(entrance));
         if joined.initialise {
-            self.initialise(&raft).await?;
+            Self::initialise(&raft, &self.config.cluster.initial_members).await?;
         }
         tracing::info!(member = %me, %cluster, "consensus started");
         let coordinator = Coordinator::new(parts, started.published);
@@ -321,13 +321,14 @@ impl Replica {
 
     /// Lets this coordinator take part: a new one now, another one when it has asked the others.
     async fn admit(&self, parts: &Parts, serving: Serving, is_new: bool) {
+        let founders = self.seeded.as_ref().and_then(|seeded| seeded.founders.as_ref());
         let readmission = Readmission {
             me: parts.me,
             cluster: parts.cluster,
             raft: parts.raft.clone(),
             transport: parts.transport.clone(),
             confirmed: self.learned.confirmed.clone(),
-            initial: self.config.cluster.initial_members.clone(),
+            initial: founders.unwrap_or(&self.config.cluster.initial_members).clone(),
             patience: self.config.raft.call_max(),
         };
         let admitted = readmission.admit(is_new, self.peer.clone(), serving);
@@ -435,8 +436,8 @@ impl Replica {
         Ok(loading.await.map_err(|error| StartError::Consensus(error.to_string()))??)
     }
 
-    async fn initialise(&self, raft: &Raft) -> Result<(), StartError> {
-        let members = self.config.cluster.initial_members.iter().map(|member| {
+    async fn initialise(raft: &Raft, voters: &[Member]) -> Result<(), StartError> {
+        let members = voters.iter().map(|member| {
             let (peer, client) = (member.peer.clone(), member.client.clone());
             (member.id.get(), MemberAddress { peer, client })
         });

@@ -99,8 +99,7 @@ impl Replica {
         members: &Members,
     ) -> Result<(), StartError> {
         if let Some(founders) = &seeded.founders {
-            let initialized = members.raft.initialize(founders.clone()).await;
-            initialized.map_err(|error| StartError::Consensus(error.to_string()))?;
+            Self::initialise(&members.raft, founders).await?;
             if members.me == MemberId(1) {
                 let campaign = campaign(members.raft.clone(), self.config.raft.election_max());
                 self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(campaign));

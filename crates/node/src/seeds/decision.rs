@@ -139,13 +139,16 @@ impl Round<'_> {
 
     fn join(&self, cluster: ClusterId) -> Step {
         let members = || self.reached().filter(|(_, state)| state.cluster_id == cluster.get());
-        match members().find(|(_, state)| !state.leader_address.is_empty()) {
+        // A leader that has lost its quorum still sends heartbeats, so its own view counts.
+        let leads = |at: &str| self.at(at).is_none_or(|leader| !leader.leader_address.is_empty());
+        let mut leaders = members().map(|(_, state)| &state.leader_address);
+        match leaders.find(|leader| !leader.is_empty() && leads(leader)) {
             Some(_) if self.me.peer_address.is_empty() => Step::Wait(
                 "its own address: it listens on all interfaces and is not among the reachable \
                  seeds. Set the advertised peer address (advertise.peer)"
                     .to_owned(),
             ),
-            Some((_, state)) => Step::Enroll { cluster, leader: state.leader_address.clone() },
+            Some(leader) => Step::Enroll { cluster, leader: leader.clone() },
             None => {
                 let named = members().map(|(at, it)| (it.member_id, at));
                 let named: BTreeMap<_, _> = named.collect();

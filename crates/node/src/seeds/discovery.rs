@@ -150,7 +150,9 @@ impl Discovery {
         let mut responses = self.probe_seeds().await;
         let me = state.get();
         let mut others = BTreeSet::from_iter(state.known_members());
-        others.extend(responses.values().flatten().map(|seed| seed.peer_address.clone()));
+        for seed in responses.values().flatten() {
+            others.extend([seed.peer_address.clone(), seed.leader_address.clone()]);
+        }
         let founders = plan::accepted(&me).into_iter().flat_map(plan::founders);
         others.extend(founders.map(|(_, member)| member.peer_address.clone()));
         others.retain(|address| !address.is_empty() && !seeds.contains(address));

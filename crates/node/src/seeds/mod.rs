@@ -32,13 +32,13 @@ use std::{net::SocketAddr, sync::Arc};
 use quorate_storage::NodeIdentity;
 use tokio::sync::watch;
 
+use self::service::SeedState;
 pub(crate) use self::{
     announcer::announce,
     discovery::{Discovery, FOUNDING_FILE},
 };
-use self::{plan::Voters, service::SeedState};
 use crate::{
-    config::{Advertise, OwnAddress, Seeds},
+    config::{Advertise, Member, OwnAddress, Seeds},
     transport::seed::SeedClient,
 };
 
@@ -46,7 +46,7 @@ use crate::{
 pub(crate) struct SeededMember {
     pub(crate) identity: NodeIdentity,
     /// The first voters, if it is one of them and its log is still empty.
-    pub(crate) founders: Option<Voters>,
+    pub(crate) founders: Option<Vec<Member>>,
     pub(crate) context: Arc<Context>,
 }
 

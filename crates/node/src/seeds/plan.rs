@@ -1,14 +1,10 @@
 //! The founding plan: which data directory becomes which of the first voters.
 
-use std::collections::BTreeMap;
-
 use prost::Message as _;
 use quorate_core::{ClusterId, MemberId};
 use quorate_proto::v1::{self, FoundingPlan, ProbeResponse};
-use quorate_storage::MemberAddress;
 
-/// Voters by id.
-pub(crate) type Voters = BTreeMap<u64, MemberAddress>;
+use crate::{bootstrap::fnv1a, config::Member};
 
 /// The plan for these seeds, whatever their order. Ids follow the order of the peer addresses.
 pub(super) fn of(mut seeds: Vec<&ProbeResponse>) -> FoundingPlan {
@@ -27,7 +23,7 @@ pub(super) fn of(mut seeds: Vec<&ProbeResponse>) -> FoundingPlan {
 
 /// FNV-1a of the plan, cut to the 53 bits that JavaScript can represent. Never 0.
 pub(super) fn cluster_id(plan: &FoundingPlan) -> ClusterId {
-    ClusterId((crate::bootstrap::fnv1a(&plan.encode_to_vec()) >> 11).max(1))
+    ClusterId((fnv1a(&plan.encode_to_vec()) >> 11).max(1))
 }
 
 /// Each founder's token, id and addresses.
@@ -40,10 +36,10 @@ pub(super) fn member_id(plan: &FoundingPlan, token: u64) -> Option<MemberId> {
     founders(plan).find(|(it, _)| *it == token).map(|(_, member)| MemberId(member.id))
 }
 
-pub(super) fn voters(plan: &FoundingPlan) -> Voters {
+pub(super) fn voters(plan: &FoundingPlan) -> Vec<Member> {
     let voter = |(_, member): (u64, &v1::PeerMember)| {
         let (peer, client) = (member.peer_address.clone(), member.client_address.clone());
-        (member.id, MemberAddress { peer, client })
+        Member { id: MemberId(member.id), peer, client }
     };
     founders(plan).map(voter).collect()
 }

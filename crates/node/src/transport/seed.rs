@@ -117,8 +117,8 @@ fn explain(status: Status) -> PeerError {
         Some(cause) if causes().any(<dyn Error>::is::<ConnectError>) => cause.to_string(),
         // A peer address gives no reason when it refuses a certificate or a connection without TLS.
         Some(cause) => format!(
-            "connection lost: {cause}; if it uses TLS, it admits only certificates with a name in \
-             its security.members"
+            "it closed the connection; with TLS it admits only certificates with a name in its \
+             security.members: {cause}"
         ),
     };
     PeerError::new(PeerErrorKind::Unreachable, message)

@@ -172,7 +172,7 @@ fn random_faults_with_a_minority_of_wipes_end_in_one_complete_cluster() {
 
 #[test]
 fn random_faults_with_any_wipes_end_in_one_cluster_or_say_what_to_do() {
-    for seed in 100..140 {
+    for seed in 1000..1040 {
         scenario(seed, 3, async |world| {
             disturb(world, &SEEDS, u64::MAX).await;
             world.pass(10 * SECOND).await;

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use quorate_node::{
-    core::{MemberId, Origin},
-    members::{self, MemberChange},
+    core::{Command, Key, MemberId, Origin},
+    members::{
+        self, MemberChange,
+        Standing::{Joining, Learner, Voter},
+    },
 };
 use tokio::time::Instant;
 
@@ -66,7 +69,7 @@ fn a_rejoin_survives_a_second_fault_at_any_moment() {
             } else {
                 let has_begun = |world: &World| {
                     let view = world.coordinator(1).unwrap().view();
-                    view.state.get(&quorate_node::core::Key::member(MemberId(3))).is_some()
+                    view.state.get(&Key::member(MemberId(3))).is_some()
                 };
                 world.until("the replacement", has_begun).await;
             }
@@ -82,6 +85,24 @@ fn a_rejoin_survives_a_second_fault_at_any_moment() {
             world.settle(&SEEDS, &[]).await;
         });
     }
+}
+
+#[test]
+fn a_founder_that_is_reverted_to_an_early_copy_does_not_vote() {
+    scenario(1, 3, async |world| {
+        start(world, &[]).await;
+        world.pass(SECOND).await;
+        // Only 1 and 3 have this write, so 2 must not win an election.
+        world.isolate(&[2]);
+        while !world.write(1).await {}
+        world.crash(&[1]);
+        world.revert(3);
+        world.network.heal();
+        world.pass(10 * SECOND).await;
+        world.start(&[1]);
+        world.settle(&SEEDS, &[]).await;
+        assert_eq!(world.id(3), 4);
+    });
 }
 
 #[test]
@@ -220,8 +241,9 @@ fn a_cluster_of_one_grows_with_its_list_of_seeds() {
 }
 
 #[test]
-fn an_id_that_an_operator_reserved_is_neither_used_nor_removed() {
+fn members_that_an_operator_added_are_neither_promoted_nor_removed() {
     scenario(1, 3, async |world| {
+        world.replace_voters_after(3_000);
         start(world, &[]).await;
         let add = MemberChange::Add { id: None, peer: address(7), client: "m7:7101".into() };
         let (origin, deadline) = (Origin::new("operator", ""), Instant::now() + 5 * SECOND);
@@ -229,6 +251,18 @@ fn an_id_that_an_operator_reserved_is_neither_used_nor_removed() {
         assert_eq!(added.unwrap().unwrap().id, MemberId(4));
         world.start(&[4]);
         world.pass(10 * SECOND).await;
-        assert_eq!((world.id(4), member_count(world, 1)), (5, 5));
+        assert_eq!(world.id(4), 5, "4 is reserved");
+
+        // The record that `member add` leaves.
+        let (peer, client) = (address(4), "m4:7101".to_owned());
+        let record = Command::AddMember { id: MemberId(5), peer, client };
+        world.coordinator(1).unwrap().propose(record, Instant::now() + SECOND).await.unwrap();
+        world.crash(&[3]);
+        world.pass(20 * SECOND).await;
+        world.crash(&[4]);
+        world.pass(620 * SECOND).await;
+        let members = members::list(&world.coordinator(1).unwrap().view());
+        let standings: Vec<_> = members.iter().map(|member| member.standing).collect();
+        assert_eq!(standings, [Voter, Voter, Voter, Joining, Learner]);
     });
 }

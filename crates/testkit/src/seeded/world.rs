@@ -22,7 +22,7 @@ use quorate_node::{
     members::{self, Standing},
     plan::Strategies,
     proto::v1,
-    storage::{Executor, MemoryDisk, SimulatedBarrier},
+    storage::{Disk as _, Executor, MemoryDisk, SimulatedBarrier},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
@@ -146,6 +146,16 @@ impl World {
             self.machines.get_mut(number).unwrap().disk = (draw(), MemoryDisk::new());
         }
         self.start(machines);
+    }
+
+    /// Restarts a founder from a copy of its disk that was taken before it started consensus.
+    pub(super) fn revert(&mut self, machine: u64) {
+        self.crash(&[machine]);
+        let disk = &mut self.machines.get_mut(&machine).unwrap().disk.1;
+        let record = disk.read_file("founding").unwrap().unwrap();
+        *disk = MemoryDisk::new();
+        disk.write_file("founding", &record).unwrap();
+        self.start(&[machine]);
     }
 
     /// Crashes a machine and moves its disk to another.
@@ -333,7 +343,7 @@ impl Machine {
             };
             if let Some(Err(error)) = stopped.run_until_cancelled(running).await {
                 assert!(
-                    stopped.is_cancelled() || error.contains("was removed"),
+                    stopped.is_cancelled() || error.contains("Restart it"),
                     "m{number}: {error}"
                 );
             }
