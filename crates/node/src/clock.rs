@@ -9,7 +9,6 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use rustix::time::{ClockId, clock_gettime};
 use tokio::{sync::watch, time::Instant};
 
 /// Tells the time of day.
@@ -35,7 +34,7 @@ impl Clock for SystemClock {
     }
 
     fn uptime(&self) -> Option<Duration> {
-        Duration::try_from(clock_gettime(ClockId::Boottime)).ok()
+        quorate_platform::boot_time()
     }
 }
 

@@ -63,9 +63,9 @@ impl Introspection for Vitals {
         let (status, view) = (coordinator.status(), coordinator.view());
         let data_dir = self.data_dir.clone();
         // A disk that hangs holds up a thread for blocking work, and not this one.
-        let space = tokio::task::spawn_blocking(move || rustix::fs::statvfs(&data_dir)).await;
-        let space = space.ok().and_then(Result::ok);
-        let bytes = |blocks: u64| blocks.saturating_mul(space.as_ref().map_or(0, |it| it.f_frsize));
+        let space =
+            tokio::task::spawn_blocking(move || quorate_platform::disk_space(&data_dir)).await;
+        let space = space.ok().and_then(Result::ok).unwrap_or_default();
         v1::MemberVitals {
             member_id: coordinator.member_id().get(),
             client_address: String::new(),
@@ -74,8 +74,8 @@ impl Introspection for Vitals {
             revision: view.state.revision().get(),
             applied_index: view.index.get(),
             reads: coordinator.reads_asked(),
-            disk_free_bytes: bytes(space.as_ref().map_or(0, |it| it.f_bavail)),
-            disk_bytes: bytes(space.as_ref().map_or(0, |it| it.f_blocks)),
+            disk_free_bytes: space.free_bytes,
+            disk_bytes: space.total_bytes,
             page: self.page.clone(),
         }
     }

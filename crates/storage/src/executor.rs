@@ -2,7 +2,7 @@
 
 use std::{io, sync::atomic::Ordering, thread, time::Duration};
 
-use rustix::time::{ClockId, clock_gettime};
+use quorate_platform::{set_thread_niceness, thread_time};
 use tokio::sync::oneshot;
 
 use crate::metrics::Metrics;
@@ -58,8 +58,7 @@ pub(crate) async fn run_aside<T: Send + 'static>(
     let (done, result) = oneshot::channel();
     // A thread of its own: only root may take a niceness back.
     thread::Builder::new().name("quorate-state".into()).spawn(move || {
-        let thread = rustix::thread::gettid();
-        if let Err(error) = rustix::process::setpriority_process(Some(thread), NICENESS) {
+        if let Err(error) = set_thread_niceness(NICENESS) {
             tracing::debug!(%error, "long work does not give way");
         }
         // Nobody waits any more when the receiver is gone.
@@ -92,13 +91,10 @@ impl<'a> Throttle<'a> {
         let last = std::mem::replace(self, Self::new(self.executor, self.metrics));
         if self.executor == Executor::Threads && self.entries != last.entries {
             thread::sleep(self.computed.saturating_sub(last.computed) * PAUSE_FACTOR);
+            // The portable clock also runs during the pause, which must not lengthen the next one.
+            self.computed = thread_time();
         }
     }
-}
-
-/// The processor time of this thread so far.
-pub(crate) fn thread_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 #[cfg(test)]

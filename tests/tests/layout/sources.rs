@@ -18,6 +18,12 @@ const FILE_LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
 const FOLDERS: &[&str] = &["crates", "tests", "jepsen"];
 const FORBIDDEN_MACROS: &[&str] = &["todo", "unimplemented", "dbg"];
+/// Crates that leave system calls to `platform`.
+const PORTABLE: &[&str] =
+    &["client", "core", "http", "json", "node", "plan", "proto", "storage", "tls"];
+/// Crates and modules that lead to Linux-only calls.
+const SYSTEM_MODULES: &[&str] = &["libc", "linux", "nix", "rustix"];
+const SYSTEM_PATHS: &[&str] = &["/proc/", "/sys/"];
 
 /// One parsed source file.
 pub(crate) struct Source {
@@ -32,7 +38,7 @@ pub(crate) struct Source {
 type Rule = fn(&Source) -> Vec<String>;
 
 const RULES: &[Rule] =
-    &[module_docs, forbidden_macros, allow_attributes, file_length, function_length];
+    &[module_docs, forbidden_macros, allow_attributes, system_calls, file_length, function_length];
 
 /// What breaks a rule in any source file. All rules at once: parsing takes longer than they do.
 pub(crate) fn violations(root: &Path) -> Vec<String> {
@@ -78,6 +84,25 @@ fn allow_attributes(source: &Source) -> Vec<String> {
             found.push(format!(":{line}: use `#[expect(..., reason = \"...\")]` instead of allow"));
         }
     });
+    found
+}
+
+fn system_calls(source: &Source) -> Vec<String> {
+    let is_in = |name: &&str| source.path.starts_with(format!("crates/{name}/src"));
+    let mut found = Vec::new();
+    if source.test_only || !PORTABLE.iter().any(is_in) {
+        return found;
+    }
+    each_tokens(&source.text, &mut |window| {
+        if let [TokenTree::Ident(name), TokenTree::Punct(mark)] = window
+            && mark.as_char() == ':'
+            && SYSTEM_MODULES.iter().any(|module| name == module)
+        {
+            found.push(format!(":{}: `{name}` belongs in `platform`", name.span().start().line));
+        }
+    });
+    let paths = SYSTEM_PATHS.iter().filter(|path| source.text.contains(&format!("\"{path}")));
+    found.extend(paths.map(|path| format!(": {path} belongs in `platform`")));
     found
 }
 
@@ -235,6 +260,13 @@ mod tests {
     fn source(text: &str) -> Source {
         let file = syn::parse_file(text).unwrap();
         Source { path: PathBuf::from("a.rs"), text: text.to_owned(), file, test_only: false }
+    }
+
+    #[test]
+    fn system_calls_are_found_in_portable_crates_only() {
+        let text = "use std::os::linux::fs; fn f() { rustix::g(); read(\"/proc/self/stat\"); }";
+        let found = |path: &str| system_calls(&Source { path: path.into(), ..source(text) }).len();
+        assert_eq!((found("crates/node/src/a.rs"), found("crates/platform/src/a.rs")), (3, 0));
     }
 
     #[test]

@@ -203,8 +203,11 @@ impl Cluster {
     }
 
     pub(crate) fn start_with(args: &[&str]) -> Self {
+        Self::start_from(command(), args)
+    }
+
+    pub(crate) fn start_from(mut command: Command, args: &[&str]) -> Self {
         let temporary = tempfile::tempdir().expect("a directory");
-        let mut command = command();
         command.env("TMPDIR", temporary.path()).args(["--output", "json", "dev"]).args(args);
         let running = Running::start(&mut command);
         let ready = running.json_where(|line| line["event"] == "ready");

@@ -20,6 +20,7 @@ mod network;
 mod offline;
 mod plan;
 mod pool;
+mod portable;
 mod programs;
 mod secured;
 mod seeds;

@@ -9,10 +9,7 @@ use std::{
     time::Duration,
 };
 
-use rustix::{
-    fs::{FlockOperation, flock},
-    io::Errno,
-};
+use quorate_platform::try_lock;
 
 use super::sled::{sync_dir, sync_with_parent};
 use crate::error::OpenError;
@@ -116,13 +113,10 @@ fn lock(dir: &Path) -> Result<Option<Vec<File>>, OpenError> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(error.into()),
         };
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => locks.push(file),
-            Err(Errno::WOULDBLOCK) => {
-                return Err(OpenError::Locked { path, waited: Duration::ZERO });
-            }
-            Err(error) => return Err(io::Error::from(error).into()),
+        if !try_lock(&file)? {
+            return Err(OpenError::Locked { path, waited: Duration::ZERO });
         }
+        locks.push(file);
     }
     Ok(Some(locks))
 }

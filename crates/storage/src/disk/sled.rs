@@ -24,10 +24,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use rustix::{
-    fs::{Advice, FlockOperation, fadvise, flock},
-    io::Errno,
-};
+use quorate_platform::{drop_cached_pages, thread_time, try_lock};
 
 use super::{
     Batch, Database, Disk, KeyValue, SLOT_BYTES, Slot, VALUE_BYTES_MAX,
@@ -36,7 +33,7 @@ use super::{
 };
 use crate::{
     error::OpenError,
-    executor::{Executor, both, thread_time},
+    executor::{Executor, both},
 };
 
 /// Bytes of a segment of sled's file.
@@ -146,10 +143,10 @@ impl SledDisk {
     fn turn_to_open(&self) -> Result<Option<File>, OpenError> {
         let (dir, began, waited) = (File::open(&self.dir)?, Instant::now(), self.options.lock_wait);
         loop {
-            match flock(&dir, FlockOperation::NonBlockingLockExclusive) {
-                Ok(()) => return Ok(Some(dir)),
-                Err(Errno::WOULDBLOCK) if began.elapsed() < waited => thread::sleep(LOCK_RETRY),
-                Err(Errno::WOULDBLOCK) => {
+            match try_lock(&dir) {
+                Ok(true) => return Ok(Some(dir)),
+                Ok(false) if began.elapsed() < waited => thread::sleep(LOCK_RETRY),
+                Ok(false) => {
                     return Err(OpenError::Locked { path: self.dir.clone(), waited });
                 }
                 Err(_) => return Ok(None),
@@ -183,8 +180,8 @@ impl SledDisk {
         }
         let file = OpenOptions::new().write(true).open(self.dir.join(JOURNAL))?;
         // Read or written whole, it may be cached as one large page, all of which each barrier would
-        // look through. Only advice: a refusal costs time and nothing else.
-        let _ = fadvise(&file, 0, None, Advice::DontNeed);
+        // look through.
+        drop_cached_pages(&file);
         Ok(journal.insert(Arc::new(file)).clone())
     }
 }
@@ -242,7 +239,7 @@ impl Disk for SledDisk {
     fn write_slot(&self, slot: Slot, bytes: &[u8]) -> io::Result<()> {
         let file = self.slots()?;
         file.write_all_at(bytes, offset(slot))?;
-        Ok(rustix::fs::fdatasync(&file)?)
+        file.sync_data()
     }
 
     /// Synced first: what a killed process wrote and did not sync must not count and then be lost.
@@ -266,7 +263,7 @@ impl Disk for SledDisk {
     fn write_journal(&self, offset: usize, bytes: &[u8]) -> io::Result<()> {
         let file = self.journal()?;
         file.write_all_at(bytes, offset as u64)?;
-        Ok(rustix::fs::fdatasync(&file)?)
+        file.sync_data()
     }
 
     fn read_file(&self, name: &str) -> io::Result<Option<Bytes>> {
@@ -405,7 +402,7 @@ impl Database for SledDatabase {
         let mut unsynced = self.unsynced.lock();
         (unsynced.bytes, unsynced.time) = (0, Duration::ZERO);
         drop(unsynced);
-        rustix::fs::fdatasync(&self.file)?;
+        self.file.sync_data()?;
         self.sync_blobs()
     }
 

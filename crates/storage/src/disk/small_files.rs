@@ -13,10 +13,7 @@ use std::{
     path::Path,
 };
 
-use rustix::{
-    fs::{FlockOperation, flock},
-    io::Errno,
-};
+use quorate_platform::try_lock;
 
 use super::sled::sync_dir;
 
@@ -40,10 +37,8 @@ pub(super) fn tidy(path: &Path) -> io::Result<()> {
         Err(error) => return Err(error),
     };
     // Whoever has the database open may be writing one just now.
-    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => {}
-        Err(Errno::WOULDBLOCK) => return Ok(()),
-        Err(error) => return Err(error.into()),
+    if !try_lock(&file)? {
+        return Ok(());
     }
     let mut snapshots = Vec::new();
     for entry in fs::read_dir(path)? {

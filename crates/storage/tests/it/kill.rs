@@ -18,6 +18,7 @@ use crate::{
 const DIR: &str = "QUORATE_CHILD_DIR";
 const SEED: &str = "QUORATE_CHILD_SEED";
 const JOURNAL: &str = "QUORATE_CHILD_JOURNAL";
+const PLATFORM: &str = "QUORATE_PLATFORM";
 
 /// Bytes of a journal that is full soon.
 pub(crate) const SMALL_JOURNAL: usize = 64 << 10;
@@ -31,6 +32,8 @@ pub(crate) fn whole_journal() -> usize {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "run by other tests in a process of its own"]
 async fn child() {
+    let is_portable = std::env::var(PLATFORM).is_ok_and(|it| it == "portable");
+    assert_eq!(quorate_platform::boot_time().is_none(), is_portable);
     let dir = std::env::var(DIR).unwrap();
     let mut draw = Draw(std::env::var(SEED).unwrap().parse().unwrap());
     let journal_bytes = std::env::var(JOURNAL).unwrap().parse().unwrap();
@@ -172,6 +175,21 @@ async fn acknowledged_entries_survive_kill_9() {
     assert!(entries > 2000, "{entries} entries are too few");
     let kinds = [ends.after_full, ends.after_checkpoint, ends.after_purge];
     assert!(kinds.iter().all(|&count| count > 2), "too few of one kind");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn acknowledged_entries_survive_kill_9_on_the_portable_fallback() {
+    let (dir, mut draw, mut model) = (tempfile::tempdir().unwrap(), Draw(2), Model::default());
+    for round in 0..6 {
+        let mut own = Command::new(std::env::current_exe().unwrap());
+        own.env(PLATFORM, "portable");
+        let mut worker = Worker::spawn(own, dir.path(), round, SMALL_JOURNAL, Stdio::null());
+        worker.follow_to_moment(&mut draw, &mut model);
+        worker.kill(&mut model);
+        let mut store = Store::open(sled_disk(dir.path())).unwrap();
+        model.check(&mut store).await;
+        store.storage.close().await;
+    }
 }
 
 /// A call of the operating system fails from some time on (a disk that breaks, a disk that is

@@ -82,10 +82,9 @@ impl HealthCheck for DiskSpace {
     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
         let data_dir = self.data_dir.clone();
         // A disk that hangs holds up a thread for blocking work, and this check.
-        let asked = tokio::task::spawn_blocking(move || rustix::fs::statvfs(&data_dir));
+        let asked = tokio::task::spawn_blocking(move || quorate_platform::disk_space(&data_dir));
         let space = asked.await.map_err(|error| error.to_string())?;
-        let space = space.map_err(|error| error.to_string())?;
-        let free = space.f_bavail.saturating_mul(space.f_frsize);
+        let free = space.map_err(|error| error.to_string())?.free_bytes;
         let found = low(free, context.state().settings().health_disk_free_bytes_min);
         Ok(found.map(|found| (context.member().to_string(), found)).into_iter().collect())
     }

@@ -1,0 +1,39 @@
+//! Coordinators and a client on the portable fallback of `quorate-platform`.
+
+use std::process::Command;
+
+use rustix::process::Signal;
+
+use crate::harness::{Cluster, Running, command, eventually, signal};
+
+fn portable() -> Command {
+    let mut command = command();
+    command.env("QUORATE_PLATFORM", "portable");
+    command
+}
+
+#[test]
+fn a_cluster_stores_data_and_keeps_a_session_until_its_holder_pauses() {
+    let cluster = Cluster::start_from(portable(), &["--base-port", "0"]);
+    cluster.run(&["kv", "put", "key", "value"]).text(0);
+    assert_eq!(cluster.run(&["kv", "get", "key"]).text(0), "value\n");
+
+    let mut holder = portable();
+    holder.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
+    let mut holder =
+        Running::start(holder.args(["worker", "register", "--name", "w", "--ttl", "4s"]));
+    let first = holder.json_where(|line| line["type"] == "valid");
+    assert!(
+        first["boot_ms"].as_u64().unwrap() > 1_700_000_000_000,
+        "the fallback counts from 1970"
+    );
+    let until_ms = first["until_boot_ms"].as_u64();
+    holder.json_where(|line| line["type"] == "valid" && line["boot_ms"].as_u64() > until_ms);
+
+    signal(holder.child.id(), Signal::STOP);
+    eventually("the session to expire", || {
+        cluster.json(&["session", "list"]).is_empty().then_some(())
+    });
+    signal(holder.child.id(), Signal::CONT);
+    assert_eq!(holder.ended().code(), Some(4));
+}

@@ -1,0 +1,93 @@
+//! The system calls of client and coordinator that the standard library lacks. Not a public API.
+//!
+//! Each Linux-only call has a fallback that needs only the standard library. Other systems use the fallback, and
+//! so does a process on Linux with `QUORATE_PLATFORM=portable`, which is how it is tested. File locks and disk
+//! space use calls that Unix systems share.
+//!
+//! Durability needs nothing here: `File::sync_data` is `fdatasync` on Linux, and `F_FULLFSYNC` on macOS.
+
+#[cfg(target_os = "linux")]
+mod linux;
+mod portable;
+
+use std::{fs::File, io, path::Path, time::Duration};
+
+use rustix::fs::{FlockOperation, flock, statvfs};
+
+/// Returns from the enclosing function with the result of the Linux implementation, if that is in use.
+macro_rules! on_linux {
+    ($call:expr) => {
+        #[cfg(target_os = "linux")]
+        if linux::is_selected() {
+            return $call;
+        }
+    };
+}
+
+/// The space of a file system.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DiskSpace {
+    /// Bytes that an unprivileged process can still write.
+    pub free_bytes: u64,
+    /// Its size in bytes.
+    pub total_bytes: u64,
+}
+
+/// The time since boot, including suspend and independent of the wall clock. None: the fallback has no such clock.
+#[must_use]
+pub fn boot_time() -> Option<Duration> {
+    on_linux!(Some(linux::boot_time()));
+    None
+}
+
+/// A time for leases: it never goes back and includes suspend. The fallback detects a suspend by the wall clock,
+/// so setting that clock forward ends leases early.
+#[must_use]
+pub fn lease_time() -> Duration {
+    boot_time().unwrap_or_else(portable::lease_time)
+}
+
+/// The processor time of this thread. The fallback gives elapsed time, whose differences are an upper bound.
+#[must_use]
+pub fn thread_time() -> Duration {
+    on_linux!(linux::thread_time());
+    portable::elapsed()
+}
+
+/// Sets the niceness of this thread alone. The fallback does nothing.
+///
+/// # Errors
+/// When the system refuses it.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
+pub fn set_thread_niceness(niceness: i32) -> io::Result<()> {
+    on_linux!(linux::set_thread_niceness(niceness));
+    Ok(())
+}
+
+/// Advises the system to drop a file's cached pages. The fallback does nothing.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
+pub fn drop_cached_pages(file: &File) {
+    on_linux!(linux::drop_cached_pages(file));
+}
+
+/// Takes an exclusive advisory lock, which lasts until the file is closed. False: somebody else holds it.
+///
+/// # Errors
+/// When the file system cannot lock the file.
+pub fn try_lock(file: &File) -> io::Result<bool> {
+    match flock(file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(true),
+        Err(rustix::io::Errno::WOULDBLOCK) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The space of the file system that holds `path`. Blocks while the disk hangs.
+///
+/// # Errors
+/// When `path` cannot be reached.
+pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
+    let space = statvfs(path)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
+    Ok(DiskSpace { free_bytes: bytes(space.f_bavail), total_bytes: bytes(space.f_blocks) })
+}

@@ -1,0 +1,37 @@
+//! The calls that only Linux has.
+
+use std::{fs::File, io, sync::LazyLock, time::Duration};
+
+use rustix::{
+    fs::{Advice, fadvise},
+    time::{ClockId, clock_gettime},
+};
+
+/// False when the fallback was selected. Read once, so that a process never mixes two clocks.
+pub(crate) fn is_selected() -> bool {
+    static IS_SELECTED: LazyLock<bool> =
+        LazyLock::new(|| std::env::var_os("QUORATE_PLATFORM").is_none_or(|it| it != "portable"));
+    *IS_SELECTED
+}
+
+pub(crate) fn boot_time() -> Duration {
+    read(ClockId::Boottime)
+}
+
+pub(crate) fn thread_time() -> Duration {
+    read(ClockId::ThreadCPUTime)
+}
+
+pub(crate) fn set_thread_niceness(niceness: i32) -> io::Result<()> {
+    Ok(rustix::process::setpriority_process(Some(rustix::thread::gettid()), niceness)?)
+}
+
+pub(crate) fn drop_cached_pages(file: &File) {
+    // Only advice: a refusal costs time and nothing else.
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
+}
+
+fn read(clock: ClockId) -> Duration {
+    // Neither clock is ever negative.
+    clock_gettime(clock).try_into().unwrap_or_default()
+}

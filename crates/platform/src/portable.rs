@@ -1,0 +1,75 @@
+//! Clocks built from the standard library alone.
+//!
+//! The monotonic clock may stop during suspend, and a holder would then trust a lease that has expired. The wall
+//! clock keeps running, so whatever it gains on the monotonic clock counts as elapsed too.
+
+use std::{
+    sync::{LazyLock, Mutex, PoisonError},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+/// The wall clock was set back when it loses more than this. Less may be a delay between two readings.
+const JITTER: Duration = Duration::from_millis(10);
+
+/// Monotonic time since the first call.
+pub(crate) fn elapsed() -> Duration {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed()
+}
+
+/// Starts at the wall clock, so that processes of one machine agree unless that clock is set back.
+pub(crate) fn lease_time() -> Duration {
+    static CLOCK: Mutex<LeaseClock> = Mutex::new(LeaseClock::NEW);
+    let mut clock = CLOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    // In this order, a delay between the readings never looks like a suspend.
+    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    clock.read(wall, elapsed())
+}
+
+struct LeaseClock {
+    /// The reading against which the wall clock's gain is measured: wall and monotonic time.
+    anchor: (Duration, Duration),
+    /// The sum of all gains.
+    gained: Duration,
+}
+
+impl LeaseClock {
+    const NEW: Self = Self { anchor: (Duration::ZERO, Duration::ZERO), gained: Duration::ZERO };
+
+    fn read(&mut self, wall: Duration, monotonic: Duration) -> Duration {
+        let expected = self.anchor.0 + monotonic.saturating_sub(self.anchor.1);
+        if wall > expected || wall + JITTER < expected {
+            self.gained += wall.saturating_sub(expected);
+            self.anchor = (wall, monotonic);
+        }
+        monotonic + self.gained
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The milliseconds that pass between readings of the wall clock and the monotonic clock.
+    fn steps(readings: &[(u64, u64)]) -> Vec<u128> {
+        let (mut clock, ms) = (LeaseClock::NEW, Duration::from_millis);
+        let read = |(wall, monotonic): &(u64, u64)| clock.read(ms(*wall), ms(*monotonic));
+        let times: Vec<_> = readings.iter().map(read).collect();
+        times.windows(2).map(|two| (two[1] - two[0]).as_millis()).collect()
+    }
+
+    #[test]
+    fn a_suspend_counts() {
+        assert_eq!(steps(&[(9_000, 0), (69_100, 100), (69_200, 200)]), [60_100, 100]);
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_neither_stops_it_nor_hides_a_later_suspend() {
+        assert_eq!(steps(&[(90_000, 0), (0, 100), (100, 200), (5_100, 200)]), [100, 100, 5_000]);
+    }
+
+    #[test]
+    fn delays_between_the_readings_do_not_add_up() {
+        assert_eq!(steps(&[(9_000, 0), (9_095, 100), (9_200, 200), (9_295, 300)]), [100; 3]);
+    }
+}
