@@ -26,6 +26,8 @@ use crate::{
 
 /// Maximum number of moves in one command.
 const MOVES_MAX: usize = 10_000;
+/// Maximum number of commands in one pass. It bounds the retries while a limit refuses them.
+const COMMANDS_MAX: usize = 8;
 /// The pause between two passes, in milliseconds.
 const REST_MS: u64 = 50;
 /// Maximum number of moves that the reason of a command describes.
@@ -59,13 +61,13 @@ impl Controller for JoinBalancer {
     }
 
     fn plan(&mut self, state: &State, _: &Strategies, _: Now) -> Plan {
-        let mut moves = share_with(state, &self.joiners).unwrap_or_else(|error| {
+        let moves = share_with(state, &self.joiners).unwrap_or_else(|error| {
             tracing::error!(%error, "the state contradicts itself");
             Vec::new()
         });
         self.is_settled = moves.is_empty();
-        moves.truncate(self.batch.size(state.settings(), 1));
-        Ok((!moves.is_empty()).then(|| command(state, moves)).into_iter().collect())
+        let batches = moves.chunks(self.batch.size(state.settings(), 1)).take(COMMANDS_MAX);
+        Ok(batches.map(|moves| command(state, moves)).collect())
     }
 
     fn learn(&mut self, _: &State, command: &Command, outcome: &Outcome) -> Vec<Act> {
@@ -80,7 +82,7 @@ impl Controller for JoinBalancer {
     }
 }
 
-fn command(state: &State, moves: Vec<Move>) -> Act {
+fn command(state: &State, moves: &[Move]) -> Act {
     let described = moves
         .iter()
         .take(DESCRIBED_MAX)
@@ -89,7 +91,7 @@ fn command(state: &State, moves: Vec<Move>) -> Act {
     let workers = moves.iter().flat_map(|it| it.from.iter().chain([&it.to])).map(Key::worker);
     let basis =
         Basis::of(state, workers.chain(moves.iter().map(|it| Key::partition(&it.partition))));
-    let moves = moves.into_iter().map(|it| (it.partition, it.to, MoveCause::Balance));
+    let moves = moves.iter().map(|it| (it.partition.clone(), it.to.clone(), MoveCause::Balance));
     let act = act(&moves.collect::<Vec<_>>(), basis);
     Act { reason: format!("{}; after a join: {described}", act.reason), ..act }
 }
