@@ -54,7 +54,8 @@ pub(super) fn drain(
             processes.push(Draining::new(running));
         }
     }
-    async move {
+    let partitions: Vec<_> = running.iter().map(|it| it.follow_partition()).collect();
+    let drained = async move {
         let deadline = Instant::now() + max;
         let (mut finished, mut time) = (pin!(finish(&flow, &ids, sources, max)), max);
         while timeout(time, &mut finished).await.is_err() {
@@ -74,6 +75,18 @@ pub(super) fn drain(
         }
         // A sender that does not confirm redelivers what it has not heard of.
         let _ = timeout_at(deadline.max(Instant::now() + REPORT_MAX), confirm(&flow, &ids)).await;
+    };
+    // A worker that is stopping reads no ownership events, and its calls must not outlive its lease.
+    let lost = async move {
+        while partitions.is_empty() || partitions.iter().any(|it| it.borrow().may_act()) {
+            sleep(POLL).await;
+        }
+    };
+    async {
+        tokio::select! {
+            () = drained => {}
+            () = lost => {}
+        }
     }
 }
 
@@ -121,7 +134,7 @@ async fn confirm(flow: &SharedFlow, ids: &[ProcessId]) {
 }
 
 /// Pauses processes and waits until they have reported their results. Returns the longest overrun of a call, or zero if the
-/// worker has lost the partition.
+/// worker has lost a partition.
 async fn pause(processes: &mut [Draining]) -> Duration {
     for process in &mut *processes {
         process.pause.set(true);

@@ -10,7 +10,7 @@ use std::{
 
 use futures::future::join_all;
 use quorate_client::{Client, Error, OwnedPartition, Ownership, OwnershipEvent, WatchEvent};
-use quorate_core::{Epoch, Name, PartitionId, SessionId};
+use quorate_core::{ClusterId, Epoch, Name, PartitionId, SessionId};
 use quorate_tls::Acceptor;
 use tokio::{
     net::TcpListener,
@@ -100,7 +100,7 @@ impl Incarnation {
         incoming: (TcpListener, Acceptor),
         (metrics, watchdog, groups): (WorkerMetrics, Watchdog, Option<Arc<ControlGroups>>),
     ) -> Result<Self, Error> {
-        let cluster_id = client.list_workers().await?.header.cluster_id.get();
+        let cluster_id = cluster_id(&client).await?.get();
         let own = PeerId { worker: name, session };
         let limits = options.limits;
         let flow = SharedFlow::new(limits.flow());
@@ -480,5 +480,16 @@ impl Incarnation {
         self.owned.clear();
         let all: Vec<ProcessName> = self.running.keys().cloned().collect();
         self.stop(all, tell).await;
+    }
+}
+
+/// Retries: an outage or a pause right after registering must not end the worker.
+async fn cluster_id(client: &Client) -> Result<ClusterId, Error> {
+    loop {
+        match client.list_workers().await {
+            Err(error) if error.is_retryable() => tracing::warn!(%error, "cannot start yet"),
+            listed => return Ok(listed?.header.cluster_id),
+        }
+        sleep(RETRY_AFTER).await;
     }
 }

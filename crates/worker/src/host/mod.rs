@@ -205,10 +205,9 @@ impl Worker {
         let groups = control_groups(&options, &name)?;
         let metrics = WorkerMetrics::default();
         let _server = show(&metrics, options.metrics, &mut tell).await?;
-        let address = options.listen;
-        let listen = |source| WorkerError::Listen { address, source };
+        let listen = |source| WorkerError::Listen { address: options.listen, source };
         let listener =
-            TcpListener::bind(address).await.map_err(listen)?.into_std().map_err(listen)?;
+            TcpListener::bind(options.listen).await.map_err(listen)?.into_std().map_err(listen)?;
         let bound = listener.local_addr().map_err(listen)?;
         let acceptor = acceptor(client.security(), options.secures_links)?;
         let address = options.address.clone().unwrap_or_else(|| bound.to_string());
@@ -244,17 +243,19 @@ impl Worker {
             };
             tell(WorkerEvent::Registered { address: address.clone() });
             let listener = listener.try_clone().and_then(TcpListener::from_std).map_err(listen)?;
-            let (client, name) = (client.clone(), name.clone());
             let start = Incarnation::start(
-                client,
-                name,
+                client.clone(),
+                name.clone(),
                 session,
                 &options,
                 &components,
                 (listener, acceptor.clone()),
                 (metrics.clone(), watchdog.clone(), groups.clone()),
             );
-            let mut incarnation = start.await?;
+            let mut incarnation = tokio::select! {
+                started = start => started?,
+                () = &mut end => break,
+            };
             if incarnation.run(&mut ownership, end.as_mut(), &mut tell).await {
                 break;
             }
