@@ -14,9 +14,12 @@ use std::{
     sync::Arc,
 };
 
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pyo3::{IntoPyObjectExt as _, intern, prelude::*, sync::PyOnceLock, types::PyWeakrefReference};
+use quorate::internal::Probe;
 use rustix::event::{EventfdFlags, eventfd};
+use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
@@ -30,6 +33,8 @@ type Making = Box<dyn for<'py> FnOnce(Python<'py>) -> PyResult<Py<PyAny>> + Send
 /// What was answered and is not known in Python yet.
 struct Mailbox {
     wakes: OwnedFd,
+    /// Notified whenever the loop has woken up.
+    has_run: Arc<Notify>,
     /// The loop's futures: nobody else keeps those for which nobody waits.
     answered: Mutex<Vec<(Py<PyWeakrefReference>, Making)>>,
 }
@@ -46,7 +51,7 @@ impl Mailbox {
         }
         let wakes =
             eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(io::Error::from)?;
-        let mailbox = Arc::new(Self { wakes, answered: Mutex::default() });
+        let mailbox = Arc::new(Self { wakes, has_run: Arc::default(), answered: Mutex::default() });
         let drain = Drain(mailbox.clone());
         event_loop.call_method1(intern!(py, "add_reader"), (mailbox.wakes.as_raw_fd(), drain))?;
         let of = PyWeakrefReference::new(event_loop)?.unbind();
@@ -71,9 +76,13 @@ impl Mailbox {
         answered.push((future, making));
         drop(answered);
         if is_first {
-            // It fails only when so many wake-ups wait that the loop wakes in any case.
-            let _ = rustix::io::write(&self.wakes, &1_u64.to_ne_bytes());
+            self.wake();
         }
+    }
+
+    fn wake(&self) {
+        // It fails only when so many wake-ups wait that the loop wakes in any case.
+        let _ = rustix::io::write(&self.wakes, &1_u64.to_ne_bytes());
     }
 }
 
@@ -86,6 +95,7 @@ impl Drain {
     fn __call__(&self, py: Python<'_>) -> PyResult<()> {
         // First: what is put in from now on wakes it again.
         let _ = rustix::io::read(&self.0.wakes, &mut [0; 8]);
+        self.0.has_run.notify_waiters();
         let answered = std::mem::take(&mut *self.0.answered.lock());
         // For what is dropped because nobody waits for it.
         let _context = runtime()?.enter();
@@ -131,8 +141,7 @@ pub(crate) fn awaitable<T>(
 where
     T: for<'py> IntoPyObject<'py> + Send + 'static,
 {
-    static RUNNING_LOOP: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let event_loop = RUNNING_LOOP.import(py, "asyncio", "get_running_loop")?.call0()?;
+    let event_loop = running_loop(py)?;
     let mailbox = Mailbox::of(&event_loop)?;
     let future = event_loop.call_method0(intern!(py, "create_future"))?;
     let steps = future.call_method0(intern!(py, "__await__"))?.unbind();
@@ -143,6 +152,21 @@ where
     });
     let answer = Answer { steps, _task: InRuntime::new(AbortOnDropHandle::new(task)) };
     Ok(answer.into_pyobject(py)?.into_any().unbind())
+}
+
+/// Checks that the running loop responds. It needs no GIL, which a blocked loop may hold.
+pub(crate) fn probe(py: Python<'_>) -> PyResult<Probe> {
+    let mailbox = Mailbox::of(&running_loop(py)?)?;
+    Ok(Arc::new(move || {
+        let has_run = mailbox.has_run.clone().notified_owned();
+        mailbox.wake();
+        has_run.boxed()
+    }))
+}
+
+fn running_loop(py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+    static RUNNING_LOOP: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+    RUNNING_LOOP.import(py, "asyncio", "get_running_loop")?.call0()
 }
 
 /// The result of a future as Python sees it.

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use pyo3::{exceptions::PyValueError, prelude::*};
+use quorate::internal::{from_raw, with_probe};
 use quorate_client::{
     ClientConfig, SessionOptions, Start, entries,
     security::{Files, Security},
@@ -17,8 +18,10 @@ use crate::{
     record::{Record, Scan},
     runtime::{InRuntime, runtime},
     session::Session,
+    shards::{Router, Shards},
+    singleton::Singleton,
     text::{Text, name},
-    transaction::{Condition, Step, TransactionResult},
+    transaction::Transaction,
     watch::{self, Watch},
 };
 
@@ -26,7 +29,7 @@ use crate::{
 #[pyclass(frozen, subclass, module = "quorate")]
 pub(crate) struct Client {
     pub(crate) client: InRuntime<quorate_client::Client>,
-    pub(crate) face: Face,
+    face: Face,
 }
 
 #[pymethods]
@@ -133,26 +136,8 @@ impl Client {
         Ok(Scan::new(self.face, call.limit(page).without_count()))
     }
 
-    fn transaction(
-        &self,
-        py: Python<'_>,
-        when: Vec<PyRef<'_, Condition>>,
-        then: Vec<PyRef<'_, Step>>,
-        otherwise: Vec<PyRef<'_, Step>>,
-    ) -> PyResult<Py<PyAny>> {
-        let mut builder = self.client.checked()?.transaction();
-        for test in when {
-            builder = test.add_to(builder);
-        }
-        for step in then {
-            builder = step.add_to(builder)?;
-        }
-        builder = builder.or_else();
-        for step in otherwise {
-            builder = step.add_to(builder)?;
-        }
-        let call = builder.commit();
-        self.face.run(py, async move { Ok(TransactionResult::new(&call.await?)) })
+    fn transaction(&self, py: Python<'_>, transaction: Transaction<'_>) -> PyResult<Py<PyAny>> {
+        transaction.commit(py, self.client.checked()?.transaction(), self.face)
     }
 
     /// Follows entries: their changes, or with a snapshot what there is first.
@@ -201,6 +186,31 @@ impl Client {
         self.face.run(py, async move { Ok(client.leader(&election).await?.map(Leader::new)) })
     }
 
+    fn singleton(&self, py: Python<'_>, name: &str, ttl: f64) -> PyResult<Singleton> {
+        let client = self.hosted(py, ttl)?;
+        let _runtime = runtime()?.enter();
+        Ok(Singleton::start(&client, name, self.face))
+    }
+
+    fn serve_shards(
+        &self,
+        py: Python<'_>,
+        name: &str,
+        count: u32,
+        address: String,
+        ttl: f64,
+        handoff_timeout: f64,
+    ) -> PyResult<Py<PyAny>> {
+        let set = self.hosted(py, ttl)?.shards(name, count);
+        let (set, face) = (set.handoff_timeout(seconds(handoff_timeout)?), self.face);
+        face.run(py, async move { Ok(Shards::new(set.serve_at(address).await?, face)) })
+    }
+
+    fn router(&self, py: Python<'_>, name: &str, count: u32) -> PyResult<Py<PyAny>> {
+        let (set, face) = (self.embedded()?.shards(name, count), self.face);
+        face.run(py, async move { Ok(Router::new(set.router().await?, face)) })
+    }
+
     /// Applies a network: the text of a network file, or one that is at a path.
     fn apply_network(
         &self,
@@ -227,6 +237,18 @@ impl Client {
         let (client, face) = (self.client.clone(), self.face);
         let (network, process) = (name(network)?, name(process)?);
         self.face.run(py, async move { Caller::new(&client, &network, &process, face).await })
+    }
+}
+
+impl Client {
+    fn embedded(&self) -> PyResult<quorate::Client> {
+        Ok(from_raw(self.client.checked()?.clone(), runtime()?.handle().clone()))
+    }
+
+    /// A client that gives up what it owns when the caller's event loop stays blocked for `ttl` seconds.
+    fn hosted(&self, py: Python<'_>, ttl: f64) -> PyResult<quorate::Client> {
+        let client = self.embedded()?.with_session_ttl(seconds(ttl)?);
+        Ok(with_probe(&client, self.face.probe(py)?))
     }
 }
 

@@ -55,6 +55,16 @@ impl From<Error> for Trouble {
     }
 }
 
+impl From<quorate::Error> for Trouble {
+    fn from(error: quorate::Error) -> Self {
+        match error {
+            quorate::Error::Call(error) => error.into(),
+            quorate::Error::Invalid(_) => Self::new("Rejected", error),
+            _ => Self::new("Unavailable", error),
+        }
+    }
+}
+
 impl From<NotApplied> for Trouble {
     fn from(NotApplied { error, options_stay, .. }: NotApplied) -> Self {
         let mut trouble = Self::from(error);

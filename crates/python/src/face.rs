@@ -8,13 +8,15 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use pyo3::{exceptions::PyRuntimeError, prelude::*, sync::PyOnceLock};
+use quorate::internal::Probe;
 use rustix::event::{EventfdFlags, eventfd};
 use tokio::{sync::oneshot, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    asyncio::{awaitable, into_python},
+    asyncio::{awaitable, into_python, probe},
     error::Trouble,
     fork::{Owner, reseed_after_fork},
     runtime::{InRuntime, runtime},
@@ -50,6 +52,11 @@ impl Face {
     {
         self.owner.check()?;
         if self.is_blocking { into_python(py, wait(py, work)?) } else { awaitable(py, work) }
+    }
+
+    /// What detects that the caller's event loop is blocked. Threads have none, and always respond.
+    pub(crate) fn probe(self, py: Python<'_>) -> PyResult<Probe> {
+        if self.is_blocking { Ok(Arc::new(|| async {}.boxed())) } else { probe(py) }
     }
 
     /// Gives something up. In a forked child that does nothing: the parent still has it.

@@ -20,6 +20,8 @@ mod network;
 mod record;
 mod runtime;
 mod session;
+mod shards;
+mod singleton;
 mod text;
 mod transaction;
 mod watch;
@@ -39,6 +41,8 @@ mod _native {
         network::{AppliedNetwork, Caller},
         record::{Change, Record, Scan},
         session::Session,
+        shards::{Router, Shard, Shards},
+        singleton::{Run, Singleton},
         transaction::{Condition, Step, TransactionResult},
         watch::Watch,
         worker::{Message, Worker},

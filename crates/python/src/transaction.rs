@@ -4,7 +4,32 @@ use pyo3::prelude::*;
 use quorate_client::{Response, TransactionBuilder, entries};
 use quorate_core::{Key, KeyRange, OperationReply, Revision, Test, TransactionReply};
 
-use crate::{record::Record, session::Session, text::Text};
+use crate::{face::Face, record::Record, session::Session, text::Text};
+
+/// The conditions, the steps if they hold, and the steps if not.
+#[derive(FromPyObject)]
+pub(crate) struct Transaction<'py>(
+    Vec<Bound<'py, Condition>>,
+    Vec<Bound<'py, Step>>,
+    Vec<Bound<'py, Step>>,
+);
+
+impl Transaction<'_> {
+    /// Commits it, with whatever fence `builder` has.
+    pub(crate) fn commit(
+        self,
+        py: Python<'_>,
+        builder: TransactionBuilder,
+        face: Face,
+    ) -> PyResult<Py<PyAny>> {
+        let Self(when, then, otherwise) = self;
+        let add = |builder, step: &Bound<'_, Step>| step.get().add_to(builder);
+        let builder = when.iter().fold(builder, |builder, it| it.get().add_to(builder));
+        let builder = then.iter().try_fold(builder, add)?.or_else();
+        let call = otherwise.iter().try_fold(builder, add)?.commit();
+        face.run(py, async move { Ok(TransactionResult::new(&call.await?)) })
+    }
+}
 
 /// Something that must hold for a transaction.
 #[pyclass(frozen, module = "quorate")]
@@ -14,7 +39,7 @@ pub(crate) struct Condition {
 }
 
 impl Condition {
-    pub(crate) fn add_to(&self, builder: TransactionBuilder) -> TransactionBuilder {
+    fn add_to(&self, builder: TransactionBuilder) -> TransactionBuilder {
         builder.when(self.target.clone(), self.test.clone())
     }
 
@@ -61,7 +86,7 @@ enum Doing {
 }
 
 impl Step {
-    pub(crate) fn add_to(&self, builder: TransactionBuilder) -> PyResult<TransactionBuilder> {
+    fn add_to(&self, builder: TransactionBuilder) -> PyResult<TransactionBuilder> {
         Ok(match &self.0 {
             Doing::Get(key) => builder.get(key.0.clone()),
             Doing::Put(key, value, None) => builder.put(key.0.clone(), value.0.clone()),
@@ -113,7 +138,7 @@ pub(crate) struct TransactionResult {
 }
 
 impl TransactionResult {
-    pub(crate) fn new(done: &Response<TransactionReply>) -> Self {
+    fn new(done: &Response<TransactionReply>) -> Self {
         let read = |result: &OperationReply| match result {
             OperationReply::Get { records, .. } => {
                 Some(records.first().and_then(|(key, record)| Record::new(key, record)))

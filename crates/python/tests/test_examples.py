@@ -4,10 +4,12 @@ import contextlib
 import os
 import pathlib
 import signal
+import socket
 import subprocess
 import sys
 
 import pytest
+from test_shards import owner
 from test_worker import PATIENCE_S, eventually, saved
 
 ROOT = pathlib.Path(__file__).parents[3]
@@ -63,6 +65,29 @@ def test_visits_are_counted_though_a_worker_is_killed(start, client):
     start("visits.py")
     wanted = {"books": "1000", "games": "1000", "music": "1000"}
     eventually("all are counted", lambda: saved(client, "shop", "count") == wanted)
+
+
+def test_counters_continue_on_another_copy(start, client):
+    def count(address, key):
+        while True:
+            host, port = address.split(":")
+            with socket.create_connection((host, port), PATIENCE_S) as connection:
+                connection.sendall(f"{key}\n".encode())
+                reply = connection.makefile().readline().strip()
+            if not reply.startswith("ask "):
+                return reply
+            address = reply.removeprefix("ask ")
+
+    first, second = start("counters.py", "127.0.0.1"), start("counters.py", "127.0.0.1")
+    addresses = [it.stdout.readline().strip() for it in (first, second)]
+    assert [it.stdout.readline().split()[0] for it in (first, second)] == ["gained", "gained"]
+    assert {count(addresses[0], key) for key in range(20)} == {"1"}
+    first.terminate()
+    assert "leaving" in first.stdout.read() and first.wait() == 0
+    router = client.router("counters", 16)
+    eventually("the second has all", lambda: all(owner(router, f"counters/{key}") == addresses[1] for key in range(20)))
+    assert {count(addresses[1], key) for key in range(20)} == {"2"}
+    eventually("the singleton reports", lambda: (found := client.get("keys")) and found.text == "20")
 
 
 def recorded():

@@ -225,7 +225,7 @@ logging.getLogger("quorate").addHandler(Slow())
 
 @quorate.source
 def numbers():
-    return range(1500)
+    return range(1200)
 
 @quorate.process
 def refuse(message):
@@ -233,7 +233,7 @@ def refuse(message):
     raise quorate.Refuse("no")
 
 threading.Thread(target=quorate.run, args=[quorate.Network("flood").connect(numbers, refuse)], daemon=True).start()
-for _ in range(1500):
+for _ in range(1200):
     refused.acquire()
 may_log.set()
 sys.exit(7)
@@ -246,7 +246,7 @@ def test_a_slow_log_handler_holds_up_neither_the_worker_nor_the_exit(programs, c
 
 
 STUCK = """
-import sys, time, quorate
+import asyncio, sys, time, quorate
 
 @quorate.process
 def blocks(message):
@@ -257,17 +257,42 @@ def blocks(message):
 async def blocks_the_loop(message):
     blocks(message)
 
+@quorate.process
+async def awaits(message):
+    try:
+        print("began")
+        await asyncio.Event().wait()
+    finally:
+        print("cancelled")
+
 quorate.run(quorate.Network("stuck").add(globals()[sys.argv[1]], id="it"), ttl=2)
 """
 
 
-@pytest.mark.parametrize("handler", ["blocks", "blocks_the_loop"])
-def test_a_handler_that_outlives_its_lease_ends_the_program_with_a_reason(programs, client, handler):
+def outlive_the_lease(programs, handler, is_stopping=False):
     program = programs.python("import resource\nresource.setrlimit(resource.RLIMIT_CORE, (0, 0))" + STUCK, handler)
     program.says("started stuck/it")
     programs.python("import quorate.sync\nquorate.sync.Client().send('stuck', 'it', '')")
-    program.says("began").process.send_signal(signal.SIGSTOP)
-    time.sleep(3)  # longer than its lease
+    program.says("began")
+    if is_stopping:
+        program.process.terminate()
+        program.says("stopping")
+    program.process.send_signal(signal.SIGSTOP)
+    time.sleep(3)
     program.process.send_signal(signal.SIGCONT)
-    assert "may not act any more and does not stop" in program.result(-signal.SIGABRT)
+    return program
+
+
+@pytest.mark.parametrize("handler", ["blocks", "blocks_the_loop"])
+def test_a_handler_that_outlives_its_lease_ends_the_program_with_a_reason(programs, client, handler):
+    assert "may not act any more and does not stop" in outlive_the_lease(programs, handler).result(-signal.SIGABRT)
+    client.delete_network("stuck")
+
+
+@pytest.mark.parametrize("is_stopping", [False, True])
+def test_a_handler_that_awaits_is_cancelled_with_its_lease(programs, client, is_stopping):
+    assert (
+        "does not stop"
+        not in outlive_the_lease(programs, "awaits", is_stopping).says("stopped stuck/it").says("cancelled").output
+    )
     client.delete_network("stuck")

@@ -83,6 +83,67 @@ def test_concurrent_calls_are_bounded_ordered_and_counted_once(client):
     assert all(numbers == sorted(numbers) and numbers[0] >= 0 for numbers in seen.values())
 
 
+COUNTING = """
+import asyncio, os, sys, quorate
+
+@quorate.source
+def numbers():
+    return (quorate.Send(number, key=str(number % 20)) for number in range(400))
+
+@quorate.process(state=True, concurrency=8)
+async def tally(message):
+    before = int(message.state or 0)
+    await asyncio.sleep(0.001)
+    if message.text == sys.argv[1]:
+        os._exit(9)
+    message.save(before + 1)
+
+quorate.run(quorate.Network("tallies").connect(numbers, tally), ttl=3)
+"""
+
+
+def test_concurrent_calls_count_once_across_a_crash(programs, client):
+    programs.python(COUNTING, "200").result(9)
+    second = programs.python(COUNTING, "never")
+    eventually(
+        "all is finished", lambda: (at := client.get("networks/tallies/position/numbers")) and at.text.startswith("400 ")
+    )
+    assert list(saved(client, "tallies", "tally").values()) == ["20"] * 20
+    second.process.terminate()
+    second.result()
+    client.delete_network("tallies")
+
+
+def test_lanes_that_a_full_dead_letter_queue_blocks_handle_its_retries(programs, client):
+    is_fixed = False
+
+    @quorate.source
+    def numbers():
+        return (quorate.Send(number, key=str(number % 10)) for number in range(1_020))
+
+    @quorate.process(state=True, concurrency=4)
+    async def picky(message):
+        if not is_fixed:
+            refused.append(message.text)
+            raise quorate.Refuse("not yet")
+        before = int(message.state or 0)
+        await asyncio.sleep(0.001)
+        message.save(before + 1)
+
+    def total():
+        return sum(map(int, saved(client, "full", "picky").values()))
+
+    refused = []
+    with running(client, quorate.Network("full", dead_letter_overflow="block").connect(numbers, picky)):
+        eventually("all lanes are blocked", lambda: len(set(refused)) >= 1_004)
+        is_fixed = True
+        eventually(
+            "all are retried",
+            lambda: programs.start(binary(), "network", "failed", "full", "--retry").result() and total() >= 1_020,
+        )
+        assert total() == 1_020
+
+
 def test_a_slow_key_delays_no_other(client):
     others, are_done = [], asyncio.Event()
 

@@ -22,6 +22,8 @@ from quorate.errors import (
 from quorate.failures import Refuse, Retry
 from quorate.network import Network
 from quorate.sessions import Leadership, Lock, Session
+from quorate.sharding import Route, Router, Shard, ShardEvent, Shards
+from quorate.singletons import Singleton, SingletonContext
 from quorate.watches import Changes, States
 from quorate.worker import Worker, run
 
@@ -48,8 +50,15 @@ __all__ = [
     "Refuse",
     "Rejected",
     "Retry",
+    "Route",
+    "Router",
     "Send",
     "Session",
+    "Shard",
+    "ShardEvent",
+    "Shards",
+    "Singleton",
+    "SingletonContext",
     "States",
     "Step",
     "TransactionResult",

@@ -4,13 +4,15 @@ import os
 import pathlib
 from collections.abc import AsyncIterator, Callable, Iterable
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 from quorate import _logs, _native
 from quorate._native import AppliedNetwork, Condition, Leader, Record, Step, TransactionResult
 from quorate._options import Path, options
 from quorate.network import Network
 from quorate.sessions import Leadership, Lock, Session
+from quorate.sharding import Router, Shards
+from quorate.singletons import Singleton, SingletonContext
 from quorate.watches import Changes, States
 
 Text = str | bytes
@@ -116,7 +118,7 @@ class Client:
         >>> done.succeeded
         True
         """
-        done: TransactionResult = await self.native.transaction(list(when), list(then), list(otherwise))
+        done: TransactionResult = await self.native.transaction((list(when), list(then), list(otherwise)))
         return done
 
     async def update(self, key: Text, change: Callable[[bytes | None], Text | None]) -> int:
@@ -182,6 +184,25 @@ class Client:
         """Who leads; None: nobody."""
         found: Leader | None = await self.native.leader(f"elections/{election}")
         return found
+
+    def singleton(self, name: str, job: Callable[[SingletonContext], Any], *, ttl: float = 10.0) -> Singleton:
+        """Within the `with`, runs `job` in the background while this copy leads the election `name`: on one copy at a time.
+
+        Another copy takes over `ttl` seconds after this one dies, is cut off, or blocks its asyncio loop.
+        """
+        return Singleton(self.native, name, job, ttl)
+
+    def shards(self, name: str, count: int, *, address: str, ttl: float = 10.0, handoff_timeout: float = 10.0) -> Shards:
+        """Within the `with`, owns a share of a set of `count` shards, 1 to 4,096. All copies must use the same count.
+
+        Routers elsewhere get `address`, which must be unique to this process. Other copies take over `ttl` seconds after this
+        one dies, is cut off, or blocks its asyncio loop. A shard that moves waits up to `handoff_timeout` for its requests.
+        """
+        return Shards(self.native, name, count, address, ttl, handoff_timeout)
+
+    async def router(self, name: str, count: int) -> Router:
+        """A router for a program that owns no shards of the set, such as a gateway. The set need not exist yet."""
+        return Router(await self.native.router(name, count))
 
     async def apply_network(self, network: Network | str | os.PathLike[str], name: str | None = None) -> AppliedNetwork:
         """Creates or changes a network: one made here, or that of a file, whose name it has if there is no other."""

@@ -2,6 +2,22 @@
 
 from quorate.sync.client import Client
 from quorate.sync.sessions import Leadership, Lock, Session
+from quorate.sync.sharding import Route, Router, Shard, ShardEvent, Shards
+from quorate.sync.singletons import Singleton, SingletonContext
 from quorate.sync.watches import Changes, States
 
-__all__ = ["Changes", "Client", "Leadership", "Lock", "Session", "States"]
+__all__ = [
+    "Changes",
+    "Client",
+    "Leadership",
+    "Lock",
+    "Route",
+    "Router",
+    "Session",
+    "Shard",
+    "ShardEvent",
+    "Shards",
+    "Singleton",
+    "SingletonContext",
+    "States",
+]

@@ -1,0 +1,45 @@
+"""Background work of the async API, as tasks of asyncio. `quorate.sync._tasks` has the same with threads."""
+
+import asyncio
+import inspect
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from quorate import _native
+
+# The loop has only weak references to its tasks.
+_running: set[asyncio.Task[None]] = set()
+
+
+def check_job(job: Callable[..., Any]) -> None:
+    """Refuses what cannot be a job of this API."""
+    if not callable(job) or inspect.isasyncgenfunction(job):
+        raise TypeError("a job is an `async def` function that takes a context")
+
+
+class Task:
+    """Starts a function."""
+
+    def __init__(self, work: Callable[..., Coroutine[Any, Any, None]], *arguments: object) -> None:
+        self._task = asyncio.create_task(work(*arguments))
+        _running.add(self._task)
+        self._task.add_done_callback(_running.discard)
+
+    async def join(self, timeout: float | None = None) -> bool:
+        """Waits for its end, and returns whether that came in time."""
+        done, _ = await asyncio.wait([self._task], timeout=timeout)
+        return bool(done)
+
+    async def supervise(self, run: _native.Run) -> None:
+        """Waits for its end, and cancels it when the run must end."""
+
+        async def cancel_when_lost() -> None:
+            await run.lost()
+            self._task.cancel()
+
+        watcher = Task(cancel_when_lost)
+        try:
+            await self.join()
+        finally:
+            watcher._task.cancel()
+            self._task.cancel()

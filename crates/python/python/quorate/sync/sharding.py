@@ -1,0 +1,176 @@
+# Made by make_sync.py from ../sharding.py.
+"""Shards: a fixed number of key groups, each owned by one copy of a service at a time."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Literal, Self
+
+from quorate import _native
+from quorate._native import Condition, Step, TransactionResult
+
+Text = str | bytes
+
+
+class Shard:
+    """A shard that this process owns, or owned, in one epoch.
+
+    Its writes are fenced: once the epoch has ended, they raise `Rejected` with the reason `STALE_EPOCH` and change nothing.
+    """
+
+    def __init__(self, shard: _native.Shard) -> None:
+        self._native = shard
+
+    def __repr__(self) -> str:
+        return f"Shard(number={self.number}, epoch={self.epoch})"
+
+    @property
+    def number(self) -> int:
+        """From 0 to the count minus 1."""
+        return self._native.number
+
+    @property
+    def epoch(self) -> tuple[int, int]:
+        """The fencing token: every later owner of the shard has a higher one."""
+        return self._native.epoch
+
+    @property
+    def is_owned(self) -> bool:
+        """Whether this process still owns it. It turns false before another process gets the shard, and stays false."""
+        return self._native.is_owned
+
+    def put(self, key: Text, value: Text) -> int:
+        """A fenced write. Returns the revision."""
+        return (self.transaction([], [Step.put(key, value)])).revision
+
+    def delete(self, key: Text) -> bool:
+        """A fenced delete. Returns whether the key existed."""
+        return (self.transaction([Condition.exists(key)], [Step.delete(key)])).succeeded
+
+    def transaction(
+        self, when: Iterable[Condition], then: Iterable[Step], otherwise: Iterable[Step] = ()
+    ) -> TransactionResult:
+        """A fenced `Client.transaction`."""
+        done: TransactionResult = self._native.transaction((list(when), list(then), list(otherwise)))
+        return done
+
+    def report_load(self, load: float) -> None:
+        """Tells the balancer how busy the shard is, from 0 to 1. Without reports, all shards count as equal."""
+        self._native.report_load(load)
+
+
+@dataclass(frozen=True)
+class ShardEvent:
+    """A change of ownership.
+
+    `gained`: this copy owns the shard. `leaving`: it is moving; its routed requests have finished, and fenced writes succeed
+    until you ask for the next event. `lost`: ownership ended without a handoff, or during one; discard the shard's state.
+    """
+
+    kind: Literal["gained", "leaving", "lost"]
+    shard: Shard
+
+
+class Route:
+    """Where a key is served, within a `with`: here if `shard` is set, else at `address`. A handoff waits for the `with`."""
+
+    shard: Shard | None
+    address: str | None
+
+    def __init__(self, router: _native.Router, key: Text) -> None:
+        self._router, self._key = router, key
+        self.shard = self.address = None
+
+    def __enter__(self) -> Self:
+        if self.shard is not None:
+            raise RuntimeError("a route is entered once: ask the router again")
+        shard, self.address = self._router.try_route(self._key) or self._router.route(self._key)
+        self.shard = Shard(shard) if shard else None
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self.shard is not None:
+            self.shard._native.release()
+
+
+class Router:
+    """Maps keys to the owners of their shards, from a local copy of the shard map."""
+
+    def __init__(self, router: _native.Router) -> None:
+        self._native = router
+
+    def shard_of(self, key: Text) -> int:
+        """The shard of a key: `zlib.crc32` of its UTF-8 bytes, modulo the count. This never changes."""
+        return self._native.shard_of(key)
+
+    def route(self, key: Text) -> Route:
+        """Where a key is served, for use in a `with`.
+
+        Entering waits while the shard has no owner or is moving, and raises `Unavailable` after the TTL plus the client's
+        timeout. A remote address can be outdated, so the receiver must route again and the sender must be ready to retry.
+        """
+        return Route(self._native, key)
+
+
+class Shards:
+    """This copy's share of a shard set, within a `with`. Iterate over it for `ShardEvent`s; that is optional.
+
+    After you have read that a shard was gained, keep reading: its handoff waits for you, up to `handoff_timeout`.
+
+    >>> with client.shards("carts", 64, address="10.0.0.7:8080") as carts:
+    ...     with carts.router.route("cart/17") as route:
+    ...         revision = route.shard.put("cart/17", "two books")
+    ...         print(route.shard.number == carts.router.shard_of("cart/17"))
+    True
+    """
+
+    def __init__(self, client: _native.Client, name: str, count: int, address: str, ttl: float, handoff_timeout: float) -> None:
+        self._client, self._options = client, (name, count, address, ttl, handoff_timeout)
+        self._joined: tuple[_native.Shards, Router] | None = None
+        self._last: _native.Shard | None = None
+
+    def __enter__(self) -> Self:
+        if self._joined is not None:
+            raise RuntimeError("shards are entered once: ask the client again")
+        shards: _native.Shards = self._client.serve_shards(*self._options)
+        self._joined = shards, Router(shards.router())
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._release()
+        self._get()[0].leave()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> ShardEvent:
+        self._release()
+        shards = self._get()[0]
+        while (event := shards.take()) is None:
+            shards.fill()
+        kind, self._last = event
+        if self._last is None:
+            raise StopIteration
+        return ShardEvent(kind, Shard(self._last))
+
+    @property
+    def router(self) -> Router:
+        """A router whose routes are local for this copy's shards."""
+        return self._get()[1]
+
+    def owned(self) -> list[Shard]:
+        """The shards that this copy serves now, by number."""
+        return [Shard(it) for it in self._get()[0].owned()]
+
+    def stop(self) -> None:
+        """Starts to leave the set: iteration yields `leaving` for each shard, and ends. The end of the `with` leaves without
+        further events. It may be called from any thread or a signal handler."""
+        self._get()[0].stop()
+
+    def _get(self) -> tuple[_native.Shards, Router]:
+        if self._joined is None:
+            raise RuntimeError("shards are served within a `with`")
+        return self._joined
+
+    def _release(self) -> None:
+        if self._last is not None:
+            self._last.release()

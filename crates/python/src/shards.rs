@@ -1,0 +1,226 @@
+//! Shards and routers: thin wrappers of those of the crate `quorate`.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use parking_lot::Mutex;
+use pyo3::prelude::*;
+use quorate::{Route, ShardEvent, ShardGuard};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::{
+    face::{Face, wait},
+    runtime::InRuntime,
+    text::Text,
+    transaction::Transaction,
+};
+
+/// One shard in one epoch. It may hold a guard, which delays the shard's handoff until it is released.
+#[pyclass(frozen, module = "quorate")]
+pub(crate) struct Shard {
+    face: Face,
+    shard: InRuntime<(quorate::Shard, Mutex<Option<ShardGuard>>)>,
+}
+
+/// Finds the owners of keys.
+#[pyclass(frozen, module = "quorate")]
+pub(crate) struct Router {
+    face: Face,
+    router: InRuntime<quorate::Router>,
+}
+
+/// This copy's share of a shard set. A task owns it, so that it can be stopped while somebody waits for an event.
+///
+/// Python waits until an event is ready and takes it afterwards, so a cancelled wait loses none.
+#[pyclass(frozen, module = "quorate")]
+pub(crate) struct Shards {
+    face: Face,
+    router: InRuntime<quorate::Router>,
+    /// Each caller has at most one request in it.
+    requests: InRuntime<mpsc::UnboundedSender<Request>>,
+    ready: InRuntime<Ready>,
+}
+
+/// Events that Python has not taken. None: there are no more.
+type Ready = Arc<Mutex<VecDeque<Option<ShardEvent>>>>;
+/// A local shard, or the address of its owner.
+type Routed = (Option<Shard>, Option<String>);
+
+/// A `Sender<()>` is dropped when its request is done.
+enum Request {
+    Fill(oneshot::Sender<()>),
+    Owned(oneshot::Sender<Vec<quorate::Shard>>),
+    Stop,
+    Leave(oneshot::Sender<()>),
+}
+
+impl Shard {
+    fn new(shard: quorate::Shard, face: Face) -> Self {
+        Self { face, shard: InRuntime::new((shard, Mutex::default())) }
+    }
+
+    fn guarded(guard: ShardGuard, face: Face) -> Self {
+        let shard = quorate::Shard::clone(&guard);
+        Self { face, shard: InRuntime::new((shard, Mutex::new(Some(guard)))) }
+    }
+}
+
+#[pymethods]
+impl Shard {
+    #[getter]
+    fn number(&self) -> u32 {
+        self.shard.0.number()
+    }
+
+    #[getter]
+    fn epoch(&self) -> (u64, u64) {
+        let epoch = self.shard.0.epoch();
+        (epoch.restore.get(), epoch.revision.get())
+    }
+
+    #[getter]
+    fn is_owned(&self) -> bool {
+        self.shard.checked().is_ok_and(|(shard, _)| shard.is_owned())
+    }
+
+    fn transaction(&self, py: Python<'_>, transaction: Transaction<'_>) -> PyResult<Py<PyAny>> {
+        transaction.commit(py, self.shard.checked()?.0.transaction(), self.face)
+    }
+
+    fn report_load(&self, load: f64) -> PyResult<()> {
+        self.shard.checked().map(|(shard, _)| shard.report_load(load))
+    }
+
+    fn release(&self) {
+        if let Ok((_, guard)) = self.shard.checked() {
+            guard.lock().take();
+        }
+    }
+}
+
+impl Router {
+    pub(crate) fn new(router: quorate::Router, face: Face) -> Self {
+        Self { face, router: InRuntime::new(router) }
+    }
+}
+
+#[pymethods]
+impl Router {
+    fn shard_of(&self, key: Text) -> u32 {
+        self.router.shard_of(key.0)
+    }
+
+    fn try_route(&self, key: Text) -> PyResult<Option<Routed>> {
+        Ok(self.router.checked()?.try_route(key.0).map(|route| routed(route, self.face)))
+    }
+
+    fn route(&self, py: Python<'_>, key: Text) -> PyResult<Py<PyAny>> {
+        let (router, face) = (self.router.checked()?.clone(), self.face);
+        face.run(py, async move { Ok(routed(router.route(key.0).await?, face)) })
+    }
+}
+
+fn routed(route: Route, face: Face) -> Routed {
+    match route {
+        Route::Local(guard) => (Some(Shard::guarded(guard, face)), None),
+        Route::Remote(address) => (None, Some(address.to_string())),
+    }
+}
+
+impl Shards {
+    /// Must be called within the runtime. Dropping the result hands the shards off in the background.
+    pub(crate) fn new(shards: quorate::Shards, face: Face) -> Self {
+        let ((requests, received), ready) = (mpsc::unbounded_channel(), Ready::default());
+        let router = InRuntime::new(shards.router());
+        tokio::spawn(serve(shards, received, ready.clone()));
+        Self { face, router, requests: InRuntime::new(requests), ready: InRuntime::new(ready) }
+    }
+
+    /// None: it is done without a reply, or this copy has left.
+    fn ask<T, F>(&self, request: F) -> impl Future<Output = Option<T>> + use<T, F>
+    where
+        F: FnOnce(oneshot::Sender<T>) -> Request,
+    {
+        let (requests, (reply, replied)) = (self.requests.clone(), oneshot::channel());
+        async move {
+            requests.send(request(reply)).ok()?;
+            replied.await.ok()
+        }
+    }
+}
+
+#[pymethods]
+impl Shards {
+    fn router(&self) -> PyResult<Router> {
+        Ok(Router::new(self.router.checked()?.clone(), self.face))
+    }
+
+    /// Waits for the task only, never for the cluster.
+    fn owned(&self, py: Python<'_>) -> PyResult<Vec<Shard>> {
+        self.face.owner.check()?;
+        let owned = wait(py, self.ask(Request::Owned))?.unwrap_or_default();
+        Ok(owned.into_iter().map(|shard| Shard::new(shard, self.face)).collect())
+    }
+
+    /// Waits until there is something to take.
+    fn fill(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let filled = self.ask(Request::Fill);
+        self.face.run(py, async move { Ok(filled.await) })
+    }
+
+    /// The kind of the next event, and its shard, which is None at the end. None: nothing is ready.
+    fn take(&self) -> PyResult<Option<(&'static str, Option<Shard>)>> {
+        let event = self.ready.checked()?.lock().pop_front();
+        Ok(event.map(|event| match event {
+            Some(ShardEvent::Gained(shard)) => ("gained", Some(Shard::new(shard, self.face))),
+            Some(ShardEvent::Leaving(guard)) => ("leaving", Some(Shard::guarded(guard, self.face))),
+            Some(ShardEvent::Lost(shard)) => ("lost", Some(Shard::new(shard, self.face))),
+            None => {
+                self.ready.lock().push_back(None);
+                ("", None)
+            }
+        }))
+    }
+
+    fn stop(&self) {
+        // It fails when this copy has left already.
+        let _ = self.requests.checked().map(|requests| requests.send(Request::Stop));
+    }
+
+    fn leave(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let left = self.ask(Request::Leave);
+        self.face.close(py, || async move {
+            left.await;
+            Ok(())
+        })
+    }
+}
+
+/// Reads an event only when Python waits for one: a handoff waits for whoever has read its shard's `Gained`.
+async fn serve(
+    mut shards: quorate::Shards,
+    mut requests: mpsc::UnboundedReceiver<Request>,
+    ready: Ready,
+) {
+    let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
+    let _leaving = loop {
+        tokio::select! {
+            event = shards.next(), if !waiting.is_empty() => {
+                ready.lock().push_back(event);
+                waiting.clear();
+            }
+            request = requests.recv() => match request {
+                Some(Request::Fill(reply)) => {
+                    waiting.retain(|it| !it.is_closed());
+                    waiting.extend(ready.lock().is_empty().then_some(reply));
+                }
+                Some(Request::Owned(reply)) => drop(reply.send(shards.owned())),
+                Some(Request::Stop) => shards.stop(),
+                Some(Request::Leave(reply)) => break Some(reply),
+                None => break None,
+            },
+        }
+    };
+    *ready.lock() = VecDeque::from([None]);
+    drop((waiting, requests));
+    shards.leave().await;
+}

@@ -1,0 +1,127 @@
+//! Singletons: the job of the crate `quorate` stands in for one in Python, and lasts as long as that does.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use pyo3::prelude::*;
+use quorate::SingletonContext;
+use tokio::{sync::mpsc, time::timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::{client::seconds, face::Face, runtime::InRuntime, transaction::Transaction};
+
+/// This copy's candidacy.
+#[pyclass(frozen, module = "quorate")]
+pub(crate) struct Singleton {
+    face: Face,
+    singleton: InRuntime<Mutex<Option<quorate::Singleton>>>,
+    runs: InRuntime<Arc<tokio::sync::Mutex<mpsc::Receiver<Run>>>>,
+    /// Cancelled when Python is to end its job and start no other.
+    interrupted: CancellationToken,
+}
+
+/// One run of the job. This copy resigns when it is finished or dropped.
+#[pyclass(frozen, module = "quorate")]
+pub(crate) struct Run {
+    face: Face,
+    context: InRuntime<SingletonContext>,
+    /// Cancelled when the job is to end.
+    ending: CancellationToken,
+    running: InRuntime<Mutex<Option<DropGuard>>>,
+}
+
+impl Singleton {
+    /// Must be called within the runtime.
+    pub(crate) fn start(client: &quorate::Client, name: &str, face: Face) -> Self {
+        let ((sender, runs), interrupted) = (mpsc::channel(1), CancellationToken::new());
+        let parent = interrupted.clone();
+        let singleton = client.singleton(name, move |context| {
+            let (sender, ending) = (sender.clone(), parent.child_token());
+            async move {
+                let (_end, finished) = (ending.clone().drop_guard(), CancellationToken::new());
+                let running = InRuntime::new(Mutex::new(Some(finished.clone().drop_guard())));
+                // A run that nobody receives is dropped, and so finished.
+                drop(
+                    sender
+                        .send(Run { face, context: InRuntime::new(context), ending, running })
+                        .await,
+                );
+                finished.cancelled().await;
+                Ok(())
+            }
+        });
+        let singleton = InRuntime::new(Mutex::new(Some(singleton)));
+        Self { face, singleton, runs: InRuntime::new(Arc::new(runs.into())), interrupted }
+    }
+}
+
+#[pymethods]
+impl Singleton {
+    /// Waits until this copy leads. None: it was interrupted.
+    fn next(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let (runs, interrupted) = (self.runs.checked()?.clone(), self.interrupted.clone());
+        self.face.run(py, async move {
+            let next = async {
+                loop {
+                    let run = runs.lock().await.recv().await?;
+                    if !run.ending.is_cancelled() {
+                        return Some(run);
+                    }
+                }
+            };
+            Ok(interrupted.run_until_cancelled(next).await.flatten())
+        })
+    }
+
+    /// Asks the job to end, and keeps the leadership meanwhile. False: this is a forked child, which has no job.
+    fn interrupt(&self) -> bool {
+        self.face.owner.check().map(|()| self.interrupted.cancel()).is_ok()
+    }
+
+    /// Resigns.
+    fn stop(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        self.face.close(py, || {
+            let singleton = self.singleton.lock().take();
+            async move {
+                if let Some(singleton) = singleton {
+                    singleton.stop().await;
+                }
+                Ok(())
+            }
+        })
+    }
+}
+
+#[pymethods]
+impl Run {
+    #[getter]
+    fn epoch(&self) -> (u64, u64) {
+        let epoch = self.context.epoch();
+        (epoch.restore.get(), epoch.revision.get())
+    }
+
+    #[getter]
+    fn is_held(&self) -> bool {
+        self.context.checked().is_ok_and(SingletonContext::is_held)
+    }
+
+    fn transaction(&self, py: Python<'_>, transaction: Transaction<'_>) -> PyResult<Py<PyAny>> {
+        transaction.commit(py, self.context.checked()?.transaction(), self.face)
+    }
+
+    /// Waits until the job is to end, for at most `within` seconds. Returns whether it is.
+    #[pyo3(signature = (within = None))]
+    fn lost(&self, py: Python<'_>, within: Option<f64>) -> PyResult<Py<PyAny>> {
+        let (context, ending) = (self.context.checked()?.clone(), self.ending.clone());
+        let within = within.map(seconds).transpose()?.unwrap_or(std::time::Duration::MAX);
+        self.face.run(py, async move {
+            Ok(timeout(within, ending.cancelled()).await.is_ok() || !context.is_held())
+        })
+    }
+
+    fn finish(&self) {
+        if let Ok(running) = self.running.checked() {
+            running.lock().take();
+        }
+    }
+}

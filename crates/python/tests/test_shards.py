@@ -1,0 +1,218 @@
+"""Shards, routers and singletons."""
+
+import asyncio
+import contextlib
+import threading
+import time
+import zlib
+
+import pytest
+from test_hosts import PATCH
+from test_worker import PATIENCE_S, eventually
+
+import quorate
+
+KEYS = [f"key/{number}" for number in range(40)]
+
+
+def owner(router, key):
+    with router.route(key) as route:
+        return route.address
+
+
+async def until(holds):
+    while not holds():
+        await asyncio.sleep(0.02)
+
+
+def test_two_copies_share_a_set_and_hand_off_with_fenced_state(run):
+    async def work(client):
+        saved, events = {}, []
+
+        async def follow(shards):
+            async for event in shards:
+                events.append(event)
+                if event.kind == "leaving":
+                    await asyncio.sleep(0.05)
+                    saved[event.shard.number] = await event.shard.put(f"saved/{event.shard.number}", "state")
+
+        async with client.shards("shared", 8, address="a:1") as first:
+            following = asyncio.create_task(follow(first))
+            await until(lambda: len(events) == 8)
+            async with client.shards("shared", 8, address="b:1") as second:
+                await until(lambda: len(second.owned()) == 4)
+                assert sorted(saved) == [it.number for it in second.owned()]
+                old = {it.shard.number: it.shard for it in events[:8]}
+                for new in second.owned():
+                    assert new.is_owned and not old[new.number].is_owned and new.epoch > old[new.number].epoch
+                    with pytest.raises(quorate.Rejected) as raised:
+                        await old[new.number].delete(f"saved/{new.number}")
+                    assert raised.value.reason == "STALE_EPOCH"
+                    assert [await new.delete(f"saved/{new.number}") for _ in range(2)] == [True, False]
+                    new.report_load(0.5)
+                first.stop()
+                await following
+                await until(lambda: len(second.owned()) == 8)
+        assert [it.kind for it in events] == ["gained"] * 8 + ["leaving"] * 8
+
+    run(work)
+
+
+def test_a_handoff_waits_for_a_request(client):
+    with client.shards("guarded", 1, address="a:1", handoff_timeout=PATIENCE_S) as shards:
+        with shards.router.route("key") as route:
+            shards.stop()
+            eventually("new requests are not routed here", lambda: not shards.owned())
+            time.sleep(0.3)
+            route.shard.put("key", "still ours")
+        assert list(shards) == [] and not route.shard.is_owned
+
+
+def test_a_cancelled_wait_loses_no_event(run):
+    async def work(client):
+        async with client.shards("cancelled", 32, address="a:1") as shards:
+            gained = set()
+            while len(gained) < 32:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(0):
+                        gained.add((await anext(shards)).shard.number)
+            reader = asyncio.create_task(anext(shards, "ended"))
+        assert await reader == "ended"
+
+    run(work)
+
+
+def test_a_router_that_owns_nothing_has_the_documented_hash(client):
+    router = client.router("routed", 64)
+    for key in ["", "cart/17", "123456789", "größe", *KEYS]:
+        assert router.shard_of(key) == router.shard_of(key.encode()) == zlib.crc32(key.encode()) % 64
+    with client.shards("routed", 64, address="a:1"):
+        assert {owner(router, key) for key in KEYS} == {"a:1"}
+
+
+def test_mistakes_are_named(client):
+    async def job(context):
+        pass
+
+    with client.shards("mistaken", 2, address="a:1"), pytest.raises(quorate.Rejected, match="has 2 shards, not 3"):
+        client.router("mistaken", 3)
+    with pytest.raises(quorate.Rejected, match="give an address"), client.shards("mistaken", 2, address="0.0.0.0:80"):
+        pass
+    with pytest.raises(RuntimeError, match="within a `with`"):
+        client.shards("mistaken", 2, address="a:1").owned()
+    with pytest.raises(TypeError, match=r"needs quorate\.Client"):
+        client.singleton("job", job)
+
+
+BLOCKED = """
+import asyncio, ctypes, quorate
+
+async def job(context):
+    global held
+    held = context
+    try:
+        print("job began")
+        await asyncio.Event().wait()
+    finally:
+        print("job cancelled")
+
+async def main():
+    client = quorate.Client()
+    async with client.shards("blocked", 1, address="a:1", ttl=2) as shards, client.singleton("blocked", job, ttl=2):
+        shard = (await anext(shards)).shard
+        while "held" not in globals():
+            await asyncio.sleep(0.01)
+        print("blocking")
+        # Keeps the GIL while it reads standard input.
+        ctypes.PyDLL(None).getchar()
+        print("resumed:", shard.is_owned, held.is_held)
+        try:
+            await held.transaction([], [quorate.Step.put("late", "write")])
+        except quorate.Rejected:
+            print("fenced")
+        async for event in shards:
+            print(event.kind)
+
+asyncio.run(main())
+"""
+
+
+def test_a_blocked_loop_gives_up_its_shards_and_singleton_and_comes_back(programs, client):
+    program, has_begun = programs.python(BLOCKED).says("blocking"), threading.Event()
+
+    def job(context):
+        has_begun.set()
+        context.sleep(PATIENCE_S)
+
+    with client.shards("blocked", 1, address="b:1") as shards, client.singleton("blocked", job):
+        assert next(shards).kind == "gained" and has_begun.wait(PATIENCE_S)
+        program.process.stdin.close()
+        program.says("resumed: False False").says("job cancelled").says("fenced").says("lost\n")
+    program.says("gained\n").says("the host is blocked")
+    eventually("the job runs there again", lambda: program.output.count("job began") >= 2)
+
+
+def test_a_singleton_ends_its_job_before_the_next_copy_starts(run):
+    async def work(client):
+        events, epochs = [], []
+
+        async def job(context):
+            events.append("began")
+            epochs.append(context.epoch)
+            try:
+                await asyncio.Event().wait()
+            finally:
+                await asyncio.sleep(0.3)
+                assert (await context.transaction([], [quorate.Step.put("last", "words")])).succeeded
+                events.append("ended")
+
+        async with contextlib.AsyncExitStack() as second:
+            async with client.singleton("turns", job):
+                await until(lambda: events)
+                await second.enter_async_context(client.singleton("turns", job))
+            await until(lambda: len(events) == 3)
+        assert events == ["began", "ended"] * 2 and epochs[0] < epochs[1]
+        assert await client.leader("turns") is None
+
+    run(work)
+
+
+def test_a_job_that_ends_in_any_way_starts_again(run, caplog):
+    async def work(client):
+        endings = [ZeroDivisionError("in the job"), asyncio.CancelledError(), None, None]
+
+        async def job(context):
+            if error := endings.pop(0):
+                raise error
+
+        async with client.singleton("again", job):
+            await until(lambda: not endings)
+
+    run(work)
+    assert "ZeroDivisionError: in the job" in caplog.text
+
+
+SYNC = """
+import signal, quorate.sync
+
+def job(context):
+    print("job began")
+    while context.sleep(60):
+        pass
+    print("job ended")
+
+client = quorate.sync.Client()
+with client.shards("threads", 2, address="a:1") as shards, client.singleton("threads", job):
+    signal.signal(signal.SIGTERM, lambda *_: shards.stop())
+    for event in shards:
+        print(event.kind, event.shard.number)
+"""
+
+
+@pytest.mark.parametrize("before", ["", PATCH])
+def test_a_program_without_a_loop_stops_on_a_signal(programs, client, before):
+    program = programs.python(before + SYNC).says("job began").says("gained 0").says("gained 1")
+    program.process.terminate()
+    output = program.result()
+    assert output.count("leaving") == 2 and output.endswith("job ended\n")
+    assert client.leader("threads") is None
