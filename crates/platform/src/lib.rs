@@ -6,6 +6,7 @@
 //!
 //! Durability needs nothing here: `File::sync_data` is `fdatasync` on Linux, and `F_FULLFSYNC` on macOS.
 
+pub mod heap;
 #[cfg(target_os = "linux")]
 mod linux;
 mod portable;

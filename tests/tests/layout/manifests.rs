@@ -41,6 +41,9 @@ fn unexplained(manifest: &str) -> Vec<String> {
     found
 }
 
+/// Has lints of its own, because those of the workspace forbid unsafe code.
+const DECLARES_FOREIGN_CALLS: &str = "quorate-platform";
+
 /// Members take versions and lints from the workspace.
 pub(crate) fn members(root: &Path) -> Vec<String> {
     let mut found = Vec::new();
@@ -51,7 +54,7 @@ pub(crate) fn members(root: &Path) -> Vec<String> {
             table.and_then(|table| table.get("workspace")).and_then(toml::Value::as_bool)
                 == Some(true)
         };
-        if !inherits(manifest.get("lints")) {
+        if !inherits(manifest.get("lints")) && package.name.as_str() != DECLARES_FOREIGN_CALLS {
             found.push(format!("{}: needs `[lints] workspace = true`", package.name));
         }
         for section in ["dependencies", "dev-dependencies", "build-dependencies"] {

@@ -7,6 +7,7 @@
 mod aside;
 mod fence;
 mod memory;
+mod opener;
 mod sled;
 mod small_files;
 

@@ -29,7 +29,7 @@ use quorate_platform::{drop_cached_pages, thread_time, try_lock};
 use super::{
     Batch, Database, Disk, KeyValue, SLOT_BYTES, Slot, VALUE_BYTES_MAX,
     fence::{self, Fault, fence},
-    small_files,
+    opener, small_files,
 };
 use crate::{
     error::OpenError,
@@ -118,7 +118,8 @@ impl SledDisk {
         let began = Instant::now();
         loop {
             small_files::tidy(path)?;
-            let opened = fence("open", || self.config(path).open());
+            let config = self.config(path);
+            let opened = opener::run(move || fence("open", || config.open()))?;
             match opened {
                 Ok(db) => return Ok(db),
                 Err(Fault::Sled(error)) if is_lock(&error) => {
@@ -183,6 +184,12 @@ impl SledDisk {
         // look through.
         drop_cached_pages(&file);
         Ok(journal.insert(Arc::new(file)).clone())
+    }
+}
+
+impl Drop for SledDisk {
+    fn drop(&mut self) {
+        opener::release_memory();
     }
 }
 

@@ -1,0 +1,29 @@
+//! Returns freed heap memory to the system where the allocator is glibc's, which keeps it otherwise.
+//!
+//! The only unsafe code of the workspace. It changes no setting of the allocator.
+
+/// Smaller than the blocks that sled frees, so glibc takes it from the arena and does not map it.
+const BLOCK_BYTES: usize = 7 << 20;
+
+/// Releases the free end of the calling thread's arena, which [`trim`] leaves.
+///
+/// glibc does that only once the free end is twice as large as the largest block that was ever freed: 16 MiB
+/// with sled. Allocating that much, untouched, and freeing it again gets it there.
+pub fn trim_own_arena() {
+    drop(std::hint::black_box([(); 3].map(|()| Vec::<u8>::with_capacity(BLOCK_BYTES))));
+}
+
+/// Releases the free pages inside all arenas. Other allocators need nothing.
+pub fn trim() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        #[expect(unsafe_code, reason = "no safe binding exists")]
+        // SAFETY: this is the signature in malloc.h. The call takes no pointer and is thread-safe.
+        unsafe extern "C" {
+            safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
+        }
+        if crate::linux::is_selected() {
+            malloc_trim(0);
+        }
+    }
+}
