@@ -24,3 +24,8 @@ pub fn is_long() -> bool {
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/embedding.md")]
 pub struct Embedding;
+
+/// The example of docs/shards.md.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/shards.md")]
+pub struct Shards;
