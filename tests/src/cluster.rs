@@ -587,5 +587,5 @@ pub fn binary() -> Result<PathBuf> {
     let this = env::current_exe()?;
     let folders = this.ancestors().skip(1).take(2);
     let found = folders.map(|folder| folder.join("quorate")).find(|path| path.is_file());
-    found.context("the quorate binary is not built: cargo build -p quorate, or set QUORATE_BIN")
+    found.context("the quorate binary is not built: cargo build --bin quorate, or set QUORATE_BIN")
 }

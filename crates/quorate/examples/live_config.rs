@@ -32,8 +32,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // An invalid value is logged and ignored.
     client.put("tuning", r#"{"batch": "many"}"#).await?;
     client.put("tuning", r#"{"batch": 500}"#).await?;
-    println!("batch is {}", tuning.changed().await?.batch);
+    let changed = tuning.changed().await?;
+    println!("batch is {}", changed.batch);
+    assert_eq!(changed.batch, 500);
 
     node.shutdown().await;
     Ok(())
+}
+
+#[test]
+fn it_runs() {
+    main().expect("the example succeeds");
 }

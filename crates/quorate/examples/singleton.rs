@@ -59,3 +59,8 @@ async fn main() -> Result<(), JobError> {
     }
     Ok(())
 }
+
+#[test]
+fn it_runs() {
+    main().expect("the example succeeds");
+}

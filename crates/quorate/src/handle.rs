@@ -3,13 +3,15 @@
 use std::{ops::Deref, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use quorate_client::{ClientConfig, SessionOptions, internal::Embedding, security::Security};
+use quorate_client::{
+    ClientConfig, ErrorKind, SessionOptions, internal::Embedding, security::Security,
+};
 use quorate_core::Record;
 use tokio::runtime::Handle;
 
 use crate::{
     Error,
-    background::{Background, Threads},
+    background::{Background, LogLimit, Threads},
     host::{Host, Probe},
 };
 
@@ -23,7 +25,6 @@ pub struct Client {
     pub(crate) raw: quorate_client::Client,
     pub(crate) background: Arc<Background>,
     pub(crate) session_ttl: Duration,
-    #[cfg_attr(not(feature = "worker"), expect(dead_code, reason = "a worker has its own client"))]
     pub(crate) embedding: Embedding,
     /// None: the tokio runtime of whoever starts shards or a singleton.
     host: Option<Host>,
@@ -91,6 +92,18 @@ impl Client {
     pub async fn close(&self) {
         self.background.close().await;
         self.raw.close().await;
+    }
+
+    /// Whether to retry a step of startup. An embedded node waits for a quorum, as in its own start. A
+    /// remote client fails instead, because its addresses may be wrong.
+    pub(crate) fn waits_out(&self, error: &Error, log: &mut LogLimit) -> bool {
+        let Error::Call(error) = error else { return false };
+        let is_outage = matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown);
+        let waits = is_outage && self.embedding.in_process.is_some();
+        if waits && log.is_due() {
+            tracing::warn!(%error, "waiting for a quorum");
+        }
+        waits
     }
 
     /// The event loop of the caller.

@@ -19,7 +19,7 @@ mod table;
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::{sync::oneshot, task::JoinHandle};
+use tokio::{sync::oneshot, task::JoinHandle, time::sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{definition::Definition, events::Events, owner::Owner};
@@ -28,7 +28,10 @@ pub use self::{
     router::{Route, Router},
     shard::{Shard, ShardGuard},
 };
-use crate::{Client, Error};
+use crate::{
+    Client, Error,
+    background::{LogLimit, RETRY_AFTER},
+};
 
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -61,18 +64,29 @@ impl ShardSet {
     /// Creates the set unless it exists, and takes this copy's share of it. Routers elsewhere get
     /// `address`, which also identifies this copy across restarts.
     ///
-    /// After a crash, it waits until the previous run's session has expired.
+    /// After a crash, it waits until the previous run's session has expired. On an embedded node, it also
+    /// waits for a quorum.
     ///
     /// # Errors
     /// [`Error::Invalid`] when the set exists with another count, or another live process serves it at
     /// this address; [`Error::Call`].
     pub async fn serve_at(self, address: impl ToString) -> Result<Shards, Error> {
+        let (address, mut log) = (address.to_string(), LogLimit::default());
+        loop {
+            match self.serve(&address).await {
+                Err(error) if self.client.waits_out(&error, &mut log) => sleep(RETRY_AFTER).await,
+                served => return served,
+            }
+        }
+    }
+
+    async fn serve(&self, address: &str) -> Result<Shards, Error> {
         let background = &self.client.background;
         if background.closing.is_cancelled() {
             return Err(Error::Stopped);
         }
         let definition = Definition::new(&self.name, self.count)?;
-        let (worker, profile) = definition.worker(&address.to_string())?;
+        let (worker, profile) = definition.worker(address)?;
         definition.create(&self.client).await?;
         let router = Router::open(&self.client, &definition, Some(worker.clone())).await?;
         let (events, stop) = (Arc::<Events>::default(), background.closing.child_token());

@@ -1,4 +1,4 @@
-//! A host that blocks its runtime harms nobody but itself.
+//! A host that blocks its runtime harms nobody but itself (guarantee 32).
 
 use std::{sync::mpsc as blocking, time::Duration};
 

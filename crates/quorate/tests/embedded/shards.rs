@@ -1,4 +1,4 @@
-//! Shards: ownership, routing, handoff and fencing.
+//! Shards: ownership, routing, handoff and fencing (guarantee 30).
 
 use std::time::Duration;
 
@@ -221,4 +221,18 @@ async fn sets_of_one_process_are_independent_and_loads_reach_the_cluster() {
             .any(|(_, it)| matches!(it.value, Record::Load(load) if load.load_ppm == 750_000))
     })
     .await;
+}
+
+#[tokio::test]
+async fn an_embedded_copy_waits_for_a_quorum_to_serve() {
+    let rig = Rig::new(3);
+    let mut nodes = rig.start().await;
+    nodes.truncate(1);
+    let quorum_returns = async {
+        tokio::time::sleep(nodes[0].client().config().timeout + TTL).await;
+        rig.builder(1).start().await.unwrap()
+    };
+    let client = nodes[0].client();
+    let (shards, _second) = tokio::join!(serve(&client, 2, 0), quorum_returns);
+    even(&[shards], 2).await;
 }

@@ -1,4 +1,4 @@
-//! Singletons, and the names of locks and elections.
+//! Singletons (guarantee 31), and the names of locks and elections.
 
 use quorate::{
     Client, Singleton, SingletonContext,

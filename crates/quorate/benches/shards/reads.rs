@@ -1,0 +1,99 @@
+//! Routing, and reads in process compared with reads over loopback, on three nodes in this process.
+
+use std::{
+    net::TcpListener,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use futures::future::try_join_all;
+use quorate::{
+    Client, Node, Route, Shards,
+    store::{Record, Role},
+};
+
+use crate::{Figures, SHARDS};
+
+const ROUTES: u32 = 2_000_000;
+const READ_FOR: Duration = Duration::from_secs(1);
+
+pub(crate) async fn measure() -> Result<Figures> {
+    let data = tempfile::tempdir()?;
+    let sockets =
+        (0..3).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+    let seeds = sockets.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
+    let nodes = try_join_all(sockets.into_iter().enumerate().map(|(copy, socket)| {
+        let builder = Node::builder("shop", data.path().join(copy.to_string())).listen_on(socket);
+        builder.listen_clients("127.0.0.1:0").seeds(&seeds).start()
+    }))
+    .await?;
+    let serve = |node: &Node| node.client().shards("carts", SHARDS).serve_at(node.peer_address());
+    let copies = try_join_all(nodes.iter().map(serve)).await?;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    let mut figures = vec![("route a key, ns".to_owned(), route_ns(&copies[0]).await?)];
+
+    let follower = follower(&nodes).await?;
+    let address = follower.client_address().context("it listens for clients")?;
+    let (embedded, loopback) = (follower.client(), Client::connect([address.to_string()])?);
+    embedded.put("key", vec![7; 256]).await?;
+    for (kind, is_local) in [("linearizable", false), ("local", true)] {
+        for tasks in [1, 64] {
+            let rates =
+                [rate(&embedded, tasks, is_local).await?, rate(&loopback, tasks, is_local).await?];
+            let name = |what| format!("{kind} reads, {tasks} at a time, {what}");
+            figures.push((name("in process, 1000/s"), rates[0] / 1e3));
+            figures.push((name("over loopback, 1000/s"), rates[1] / 1e3));
+        }
+    }
+    for node in nodes {
+        node.shutdown().await;
+    }
+    Ok(figures)
+}
+
+async fn follower(nodes: &[Node]) -> Result<&Node> {
+    for node in nodes {
+        let client = node.client();
+        if client.status(&client.endpoints()[0]).await?.value.role == Role::Follower {
+            return Ok(node);
+        }
+    }
+    anyhow::bail!("no node is a follower")
+}
+
+/// A third of the keys are local.
+async fn route_ns(shards: &Shards) -> Result<f64> {
+    let (router, owned) = (shards.router(), shards.owned());
+    let is_owned = |key: &String| owned.iter().any(|shard| shard.number() == router.shard_of(key));
+    let keys = (0..1_000).map(|cart| format!("cart/{cart}"));
+    let keys: Vec<_> = keys.map(|key| (is_owned(&key), key)).collect();
+    let began = Instant::now();
+    for (is_local, key) in keys.iter().cycle().take(ROUTES as usize) {
+        ensure!(
+            matches!(router.route(key).await?, Route::Local(_)) == *is_local,
+            "{key} is misrouted"
+        );
+    }
+    Ok(began.elapsed().as_secs_f64() * 1e9 / f64::from(ROUTES))
+}
+
+/// Reads per second.
+async fn rate(client: &Client, tasks: usize, is_local: bool) -> Result<f64> {
+    let began = Instant::now();
+    let read = |client: Client| async move {
+        let mut reads = 0;
+        while began.elapsed() < READ_FOR {
+            let call = client.get("key");
+            let found = if is_local { call.local().await? } else { call.await? }.value;
+            let is_right = found.is_some_and(
+                |it| matches!(&it.value, Record::Entry(it) if it.value[..] == [7; 256]),
+            );
+            ensure!(is_right, "a read returned the wrong value");
+            reads += 1;
+        }
+        Ok(reads)
+    };
+    let counts = try_join_all((0..tasks).map(|_| tokio::spawn(read(client.clone())))).await?;
+    let reads: u32 = counts.into_iter().sum::<Result<u32>>()?;
+    Ok(f64::from(reads) / began.elapsed().as_secs_f64())
+}
