@@ -20,7 +20,7 @@ const FOLDERS: &[&str] = &["crates", "tests", "jepsen"];
 const FORBIDDEN_MACROS: &[&str] = &["todo", "unimplemented", "dbg"];
 /// Crates that leave system calls to `platform`.
 const PORTABLE: &[&str] =
-    &["client", "core", "http", "json", "node", "plan", "proto", "storage", "tls"];
+    &["client", "core", "http", "json", "node", "plan", "proto", "quorate", "storage", "tls"];
 /// Crates and modules that lead to Linux-only calls.
 const SYSTEM_MODULES: &[&str] = &["libc", "linux", "nix", "rustix"];
 const SYSTEM_PATHS: &[&str] = &["/proc/", "/sys/"];

@@ -6,7 +6,7 @@ use quorate_core::Name;
 use quorate_node::{
     Node, StartError,
     config::{ReservedPort, SecurityMode, ServerConfig},
-    internal::{Sockets, serve_reporting},
+    internal::{Sockets, serve},
 };
 use serde_json::Value;
 use tokio::{net::TcpListener, runtime::Runtime, sync::watch, task::JoinHandle};
@@ -92,7 +92,7 @@ impl Site {
         let client = (machine == 0).then(|| bind(&self.clients[0]).unwrap());
         let (report, waits_for) = watch::channel(String::new());
         let sockets = Sockets { peer, client, http: None };
-        Starting { task: runtime.spawn(serve_reporting(server, sockets, report)), waits_for }
+        Starting { task: runtime.spawn(serve(server, sockets, report)), waits_for }
     }
 }
 

@@ -28,19 +28,12 @@ impl From<Listeners> for Sockets {
     }
 }
 
-/// Like [`Node::serve_on`], with optional client and HTTP sockets.
+/// Like [`Node::serve_on`], with optional client and HTTP sockets. With seeds, `waits_for` receives
+/// text that completes "waiting for".
 ///
 /// # Errors
 /// [`StartError`].
-pub async fn serve(server: ServerConfig, sockets: Sockets) -> Result<Node, StartError> {
-    serve_reporting(server, sockets, watch::Sender::default()).await
-}
-
-/// Like [`serve`]. With seeds, `waits_for` receives text that completes "waiting for".
-///
-/// # Errors
-/// [`StartError`].
-pub async fn serve_reporting(
+pub async fn serve(
     server: ServerConfig,
     sockets: Sockets,
     waits_for: watch::Sender<String>,

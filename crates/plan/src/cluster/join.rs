@@ -42,6 +42,8 @@ pub struct Joiners {
     pub expected: BTreeSet<Name>,
     /// They keep restarting, and get nothing.
     pub unstable: BTreeSet<Name>,
+    /// Partitions that an operator has just moved. No joiner takes or returns them.
+    pub pinned: BTreeSet<PartitionId>,
 }
 
 /// Plans the moves that can start now. O(all log all) when a joiner is due.
@@ -85,6 +87,10 @@ fn fleets_of(state: &State, joiners: &Joiners) -> Vec<Fleet> {
     let mut partitions = from_state::partitions(state, CountedAt::Target);
     // A move in flight can get another target at no cost.
     partitions.iter_mut().filter(|it| it.leaving.is_some()).for_each(|it| it.rests = false);
+    partitions
+        .iter_mut()
+        .filter(|it| joiners.pinned.contains(&it.id))
+        .for_each(|it| it.rests = true);
     let owners: BTreeSet<&Name> = partitions.iter().filter_map(|it| it.worker.as_ref()).collect();
     let mut workers = from_state::workers(state);
     workers.retain(|it| !joiners.unstable.contains(&it.name) || owners.contains(&it.name));

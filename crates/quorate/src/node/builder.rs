@@ -172,7 +172,7 @@ impl NodeBuilder {
         let sockets =
             Sockets { peer, client: client.await.transpose()?, http: http.await.transpose()? };
         let files = server.security.files();
-        let node = internal::serve_reporting(server, sockets, waiting).await.map_err(failed)?;
+        let node = internal::serve(server, sockets, waiting).await.map_err(failed)?;
         // The client needs no certificate, but the links of a worker or caller that it starts do.
         let security = files.map(Security::read).transpose().map_err(failed)?;
         Ok((node, security.unwrap_or_default()))

@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Change, Event, Kind, Name, Partition, Record, RecordValue, Revision, Settings, State,
-    Versioned, Worker, WorkerState, component::COMPONENT_LABEL,
+    Change, Event, Kind, Name, Partition, PartitionId, PartitionState, Record, RecordValue,
+    Revision, Settings, State, Versioned, Worker, WorkerState, component::COMPONENT_LABEL,
 };
 use quorate_plan::internal::Joiners;
 
@@ -43,6 +43,8 @@ pub(super) struct Joins {
     joins: BTreeMap<Name, Join>,
     /// By worker: the time and the points of each departure within [`MEMORY_MS`].
     departures: BTreeMap<Name, Vec<(u64, u32)>>,
+    /// When an operator moved each partition, within [`OPEN_MS`].
+    pinned: BTreeMap<PartitionId, u64>,
     /// When a load was last reported.
     reported_ms: u64,
 }
@@ -66,9 +68,11 @@ impl Joins {
         // Absolute, because the clock may have been set back.
         let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < MEMORY_MS;
         for event in state.history().from(from).filter(|event| is_recent(event.time_ms)) {
-            event.changes.iter().for_each(|change| changed |= self.read(event, change));
+            let is_drain = event.changes.iter().any(|change| change.key.kind == Kind::Worker);
+            event.changes.iter().for_each(|change| changed |= self.read(event, is_drain, change));
         }
         self.seen = state.revision();
+        self.pinned.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < OPEN_MS);
         if changed {
             let is_active = |name: &Name| state.worker(name).is_some_and(|it| is_active(it));
             self.joins.retain(|name, join| is_recent(join.at_ms) && is_active(name));
@@ -83,6 +87,7 @@ impl Joins {
     /// The workers that need special treatment now.
     pub(super) fn joiners(&self, state: &State, now_ms: u64) -> Joiners {
         let mut joiners = Joiners::default();
+        joiners.pinned.extend(self.pinned.keys().cloned());
         for (name, join, delay_ms) in self.delays(state) {
             let due_ms = join.at_ms.saturating_add(delay_ms).max(join.switched_ms);
             let is_open = now_ms.abs_diff(due_ms) < OPEN_MS
@@ -136,7 +141,7 @@ impl Joins {
         baselines
     }
 
-    fn read(&mut self, event: &Event, change: &Change) -> bool {
+    fn read(&mut self, event: &Event, is_drain: bool, change: &Change) -> bool {
         let (before, after) = (change.previous.as_deref(), change.current.as_deref());
         match change.key.kind {
             Kind::Worker => {
@@ -146,8 +151,12 @@ impl Joins {
                 true
             }
             Kind::Partition => {
-                if let Some((before, after)) = value(before).zip(value(after)) {
-                    self.read_partition(event, before, after);
+                let is_by_balancer = *event.origin.label == *ControllerName::Balancer.as_str();
+                if let Some(records) = value(before).zip(value(after))
+                    && let Some(id) =
+                        change.key.as_partition().filter(|_| !is_by_balancer && !is_drain)
+                {
+                    self.read_partition(id, event.time_ms, records);
                 }
                 true
             }
@@ -189,11 +198,20 @@ impl Joins {
         }
     }
 
-    fn read_partition(&mut self, event: &Event, before: &Partition, after: &Partition) {
-        let is_moved = after.target.is_some() && after.target != before.target;
-        if is_moved && *event.origin.label != *ControllerName::Balancer.as_str() {
+    /// Notes an operator's move, to a given worker or to any other.
+    fn read_partition(
+        &mut self,
+        id: PartitionId,
+        at_ms: u64,
+        (before, after): (&Partition, &Partition),
+    ) {
+        let has_new_target = after.target.is_some() && after.target != before.target;
+        let is_asked_for =
+            (before.state, after.state) == (PartitionState::Assigned, PartitionState::Releasing);
+        if has_new_target || is_asked_for {
+            self.pinned.insert(id, at_ms);
             for name in after.owner.iter().map(|owner| &owner.worker).chain(&after.target) {
-                self.joins.entry(name.clone()).and_modify(|it| it.overruled_ms = event.time_ms);
+                self.joins.entry(name.clone()).and_modify(|it| it.overruled_ms = at_ms);
             }
         }
     }
