@@ -12,6 +12,7 @@ use clap::{Args, Parser, Subcommand};
 use quorate_core::duration;
 
 use crate::{
+    cluster::node::Program,
     history::Minimum,
     nemesis::fault::FaultClass,
     net::NODES_MAX,
@@ -78,6 +79,9 @@ pub(crate) struct RunArgs {
     /// The binary under test [default: beside this program, else target/release, target/debug].
     #[arg(long, value_name = "PATH", env = "QUORATE_BIN", hide_env_values = true)]
     pub(crate) quorate: Option<PathBuf>,
+    /// The service of the workload `shards` [default: example_carts, found like the binary under test].
+    #[arg(long, value_name = "PATH")]
+    pub(crate) service: Option<PathBuf>,
     /// Where history, results and logs go; must not hold an earlier run [default: a new directory
     /// in target/jepsen, or in ./jepsen-store].
     #[arg(long, value_name = "DIR")]
@@ -85,7 +89,7 @@ pub(crate) struct RunArgs {
     /// Operations a second, all clients together.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(crate) rate: u64,
-    /// How many clients, dealt to the coordinators in turn [default: two for each coordinator].
+    /// How many clients, dealt to the coordinators in turn [default: two for each coordinator; shards: ten].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=200))]
     pub(crate) clients: Option<u64>,
     /// How fresh reads are asked to be. A run with local reads must come out invalid: it shows that
@@ -209,7 +213,9 @@ impl RunArgs {
 
     /// How many clients.
     pub(crate) fn clients(&self) -> u64 {
-        self.clients.unwrap_or(2 * self.nodes)
+        // A paused owner must have requests in flight, or its fencing is not tested.
+        let each = if self.workload == Workload::Shards { 10 } else { 2 };
+        self.clients.unwrap_or(each * self.nodes)
     }
 
     /// The classes of faults, each once; a mixed run has no others.
@@ -227,7 +233,10 @@ impl RunArgs {
     /// What the run must reach to mean something.
     pub(crate) fn minimum(&self) -> Minimum {
         let classes = self.classes();
-        let seconds = if classes.iter().any(|class| class.takes_long()) { 30 } else { 12 };
+        // Half of the faults of a service outlast a session.
+        let is_service = self.workload.program() == Program::Service;
+        let seconds =
+            if is_service || classes.iter().any(|class| class.takes_long()) { 30 } else { 12 };
         // A run too short for a turn of every class must still meet a fault.
         let faults = match self.time {
             _ if classes.is_empty() => 0,
@@ -235,6 +244,7 @@ impl RunArgs {
             time => (time / seconds).max(classes.len() as u64),
         };
         let changes = classes.iter().map(|class| class.leader_changes(self.time)).max();
+        let changes = changes.map(|changes| if is_service { changes.min(1) } else { changes });
         let leader_changes = if self.time < 15 { 0 } else { changes.unwrap_or(0) };
         Minimum {
             ops: self
@@ -245,15 +255,31 @@ impl RunArgs {
         }
     }
 
+    /// Rejects options that the workload does not support.
+    pub(crate) fn validate(&self) -> anyhow::Result<()> {
+        let workload = self.workload.name();
+        if let Some(class) = self.nemesis.iter().find(|class| !self.workload.supports(**class)) {
+            bail!("the workload {workload} does not run under --nemesis {}", class.name());
+        }
+        if self.tls && self.workload.program() == Program::Service {
+            bail!("the workload {workload} does not run with --tls");
+        }
+        Ok(())
+    }
+
     /// The binary under test.
     pub(crate) fn binary(&self) -> anyhow::Result<PathBuf> {
+        let (name, flag, given) = match self.workload.program() {
+            Program::Coordinator => ("quorate", "--quorate", &self.quorate),
+            Program::Service => ("example_carts", "--service", &self.service),
+        };
         let own = std::env::current_exe().context("find the program itself")?;
-        let beside = own.parent().map(|dir| dir.join("quorate"));
-        let candidates: Vec<PathBuf> = match &self.quorate {
+        let beside = own.parent().map(|dir| dir.join(name));
+        let candidates: Vec<PathBuf> = match given {
             Some(path) => vec![path.clone()],
             None => beside
                 .into_iter()
-                .chain(["target/release/quorate", "target/debug/quorate"].map(PathBuf::from))
+                .chain(["target/release", "target/debug"].map(|dir| Path::new(dir).join(name)))
                 .collect(),
         };
         let found = candidates.iter().find(|path| path.is_file());
@@ -263,8 +289,8 @@ impl RunArgs {
                 let tried: Vec<String> =
                     candidates.iter().map(|path| path.display().to_string()).collect();
                 bail!(
-                    "no quorate binary at {}; build it (cargo build --bin quorate) or name it \
-                     (--quorate PATH)",
+                    "no {name} binary at {}; build it (cargo build --bin {name}) or name it \
+                     ({flag} PATH)",
                     tried.join(", ")
                 )
             }
@@ -351,6 +377,14 @@ mod tests {
         assert_eq!((minimum.ops, minimum.faults, minimum.leader_changes), (300, 0, 0));
         let minimum = run(&["--time", "20", "--min-ops", "7"]).minimum();
         assert_eq!((minimum.ops, minimum.faults, minimum.leader_changes), (7, 2, 1));
+    }
+
+    #[test]
+    fn a_workload_rejects_what_it_does_not_support() {
+        assert!(run(&["--workload", "shards", "--nemesis", "wipe,pause"]).validate().is_ok());
+        assert!(run(&["--workload", "shards", "--nemesis", "membership"]).validate().is_err());
+        assert!(run(&["--workload", "shards", "--tls"]).validate().is_err());
+        assert!(run(&["--nemesis", "wipe"]).validate().is_err());
     }
 
     #[test]

@@ -101,7 +101,7 @@ fn run_command(args: &RunArgs) -> anyhow::Result<ExitCode> {
         let verdict = runtime.block_on(run::run(args, stop))?;
         return Ok(ExitCode::from(exit_code(verdict)));
     }
-    if let Err(error) = args.binary() {
+    if let Err(error) = args.validate().and_then(|()| args.binary()) {
         eprintln!("quorate-jepsen: {error:#}");
         return Ok(ExitCode::from(EXIT_USAGE));
     }

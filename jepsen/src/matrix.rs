@@ -120,7 +120,8 @@ pub(crate) async fn run(args: &MatrixArgs) -> anyhow::Result<Outcome> {
 fn cells(workloads: &[Workload], nemeses: &[FaultClass]) -> Vec<Cell> {
     let of = |workload: &Workload| {
         let workload = *workload;
-        nemeses.iter().map(move |nemesis| Cell { workload, nemesis: *nemesis })
+        let supported = nemeses.iter().filter(move |nemesis| workload.supports(**nemesis));
+        supported.map(move |nemesis| Cell { workload, nemesis: *nemesis })
     };
     workloads.iter().flat_map(of).collect()
 }
@@ -429,7 +430,7 @@ mod tests {
     #[test]
     fn all_is_run_against_all() {
         let all = cells(&args(&[]).workloads(), &args(&[]).nemeses());
-        assert_eq!(all.len(), Workload::ALL.len() * FaultClass::ALL.len());
+        assert_eq!(all.len(), (Workload::ALL.len() - 1) * (FaultClass::ALL.len() - 1) + 6);
         let some = args(&["--nemeses", "kill,none", "--workloads", "register"]);
         assert_eq!(cells(&some.workloads(), &some.nemeses()).len(), 2);
         let text = table(&some, &[]);

@@ -119,6 +119,7 @@ mod tests {
                 fault: FaultKind::Kill(Target::One),
                 detail: format!("{{{node}}}"),
                 nodes: Vec::new(),
+                bootstrap: false,
             }));
         }
         state.read(&history.lines);

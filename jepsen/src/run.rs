@@ -23,9 +23,15 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     args::RunArgs,
     check::{self, Verdict, convergence},
-    cluster::{Cluster, Plan, monitor::Monitor, volume::Data},
+    cluster::{Cluster, Plan, monitor::Monitor, node::Program, volume::Data},
     history::{KeyId, Start, Step, What, record::Recorder},
-    nemesis::{self, Ended, Nemesis, ability, fault::FaultClass, schedule::Schedule, world::World},
+    nemesis::{
+        self, Ended, Nemesis, ability,
+        bootstrap::{self, Round},
+        fault::FaultClass,
+        schedule::Schedule,
+        world::World,
+    },
     net::{namespace, nft::Firewall, secured},
     progress::Progress,
     report,
@@ -69,11 +75,16 @@ pub(crate) async fn run(args: &RunArgs, stop: CancellationToken) -> anyhow::Resu
         minimum: args.minimum(),
     }));
     let mut run = Run::prepare(args, seed, &binary, &store, recorder).await?;
-    let faults = run.work(&stop).await;
+    let mut faults = run.work(&stop).await;
     let mut notes = Vec::new();
     if matches!(faults, Ok(Ended::InTime)) {
         run.recorder.add(What::Healed);
         run.converge(&stop).await;
+        // An invalid run keeps its data as evidence.
+        let is_invalid = || check::judge(&run.recorder.lines()).verdict == Verdict::Invalid;
+        if run.wipes && !stop.is_cancelled() && !is_invalid() {
+            faults = run.nemesis.strand_seeds(&stop).await.and(faults);
+        }
     }
     if stop.is_cancelled() {
         run.recorder.add(What::Interrupted);
@@ -95,6 +106,9 @@ struct Run {
     registers: Arc<Registers>,
     load: Box<dyn Load>,
     nemesis: Nemesis,
+    /// The faults while the copies of a service first start.
+    bootstrap: Option<Vec<Round>>,
+    wipes: bool,
     _progress: Progress,
 }
 
@@ -108,7 +122,9 @@ impl Run {
         recorder: Recorder,
     ) -> anyhow::Result<Self> {
         let nodes: Vec<MemberId> = (1..=args.nodes).map(MemberId).collect();
-        let nemesis = make_nemesis(args, seed, binary, store, &nodes, &recorder).await?;
+        let classes = classes(args).await;
+        let nemesis = make_nemesis(args, &classes, seed, binary, store, &nodes, &recorder).await?;
+        let is_service = args.workload.program() == Program::Service;
         nemesis.world.cluster.start_missing()?;
         let bench = Arc::new(Bench::new(
             recorder.clone(),
@@ -126,6 +142,8 @@ impl Run {
             registers,
             bench,
             nemesis,
+            bootstrap: is_service.then(|| bootstrap::plan(seed, &classes)),
+            wipes: classes.contains(&FaultClass::Wipe),
             _progress: Progress::start(recorder.clone()),
             recorder,
         })
@@ -133,11 +151,22 @@ impl Run {
 
     /// Clients and faults together, until the time is up.
     async fn work(&mut self, stop: &CancellationToken) -> anyhow::Result<Ended> {
+        let (clients_stop, mut clients) = (CancellationToken::new(), JoinSet::new());
+        // With a bootstrap, clients start first: no write may be lost to a second founding.
+        let bootstrap = self.bootstrap.take();
+        let start_first = bootstrap.is_some();
+        if let Some(rounds) = bootstrap {
+            self.load.start(&mut clients, &clients_stop);
+            if let Some(ended) = self.nemesis.bootstrap(rounds, stop).await? {
+                return Ok(ended);
+            }
+        }
         if let Some(ended) = self.come_up(stop).await? {
             return Ok(ended);
         }
-        let (clients_stop, mut clients) = (CancellationToken::new(), JoinSet::new());
-        self.load.start(&mut clients, &clients_stop);
+        if !start_first {
+            self.load.start(&mut clients, &clients_stop);
+        }
         let ended = self.nemesis.run(Instant::now() + self.length, stop).await;
         clients_stop.cancel();
         while let Some(joined) = clients.join_next().await {
@@ -245,9 +274,18 @@ impl Run {
     }
 }
 
+/// The classes of faults, with `mixed` resolved.
+async fn classes(args: &RunArgs) -> Vec<FaultClass> {
+    let mixed = args.classes().contains(&FaultClass::Mixed);
+    let mut classes = if mixed { ability::all_here().await } else { args.classes() };
+    classes.retain(|class| args.workload.supports(*class));
+    classes
+}
+
 /// The hosts with their coordinators, and what breaks them.
 async fn make_nemesis(
     args: &RunArgs,
+    classes: &[FaultClass],
     seed: u64,
     binary: &Path,
     store: &Path,
@@ -255,14 +293,15 @@ async fn make_nemesis(
     recorder: &Recorder,
 ) -> anyhow::Result<Nemesis> {
     let mixed = args.classes().contains(&FaultClass::Mixed);
-    let classes = if mixed { ability::all_here().await } else { args.classes() };
-    let needs = ability::Needs::of(&classes);
+    let program = args.workload.program();
+    let needs = ability::Needs::of(classes);
     let spare = classes.contains(&FaultClass::Membership).then(|| nemesis::spare(args.nodes));
     let hosts: Vec<MemberId> = nodes.iter().copied().chain(spare).collect();
     namespace::build(&hosts).await.context("build the hosts")?;
     let firewall = Firewall::install().await.context("install the filter")?;
     let plan = Plan {
         binary: binary.to_owned(),
+        program,
         dir: store.join("nodes"),
         founders: nodes.to_vec(),
         spare,
@@ -274,7 +313,8 @@ async fn make_nemesis(
     let monitor = Monitor::start(&hosts, recorder)?;
     Ok(Nemesis {
         world: Arc::new(World::new(cluster, firewall, monitor, recorder.clone())),
-        schedule: Schedule::new(seed, nodes.to_vec(), spare, &classes, args.length()),
+        schedule: Schedule::new(seed, nodes.to_vec(), spare, classes, args.length())
+            .outlasting_sessions(program == Program::Service),
         at_once: if mixed { MIXED_AT_ONCE } else { 1 },
     })
 }

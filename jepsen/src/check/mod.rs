@@ -21,6 +21,7 @@ pub(crate) mod register;
 #[cfg(test)]
 pub(crate) mod sample;
 pub(crate) mod set;
+pub(crate) mod shards;
 pub(crate) mod shrink;
 pub(crate) mod streams;
 pub(crate) mod trace;
@@ -84,6 +85,8 @@ pub(crate) enum Check {
     Message,
     /// A backup is the state at its revision.
     Backup,
+    /// A sharded service counts correctly, in one cluster, and recovers.
+    Shards,
 }
 
 /// Something that keeps a run from being valid.
@@ -192,6 +195,7 @@ fn of_workload(lines: &[Line], registers: Vec<Place<'_>>) -> Found {
         Some("allocation") => allocation::check(lines, registers),
         Some("messages") => message::check(lines, registers),
         Some("backup") => backup::check(lines, registers),
+        Some("shards") => shards::check(lines, registers),
         other => {
             let message = format!("no checker for the workload {}", other.unwrap_or("(none)"));
             Ok(Found {
@@ -281,6 +285,7 @@ impl fmt::Display for Check {
             Self::Allocation => "allocation",
             Self::Message => "message",
             Self::Backup => "backup",
+            Self::Shards => "shards",
         })
     }
 }

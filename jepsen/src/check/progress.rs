@@ -60,8 +60,10 @@ impl Counts {
         }
         match &line.what {
             What::Fault(event) => {
-                self.faults += 1;
-                *self.faults_by_kind.entry(event.fault.to_string()).or_default() += 1;
+                // Faults during bootstrap do not count towards a run's minimum.
+                self.faults += u64::from(!event.bootstrap);
+                let phase = if event.bootstrap { "bootstrap:" } else { "" };
+                *self.faults_by_kind.entry(format!("{phase}{}", event.fault)).or_default() += 1;
             }
             What::Status(status) => self.add_status(status),
             What::Installs(event) => self.installs += event.more,

@@ -160,6 +160,7 @@ impl History {
     pub(crate) fn status(&mut self, node: u64, leader: u64, term: u64, index: u64, hash: u64) {
         self.add(What::Status(StatusEvent {
             node: MemberId(node),
+            cluster: None,
             leads: node == leader,
             term: Term(term),
             leader: Some(MemberId(leader)),
@@ -177,6 +178,7 @@ impl History {
             fault,
             detail: String::new(),
             nodes: Vec::new(),
+            bootstrap: false,
         }));
         self.add(What::Heal);
     }

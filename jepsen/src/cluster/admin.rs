@@ -67,7 +67,7 @@ async fn send(host: MemberId, what: Ask) -> Result<(), String> {
     told.map_err(|status| format!("{:?}: {}", status.code(), status.message()))
 }
 
-async fn connect(host: MemberId) -> anyhow::Result<ClusterServiceClient<Channel>> {
+pub(super) async fn connect(host: MemberId) -> anyhow::Result<ClusterServiceClient<Channel>> {
     let channel = secured::connect(&endpoint(host, Port::Client)).await?;
     Ok(ClusterServiceClient::new(channel))
 }

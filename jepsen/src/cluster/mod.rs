@@ -9,6 +9,7 @@ pub(crate) mod config;
 mod metrics;
 pub(crate) mod monitor;
 pub(crate) mod node;
+pub(crate) mod roster;
 pub(crate) mod volume;
 pub(crate) mod wall;
 
@@ -25,7 +26,7 @@ use crate::{
     net::tool,
 };
 use config::Raft;
-use node::{End, Node, Parts};
+use node::{End, Node, Parts, Program};
 use volume::{Data, Volume, VolumeKind};
 use wall::WallClock;
 
@@ -34,6 +35,8 @@ use wall::WallClock;
 pub(crate) struct Plan {
     /// The binary under test.
     pub(crate) binary: PathBuf,
+    /// What kind of program it is.
+    pub(crate) program: Program,
     /// Where configurations, logs and data go.
     pub(crate) dir: PathBuf,
     /// The hosts of the first members.
@@ -148,13 +151,16 @@ async fn make(plan: &Plan, host: MemberId) -> anyhow::Result<Node> {
     let node = Node::new(Parts {
         host,
         binary: plan.binary.clone(),
+        program: plan.program,
         volume: Volume::create(&dir, plan.volume).await?,
         wall: wall(plan.faketime.as_deref(), &dir)?,
         dir,
         raft: plan.raft,
         spare: !plan.founders.contains(&host),
     });
-    node.found(&plan.founders)?;
+    if plan.program == Program::Coordinator {
+        node.found(&plan.founders)?;
+    }
     Ok(node)
 }
 

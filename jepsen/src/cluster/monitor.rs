@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use quorate_core::{LogIndex, MemberId, Revision, Term};
+use quorate_core::{ClusterId, LogIndex, MemberId, Revision, Term};
 use quorate_proto::v1::{
     MemberRole, StatusRequest, StatusResponse, cluster_service_client::ClusterServiceClient,
 };
@@ -131,6 +131,7 @@ fn event(node: MemberId, response: &StatusResponse) -> Option<StatusEvent> {
     let header = response.header.as_ref().filter(|header| header.cluster_id != 0)?;
     Some(StatusEvent {
         node,
+        cluster: Some(ClusterId(header.cluster_id)),
         leads: response.role() == MemberRole::Leader,
         term: Term(header.term),
         leader: (response.leader_id != 0).then_some(MemberId(response.leader_id)),
@@ -148,6 +149,7 @@ mod tests {
     fn status(node: u64, leads: bool, term: u64) -> StatusEvent {
         StatusEvent {
             node: MemberId(node),
+            cluster: None,
             leads,
             term: Term(term),
             leader: None,

@@ -19,7 +19,7 @@ use anyhow::Context;
 use quorate_core::MemberId;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
-    process::Child,
+    process::{Child, Command},
     time::{Instant, sleep, timeout},
 };
 
@@ -29,8 +29,8 @@ use super::{
     wall::WallClock,
 };
 use crate::{
-    history::FaultId,
-    net::{namespace, tool},
+    history::{FaultId, shards::SEEDS},
+    net::{Port, endpoint, namespace, tool},
 };
 
 /// How long a coordinator may take to stop in good order.
@@ -45,6 +45,15 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// What a coordinator says when it ends because it must.
 const FAREWELLS: [&str; 2] = ["this coordinator has stopped", "this coordinator cannot start"];
 
+/// What runs on a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Program {
+    /// `quorate serve`, with member ids that the harness assigns.
+    Coordinator,
+    /// The example `carts`, which embeds a coordinator and finds its cluster through seeds.
+    Service,
+}
+
 /// A coordinator and its host.
 pub(crate) struct Node {
     /// The host.
@@ -55,6 +64,7 @@ pub(crate) struct Node {
     /// What it takes for the time, when that can be moved.
     pub(crate) wall: Option<WallClock>,
     binary: PathBuf,
+    program: Program,
     raft: Raft,
     state: Mutex<State>,
 }
@@ -87,6 +97,7 @@ pub(super) struct Parts {
     pub(super) host: MemberId,
     pub(super) dir: PathBuf,
     pub(super) binary: PathBuf,
+    pub(super) program: Program,
     pub(super) volume: Volume,
     pub(super) wall: Option<WallClock>,
     pub(super) raft: Raft,
@@ -96,7 +107,7 @@ pub(super) struct Parts {
 impl Node {
     /// Not running yet, and without a configuration.
     pub(super) fn new(parts: Parts) -> Self {
-        let Parts { host, dir, binary, volume, wall, raft, spare } = parts;
+        let Parts { host, dir, binary, program, volume, wall, raft, spare } = parts;
         let state = State {
             member: host,
             child: None,
@@ -105,7 +116,7 @@ impl Node {
             may_end: BTreeSet::new(),
             spare,
         };
-        Self { host, dir, volume, wall, binary, raft, state: Mutex::new(state) }
+        Self { host, dir, volume, wall, binary, program, raft, state: Mutex::new(state) }
     }
 
     /// Who it is in the cluster.
@@ -242,6 +253,12 @@ impl Node {
         Some(judge(status, !state.may_end.is_empty(), &self.last_words()))
     }
 
+    /// Whether it has accepted a plan to found a cluster. A plan names the founders' addresses.
+    pub(crate) fn has_founding_plan(&self) -> bool {
+        let record = fs::read(self.volume.data().join("founding")).unwrap_or_default();
+        String::from_utf8_lossy(&record).contains(&endpoint(self.host, Port::Peer))
+    }
+
     /// What it said last.
     pub(crate) fn last_words(&self) -> String {
         tail(&self.log_path()).unwrap_or_else(|error| format!("(no log: {error})"))
@@ -274,18 +291,28 @@ impl Node {
         if let Some(wall) = &self.wall {
             wall.show(&mut command);
         }
-        command
-            .arg(&self.binary)
-            .arg("serve")
-            .arg("--config")
-            .arg(self.dir.join("config.toml"))
-            .arg("--data-dir")
-            .arg(self.volume.data())
+        self.add_arguments(command.arg(&self.binary))
             .stdout(Stdio::from(log.try_clone().context("share the log")?))
             .stderr(Stdio::from(log))
             .process_group(0)
             .spawn()
             .with_context(|| format!("start coordinator {}", self.host))
+    }
+
+    fn add_arguments<'a>(&self, command: &'a mut Command) -> &'a mut Command {
+        let (data, at) = (self.volume.data(), |port| endpoint(self.host, port));
+        match self.program {
+            Program::Coordinator => {
+                let config = self.dir.join("config.toml");
+                command.args(["serve", "--config"]).arg(config).arg("--data-dir").arg(data)
+            }
+            Program::Service => {
+                let seeds = (1..).take(SEEDS).map(|host| endpoint(MemberId(host), Port::Peer));
+                let seeds = seeds.collect::<Vec<_>>().join(",");
+                command.arg(data).args([at(Port::Service), at(Port::Peer), seeds]);
+                command.args([at(Port::Client), at(Port::Metrics)])
+            }
+        }
     }
 
     /// Where strace writes.

@@ -20,6 +20,7 @@ pub(crate) mod ownership;
 pub(crate) mod pair;
 pub(crate) mod record;
 pub(crate) mod set;
+pub(crate) mod shards;
 pub(crate) mod stream;
 
 use std::fmt;
@@ -37,6 +38,7 @@ use message::MessageEvent;
 use once::OnceEvent;
 use ownership::{GuardedEvent, OwnershipEvent};
 use set::SetEvent;
+use shards::{CartEvent, Roster, Stranded};
 use stream::StreamEvent;
 
 /// Nanoseconds since the run began, on its one monotonic clock.
@@ -116,6 +118,12 @@ pub(crate) enum What {
     Save(SaveEvent),
     /// A backup was restored.
     Restored(Restored),
+    /// An increment of a cart begins or ends.
+    Cart(CartEvent),
+    /// The members of a cluster that was founded from seeds.
+    Roster(Roster),
+    /// The status of a wiped seed that must not found a cluster.
+    Stranded(Stranded),
     /// A fault begins.
     Fault(FaultEvent),
     /// A fault is over.
@@ -306,6 +314,9 @@ pub(crate) struct FaultEvent {
     /// Whom it hits.
     #[serde(default)]
     pub(crate) nodes: Vec<MemberId>,
+    /// Whether it strikes while the copies of a service first start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) bootstrap: bool,
 }
 
 /// A fault is over.
@@ -329,6 +340,9 @@ pub(crate) struct EndedEvent {
 pub(crate) struct StatusEvent {
     /// The coordinator.
     pub(crate) node: MemberId,
+    /// Its cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<ClusterId>,
     /// Whether it says that it leads.
     pub(crate) leads: bool,
     /// Its term.
@@ -399,6 +413,7 @@ impl What {
             Self::Effect(event) => event.part(),
             Self::Guarded(event) => event.part(),
             Self::Save(event) => event.part(),
+            Self::Cart(event) => event.part(),
             Self::Start(_)
             | Self::Stream(_)
             | Self::Holding(_)
@@ -406,6 +421,8 @@ impl What {
             | Self::Message(_)
             | Self::Fact(_)
             | Self::Restored(_)
+            | Self::Roster(_)
+            | Self::Stranded(_)
             | Self::Fault(_)
             | Self::Over(_)
             | Self::Heal

@@ -215,6 +215,10 @@ impl<C: fmt::Display, A: fmt::Display> fmt::Display for Paired<C, A> {
         }
         write!(f, ": {call} => ")?;
         match end {
+            // A response over HTTP has no place in the order of changes.
+            End::Ok { answer, stamp, .. } if stamp.cluster.get() == 0 => {
+                write!(f, "{answer} (host {})", stamp.member)
+            }
             End::Ok { answer, stamp, .. } => write!(
                 f,
                 "{answer} (member {}, term {}, revision {}, index {})",

@@ -18,6 +18,7 @@ use crate::{
         admin::{Ask, ask},
         barriers::{Trouble, Troubled},
         node::{Node, STOP_WITHIN},
+        roster,
         volume::{self, Volume},
     },
     history::{FaultEvent, FaultId, OverEvent, What},
@@ -52,14 +53,20 @@ pub(super) struct Fault {
     pub(super) world: Arc<World>,
     /// For how long.
     pub(super) span: Span,
+    /// Whether it strikes while the copies of a service first start.
+    pub(super) bootstrap: bool,
 }
 
 impl Fault {
     /// Makes it, lets it stay, and heals it.
     pub(super) async fn run(self) -> anyhow::Result<()> {
+        if self.injection.effect == Effect::Wipe && !self.bootstrap && !self.can_wipe().await {
+            return Ok(());
+        }
         let Injection { kind, detail, .. } = self.injection.clone();
         let nodes = self.injection.hosts();
-        let begins = FaultEvent { id: self.id, fault: kind, detail, nodes };
+        let begins =
+            FaultEvent { id: self.id, fault: kind, detail, nodes, bootstrap: self.bootstrap };
         self.world.recorder.add(What::Fault(begins));
         let done = self.work().await;
         self.world.recorder.add(What::Over(OverEvent { id: self.id }));
@@ -86,6 +93,7 @@ impl Fault {
             Effect::Transfer => self.transfer().await,
             Effect::KillAndStart => self.kill_and_start().await,
             Effect::CutPower => self.cut_power().await,
+            Effect::Wipe => self.wipe().await,
         }
     }
 
@@ -117,6 +125,25 @@ impl Fault {
     async fn kill(&self) -> anyhow::Result<()> {
         self.nodes().for_each(|node| node.hold_down(self.id));
         self.world.kill(self.hosts()).await?;
+        self.span.pass().await;
+        self.let_up()
+    }
+
+    /// Waits until the cluster has replaced every copy that was wiped before. False: the run ends first.
+    async fn can_wipe(&self) -> bool {
+        let hosts = self.world.cluster.founders();
+        let complete = async {
+            while !roster::read(hosts).await.is_some_and(|it| it.is_complete(hosts.len())) {
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        self.span.halt.run_until_cancelled(complete).await.is_some()
+    }
+
+    async fn wipe(&self) -> anyhow::Result<()> {
+        self.nodes().for_each(|node| node.hold_down(self.id));
+        self.world.kill(self.hosts()).await?;
+        self.nodes().try_for_each(|node| node.volume.wipe())?;
         self.span.pass().await;
         self.let_up()
     }

@@ -62,6 +62,8 @@ pub(crate) enum FaultClass {
     Compact,
     /// The power of coordinators' disks is cut.
     Power,
+    /// A copy of a service is killed, loses its data directory, and is started again.
+    Wipe,
     /// All that this machine can do, several at once.
     Mixed,
 }
@@ -96,6 +98,8 @@ pub(crate) enum FaultKind {
     Compact(Stress),
     /// Power is cut.
     Power(Target),
+    /// A data directory is deleted.
+    Wipe(Target),
 }
 
 names! {
@@ -241,7 +245,7 @@ const MIXED_MIN: usize = 3;
 
 impl FaultClass {
     /// All classes.
-    pub(crate) const ALL: [Self; 15] = [
+    pub(crate) const ALL: [Self; 16] = [
         Self::None,
         Self::Partition,
         Self::Kill,
@@ -256,8 +260,12 @@ impl FaultClass {
         Self::Transfer,
         Self::Compact,
         Self::Power,
+        Self::Wipe,
         Self::Mixed,
     ];
+
+    /// The classes that copies of a service run under.
+    pub(crate) const OF_SERVICE: [Self; 4] = [Self::Partition, Self::Kill, Self::Pause, Self::Wipe];
 
     /// As the command line names it.
     pub(crate) const fn name(self) -> &'static str {
@@ -276,6 +284,7 @@ impl FaultClass {
             Self::Transfer => "transfer",
             Self::Compact => "compact",
             Self::Power => "power",
+            Self::Wipe => "wipe",
             Self::Mixed => "mixed",
         }
     }
@@ -297,6 +306,7 @@ impl FaultClass {
             Self::Transfer => "leadership is handed over again and again",
             Self::Compact => "checkpoints and purges all the time, with laggards and kills",
             Self::Power => "the disk's power is cut (ext4 on a loop device; root)",
+            Self::Wipe => "SIGKILL, and a start with an empty data directory (workload shards)",
             Self::Mixed => "all that this machine can do, several at once",
         }
     }
@@ -327,6 +337,7 @@ impl FaultClass {
             Self::Transfer => all(Storm::ALL, FaultKind::Transfer),
             Self::Compact => all(Stress::ALL, FaultKind::Compact),
             Self::Power => all(Target::ALL, FaultKind::Power),
+            Self::Wipe => all(&[Target::Leader, Target::One], FaultKind::Wipe),
         }
     }
 
@@ -396,15 +407,18 @@ impl FaultKind {
             Self::Transfer(_) => FaultClass::Transfer,
             Self::Compact(_) => FaultClass::Compact,
             Self::Power(_) => FaultClass::Power,
+            Self::Wipe(_) => FaultClass::Wipe,
         }
     }
 
     const fn name(self) -> &'static str {
         match self {
             Self::Partition(shape) => shape.name(),
-            Self::Kill(target) | Self::Pause(target) | Self::Disk(target) | Self::Power(target) => {
-                target.name()
-            }
+            Self::Kill(target)
+            | Self::Pause(target)
+            | Self::Disk(target)
+            | Self::Power(target)
+            | Self::Wipe(target) => target.name(),
             Self::Loss(rate) => rate.name(),
             Self::Delay(lag) => lag.name(),
             Self::Clock(motion) => motion.name(),

@@ -4,6 +4,7 @@
 //! or by a coordinator's own death, no fault is left. Must not know the workload.
 
 pub(crate) mod ability;
+pub(crate) mod bootstrap;
 mod drive;
 pub(crate) mod fault;
 mod members;
@@ -21,7 +22,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::history::{FaultId, What};
+use crate::history::What;
 use drive::Fault;
 use fault::FaultClass;
 use schedule::Schedule;
@@ -57,7 +58,6 @@ struct AtWork {
     classes: Vec<FaultClass>,
     halt: CancellationToken,
     abandon: CancellationToken,
-    begun: u32,
 }
 
 impl Nemesis {
@@ -122,7 +122,6 @@ impl Nemesis {
         let leader = self.world.monitor.leader();
         let Some(injection) = self.schedule.next(leader, &at_work.classes) else { return };
         let class = injection.kind.class();
-        at_work.begun += 1;
         at_work.classes.push(class);
         let span = Span {
             until: Instant::now() + injection.stays,
@@ -130,8 +129,8 @@ impl Nemesis {
             abandon: at_work.abandon.clone(),
         };
         let kind = injection.kind;
-        let id = FaultId(at_work.begun);
-        let fault = Fault { id, injection, world: self.world.clone(), span };
+        let id = self.world.next_fault();
+        let fault = Fault { id, injection, world: self.world.clone(), span, bootstrap: false };
         at_work.tasks.spawn(async move { (class, fault.run().await.context(kind.to_string())) });
     }
 
@@ -216,7 +215,6 @@ impl AtWork {
             classes: Vec::new(),
             halt: CancellationToken::new(),
             abandon: CancellationToken::new(),
-            begun: 0,
         }
     }
 }

@@ -86,6 +86,8 @@ pub(crate) enum Effect {
     KillAndStart,
     /// The power of their disks is cut, and they die with it.
     CutPower,
+    /// They are killed, lose their data, and are started when it is over.
+    Wipe,
 }
 
 /// The schedule of one run.
@@ -96,12 +98,14 @@ pub(crate) struct Schedule {
     decks: Vec<Deck>,
     turn: usize,
     pace: Pace,
+    outlasts_sessions: bool,
 }
 
 struct Deck {
     class: FaultClass,
     cards: VecDeque<FaultKind>,
     dealt: bool,
+    is_next_long: bool,
 }
 
 /// How long faults and the calm between them last, in milliseconds.
@@ -112,6 +116,9 @@ struct Pace {
 
 /// Runs shorter than this get shorter faults, so that they meet several.
 const SHORT_RUN: Duration = Duration::from_secs(40);
+
+/// Longer than an election, the default session TTL of 10 s, and some writes of the next owner.
+const LONG_FAULT_MS: Range<u64> = 15_000..17_000;
 
 /// The longest way that a clock is put forward or back, in seconds: a day.
 const STEP_SECONDS_MAX: i64 = 86_400;
@@ -130,8 +137,12 @@ impl Schedule {
         } else {
             Pace { calm_ms: 1_500..3_500, fault_ms: 2_500..6_000 }
         };
-        let deck =
-            |class: &FaultClass| Deck { class: *class, cards: VecDeque::new(), dealt: false };
+        let deck = |class: &FaultClass| Deck {
+            class: *class,
+            cards: VecDeque::new(),
+            dealt: false,
+            is_next_long: *class == FaultClass::Pause,
+        };
         Self {
             rng: StdRng::seed_from_u64(seed),
             nodes,
@@ -139,7 +150,13 @@ impl Schedule {
             decks: classes.iter().map(deck).collect(),
             turn: 0,
             pace,
+            outlasts_sessions: false,
         }
+    }
+
+    /// Makes every second fault of a class outlast a session, beginning with the first pause.
+    pub(crate) fn outlasting_sessions(self, outlasts_sessions: bool) -> Self {
+        Self { outlasts_sessions, ..self }
     }
 
     /// How long nothing happens before the next fault.
@@ -155,7 +172,11 @@ impl Schedule {
         at_work: &[FaultClass],
     ) -> Option<Injection> {
         let kind = self.next_kind(at_work)?;
-        let stays = Duration::from_millis(self.rng.random_range(self.pace.fault_ms.clone()));
+        let deck = self.decks.iter_mut().find(|deck| deck.class == kind.class())?;
+        let is_long = self.outlasts_sessions && deck.is_next_long;
+        deck.is_next_long = !deck.is_next_long;
+        let stays_ms = if is_long { LONG_FAULT_MS } else { self.pace.fault_ms.clone() };
+        let stays = Duration::from_millis(self.rng.random_range(stays_ms));
         let (effect, nodes, detail) = self.effect(kind, leader);
         let detail = detail.unwrap_or_else(|| topology::names(&nodes));
         Some(Injection { kind, detail, nodes, effect, stays })
@@ -183,6 +204,7 @@ impl Schedule {
             FaultKind::Pause(target) => (Effect::Pause, self.pick(target, leader), None),
             FaultKind::Disk(target) => (Effect::Fill, self.pick(target, leader), None),
             FaultKind::Power(target) => (Effect::CutPower, self.pick(target, leader), None),
+            FaultKind::Wipe(target) => (Effect::Wipe, self.pick(target, leader), None),
             FaultKind::Delay(lag) => self.delay(lag, leader),
             FaultKind::Clock(motion) => self.clock(motion, leader),
             FaultKind::SlowDisk(barrier) => self.barriers(barrier, leader),
@@ -446,6 +468,14 @@ mod tests {
             };
             assert_eq!(fault.nodes.len(), expected, "{}", fault.kind);
         }
+    }
+
+    #[test]
+    fn every_second_fault_of_a_class_can_outlast_a_session() {
+        let mut schedule = schedule(1, 3, &FaultClass::OF_SERVICE).outlasting_sessions(true);
+        let long: Vec<_> =
+            play(&mut schedule, 8).iter().map(|it| it.stays.as_secs() > 10).collect();
+        assert_eq!(long, [false, false, true, false, true, true, false, true]);
     }
 
     #[test]

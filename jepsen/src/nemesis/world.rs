@@ -2,7 +2,10 @@
 //!
 //! Owns nothing that is not also used by others. Must not know single faults.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
 
 use anyhow::Context;
 use quorate_core::MemberId;
@@ -15,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::members::Roll;
 use crate::{
     cluster::{Cluster, monitor::Monitor, node::Node},
-    history::{CrashEvent, What, record::Recorder},
+    history::{CrashEvent, FaultId, What, record::Recorder},
     net::{Port, endpoint, nft::Firewall},
 };
 
@@ -34,6 +37,7 @@ pub(crate) struct World {
     pub(crate) recorder: Recorder,
     /// Who is a member, and on which host.
     pub(super) roll: Roll,
+    faults: AtomicU32,
 }
 
 /// The time that a fault has.
@@ -56,7 +60,12 @@ impl World {
         recorder: Recorder,
     ) -> Self {
         let roll = Roll::founded(cluster.founders());
-        Self { cluster, firewall, monitor, recorder, roll }
+        Self { cluster, firewall, monitor, recorder, roll, faults: AtomicU32::new(0) }
+    }
+
+    /// The id of a new fault.
+    pub(super) fn next_fault(&self) -> FaultId {
+        FaultId(self.faults.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Notes processes that ended by themselves; tells whether one did that must not.

@@ -38,6 +38,8 @@ pub(crate) enum Port {
     Peer = 7200,
     /// For metrics.
     Metrics = 7300,
+    /// For HTTP requests to the service that embeds it.
+    Service = 8080,
 }
 
 /// Ways through the network that are cut, each from a sender to a receiver.

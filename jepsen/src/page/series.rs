@@ -356,6 +356,7 @@ mod tests {
     fn a_fault_lasts_until_it_is_over() {
         let fault = |id, node| {
             What::Fault(FaultEvent {
+                bootstrap: false,
                 id: FaultId(id),
                 fault: FaultKind::Kill(Target::One),
                 detail: String::new(),

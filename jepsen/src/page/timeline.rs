@@ -161,6 +161,7 @@ pub(crate) fn fault_class(class: &str) -> Class {
         "transfer" => "f-transfer",
         "compact" => "f-compact",
         "power" => "f-power",
+        "wipe" => "f-wipe",
         _ => "f-other",
     }
 }
@@ -187,6 +188,7 @@ mod tests {
         let mut history = History::started(0, 0, 0);
         history.status(2, 2, 7, 1, 1);
         history.add(What::Fault(FaultEvent {
+            bootstrap: false,
             id: FaultId(1),
             fault: FaultKind::Pause(Target::One),
             detail: "{3}".to_owned(),
@@ -206,6 +208,7 @@ mod tests {
         let mut history = History::started(0, 0, 0);
         for id in 1..=5 {
             history.add(What::Fault(FaultEvent {
+                bootstrap: false,
                 id: FaultId(id),
                 fault: FaultKind::Pause(Target::One),
                 detail: String::new(),

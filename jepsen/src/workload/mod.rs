@@ -19,6 +19,7 @@ pub(crate) mod once;
 pub(crate) mod ownership;
 pub(crate) mod register;
 pub(crate) mod set;
+pub(crate) mod shards;
 pub(crate) mod stream;
 pub(crate) mod watch;
 
@@ -39,7 +40,10 @@ use once::Once;
 use ownership::Ownership;
 use register::Registers;
 use set::Sets;
+use shards::Carts;
 use watch::Watching;
+
+use crate::{cluster::node::Program, nemesis::fault::FaultClass};
 
 /// A workload of one run.
 pub(crate) trait Load: Send {
@@ -99,11 +103,13 @@ pub(crate) enum Workload {
     Backup,
     /// Messages through a network whose workers are struck.
     Messages,
+    /// Fenced counters in copies of a sharded service.
+    Shards,
 }
 
 impl Workload {
     /// All workloads.
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Register,
         Self::Set,
         Self::Append,
@@ -115,6 +121,7 @@ impl Workload {
         Self::Allocation,
         Self::Backup,
         Self::Messages,
+        Self::Shards,
     ];
 
     /// As the command line names it.
@@ -131,6 +138,21 @@ impl Workload {
             Self::Allocation => "allocation",
             Self::Backup => "backup",
             Self::Messages => "messages",
+            Self::Shards => "shards",
+        }
+    }
+
+    /// What runs on the hosts.
+    pub(crate) const fn program(self) -> Program {
+        if matches!(self, Self::Shards) { Program::Service } else { Program::Coordinator }
+    }
+
+    /// Whether it runs under a class of faults.
+    pub(crate) fn supports(self, class: FaultClass) -> bool {
+        match (self.program(), class) {
+            (_, FaultClass::None | FaultClass::Mixed) => true,
+            (Program::Service, _) => FaultClass::OF_SERVICE.contains(&class),
+            (Program::Coordinator, _) => class != FaultClass::Wipe,
         }
     }
 
@@ -148,6 +170,7 @@ impl Workload {
             Self::Allocation => Box::new(Allocations::new(registers.clone(), bench.clone())),
             Self::Backup => Box::new(Backups::new(bench.clone())),
             Self::Messages => Box::new(Messages::new(registers.clone(), bench.clone())),
+            Self::Shards => Box::new(Carts::new(bench.clone())),
         }
     }
 
@@ -177,6 +200,7 @@ impl Workload {
             Self::Connection => "networks that change and partitions that move, their connections",
             Self::Ownership => "workers that come and go, the partitions that they own",
             Self::Backup => "backups during writes, each restored and read",
+            Self::Shards => "fenced counters in copies of the example service, founded from seeds",
             Self::Messages => {
                 "messages through a network whose workers are struck and whose partitions move"
             }

@@ -1,0 +1,195 @@
+//! The rules of the workload `shards`:
+//! - each cart is a linearizable counter;
+//! - there is one cluster, and it never has fewer voters than seeds;
+//! - after healing, every cart is served, every copy owns shards, and the membership is complete.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use quorate_core::{ClusterId, MemberId};
+
+use super::{
+    Check, Finding, Found, Work, healed_at,
+    order::{self, FINDINGS_MAX, Place},
+};
+use crate::{
+    history::{
+        Line, LineIndex, Nanos, Stage, Start, What,
+        pair::{self, End, Malformed, Paired},
+        shards::{CartAnswer, CartCall, SEEDS, SHARDS},
+    },
+    nemesis::fault::FaultClass,
+};
+
+type Increment = Paired<CartCall, CartAnswer>;
+
+/// An acknowledged increment.
+#[derive(Clone, Copy)]
+struct Acknowledged<'a> {
+    count: u64,
+    at: Nanos,
+    host: MemberId,
+    increment: &'a Increment,
+}
+
+/// All rules.
+pub(crate) fn check<'a>(lines: &'a [Line], registers: Vec<Place<'a>>) -> Result<Found, Malformed> {
+    let increments = pair::events(lines, |what| match what {
+        What::Cart(event) => Some(event),
+        _ => None,
+    })?;
+    let mut carts: BTreeMap<u32, Vec<&Increment>> = BTreeMap::new();
+    for increment in &increments {
+        carts.entry(increment.call.cart()).or_default().push(increment);
+    }
+    let mut findings = Vec::from_iter(one_cluster(lines));
+    findings.extend(carts.values().filter_map(|cart| counter(cart)).take(FINDINGS_MAX));
+    findings.extend(enough_voters(lines));
+    findings.extend(order::check(&registers));
+    let Some(What::Start(start)) = lines.first().map(|line| &line.what) else {
+        return Ok(Found { findings, work: Vec::new() });
+    };
+    if let Some(healed) = healed_at(lines) {
+        let copies = usize::try_from(start.nodes).unwrap_or(usize::MAX);
+        findings.extend(all_served(&increments, healed, copies));
+        findings.extend(complete_at_the_end(lines, healed, copies));
+    }
+    Ok(Found { findings, work: work(lines, start, &carts) })
+}
+
+/// Whether each copy owns at least half of an even share. `owners` has one cart of each shard.
+pub(crate) fn is_spread(owners: &BTreeMap<u32, MemberId>, copies: usize) -> bool {
+    let shares = shares(owners);
+    shares.len() == copies && shares.values().all(|share| 2 * share * copies >= owners.len())
+}
+
+fn shares(owners: &BTreeMap<u32, MemberId>) -> BTreeMap<u64, usize> {
+    let mut shares = BTreeMap::new();
+    for host in owners.values() {
+        *shares.entry(host.get()).or_default() += 1;
+    }
+    shares
+}
+
+fn acknowledged(increment: &Increment) -> Option<Acknowledged<'_>> {
+    let End::Ok { at, answer: CartAnswer::Counted { count }, stamp } = increment.end else {
+        return None;
+    };
+    Some(Acknowledged { count, at, host: stamp.member, increment })
+}
+
+fn by_count<'a>(cart: &[&'a Increment]) -> Vec<Acknowledged<'a>> {
+    let mut sorted: Vec<_> = cart.iter().filter_map(|it| acknowledged(it)).collect();
+    sorted.sort_by_key(|it| it.count);
+    sorted
+}
+
+/// The first violation in one cart's increments, which are ordered by invocation.
+///
+/// The counts fix the only possible order, so no search is needed. It must agree with real time, and
+/// each count that nobody received needs an increment of unknown outcome that began early enough.
+fn counter(cart: &[&Increment]) -> Option<Finding> {
+    let invalid = |message: &str, shown: &[&Increment]| {
+        Some(Finding::about(Check::Shards, message.to_owned(), shown))
+    };
+    let sorted = by_count(cart);
+    if let Some(zero) = sorted.first().filter(|it| it.count == 0) {
+        return invalid("an increment returned no positive count", &[zero.increment]);
+    }
+    if let Some(pair) = sorted.windows(2).find(|pair| pair[0].count == pair[1].count) {
+        return invalid("a count was returned twice", &[pair[0].increment, pair[1].increment]);
+    }
+    let unknown: Vec<Nanos> =
+        cart.iter().filter(|it| it.end == End::Unknown).map(|it| it.invoked).collect();
+    // The first to be acknowledged among those with at least the current count.
+    let mut first = *sorted.last()?;
+    for (lower, this) in sorted.iter().enumerate().rev() {
+        if this.at < first.at {
+            first = *this;
+        }
+        if first.at < this.increment.invoked {
+            return invalid("a counter went back", &[first.increment, this.increment]);
+        }
+        let possible = lower + 1 + unknown.partition_point(|invoked| *invoked <= first.at);
+        if this.count > possible as u64 {
+            let message = format!("a count exceeds the {possible} increments that can precede it");
+            return invalid(&message, &[this.increment]);
+        }
+    }
+    None
+}
+
+/// An unfinished founding may be abandoned, but not once it had a leader or acknowledged a write.
+fn one_cluster(lines: &[Line]) -> Option<Finding> {
+    let mut is_written = false;
+    let mut first: Option<(LineIndex, MemberId, ClusterId)> = None;
+    for line in lines {
+        is_written |= line.what.operation().is_some_and(|part| part.stage == Stage::Ok);
+        let (node, cluster) = match &line.what {
+            What::Status(status) if is_written || status.leads => (status.node, status.cluster),
+            What::Stranded(seed) => (seed.node, seed.cluster),
+            _ => continue,
+        };
+        let Some(cluster) = cluster else { continue };
+        let (index, host, known) = *first.get_or_insert((line.index, node, cluster));
+        if cluster != known {
+            let message = format!("two clusters: {known} on host {host}, {cluster} on host {node}");
+            return Some(Finding::invalid(Check::Shards, message).shown_by([index, line.index]));
+        }
+    }
+    None
+}
+
+fn enough_voters(lines: &[Line]) -> Option<Finding> {
+    lines.iter().find_map(|line| match &line.what {
+        What::Roster(roster) if roster.voters() < SEEDS => {
+            let message = format!("fewer voters than seeds: {:?}", roster.members);
+            Some(Finding::invalid(Check::Shards, message).shown_by([line.index]))
+        }
+        _ => None,
+    })
+}
+
+fn all_served(increments: &[Increment], healed: Nanos, copies: usize) -> Option<Finding> {
+    let last = increments.iter().filter(|it| it.invoked > healed).filter_map(acknowledged);
+    let owners: BTreeMap<_, _> = last.map(|it| (it.increment.call.cart(), it.host)).collect();
+    let message = if owners.len() < SHARDS as usize {
+        format!("after healing only {} of {SHARDS} shards are served", owners.len())
+    } else if !is_spread(&owners, copies) {
+        format!("after healing the shards are not spread over all hosts: {:?}", shares(&owners))
+    } else {
+        return None;
+    };
+    Some(Finding::invalid(Check::Shards, message))
+}
+
+fn complete_at_the_end(lines: &[Line], healed: Nanos, copies: usize) -> Option<Finding> {
+    let last = lines.iter().rev().find_map(|line| match &line.what {
+        What::Roster(roster) if line.time > healed => Some(roster),
+        _ => None,
+    });
+    let message = match last {
+        Some(roster) if roster.is_complete(copies) => return None,
+        Some(roster) => format!("after healing the membership is incomplete: {:?}", roster.members),
+        None => "after healing no copy lists the members".to_owned(),
+    };
+    Some(Finding::invalid(Check::Shards, message))
+}
+
+fn work(lines: &[Line], start: &Start, carts: &BTreeMap<u32, Vec<&Increment>>) -> Vec<Work> {
+    let refused = |line: &&Line| matches!(&line.what, What::Stranded(it) if it.cluster.is_none());
+    let moves = carts.values().map(|cart| {
+        by_count(cart).windows(2).filter(|pair| pair[0].host != pair[1].host).count() as u64
+    });
+    let wipes = start.nemeses.iter().any(|it| matches!(it, FaultClass::Wipe | FaultClass::Mixed));
+    vec![
+        Work { name: "changes of a cart's owner", done: moves.sum(), needed: 0 },
+        Work {
+            name: "stranded seeds that founded no cluster",
+            done: lines.iter().filter(refused).count() as u64,
+            needed: if wipes { SEEDS as u64 - 1 } else { 0 },
+        },
+    ]
+}
