@@ -91,7 +91,9 @@ fn own(package: &Package) -> Vec<String> {
         };
         let path = format!("{}::", dependency.name.replace('-', "_"));
         let used = || places.iter().any(|place| mentions(folder.join(place).as_std_path(), &path));
-        if !generated && !used() {
+        // The source of a binary may be outside its package.
+        let mut binaries = package.targets.iter().filter(|target| target.is_bin());
+        if !generated && !used() && !binaries.any(|it| mentions(it.src_path.as_std_path(), &path)) {
             found.push(format!("{name}: nothing in {places:?} uses {}", dependency.name));
         }
         if dependency.path.is_none() && dependency.req.comparators.is_empty() {
