@@ -69,6 +69,9 @@ impl Client {
             AbortOnDropHandle::new(runtime.spawn(async move { job(context).await }))
         };
         let stop = self.background.closing.child_token();
+        if stop.is_cancelled() {
+            tracing::warn!(singleton = name, "the client is closed, so the job never runs");
+        }
         let candidate = Candidate {
             name: name.to_owned(),
             client: self.raw.clone(),

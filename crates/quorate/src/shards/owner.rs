@@ -8,7 +8,12 @@
 //! Invariant: a shard is released only when it has no guards, or after the handoff timeout, and
 //! `is_owned` is false by then.
 
-use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -39,6 +44,8 @@ use crate::{
 
 /// How many TTLs a previous run's session may hold the address. A new leader restarts the count.
 const PREVIOUS_RUN_TTLS: u32 = 3;
+/// Bounds each of the two steps of leaving, which never succeed for the last copy that stops.
+const LEAVE_MAX: Duration = Duration::from_secs(3);
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// See the module.
@@ -154,7 +161,8 @@ impl<'a> Holder<'a> {
         // Drained first, so that a released shard is not granted to this worker again.
         let mut drain = pin!(async {
             owner.stop.cancelled().await;
-            if let Err(error) = owner.control().drain_worker(&owner.worker).await {
+            if let Err(error) = owner.control().drain_worker(&owner.worker).timeout(LEAVE_MAX).await
+            {
                 tracing::debug!(%set, %error, "the worker was not drained");
             }
         });
@@ -197,13 +205,12 @@ impl<'a> Holder<'a> {
                 self.reporter = Some(AbortOnDropHandle::new(tokio::spawn(reporting)));
             }
             OwnershipEvent::Assigned(partition) | OwnershipEvent::Changed(partition) => {
-                if self.handoffs.contains_key(&key(&partition)) {
-                    // A move was called off. Its handoff has begun and cannot be undone.
-                } else if owner.stop.is_cancelled() {
+                // A known epoch means that a move was called off. Its handoff cannot be undone.
+                let Entry::Vacant(vacant) = self.handoffs.entry(key(&partition)) else { return };
+                if owner.stop.is_cancelled() {
                     self.ownership.release(&partition);
                 } else {
-                    let handoff = CancellationToken::new();
-                    self.handoffs.insert(key(&partition), handoff.clone());
+                    let handoff = vacant.insert(CancellationToken::new()).clone();
                     self.tenures.push(Tenure::begin(owner, partition).run(handoff).boxed());
                 }
             }
@@ -227,7 +234,9 @@ impl<'a> Holder<'a> {
         let Self { owner, ownership, mut tenures, .. } = self;
         let ended = async { while tenures.next().await.is_some() {} };
         // Its first poll ends every epoch, which ends the tenures.
-        let (left, ()) = futures::join!(ownership.leave(), ended);
+        let (left, ()) = futures::join!(timeout(LEAVE_MAX, ownership.leave()), ended);
+        let left =
+            left.map_or(Err("no quorum".to_owned()), |it| it.map_err(|error| error.to_string()));
         if let Err(error) = left {
             tracing::warn!(set = %owner.definition.name, %error, "cannot leave; the shards move when the session expires");
         }
