@@ -51,6 +51,22 @@ def test_an_instance_stays_on_its_thread(client, kind):
     eventually("both are closed", lambda: collections.Counter(events) == {"made": 2, "called": 20, "closed": 2})
 
 
+def test_the_constructor_of_an_async_handler_may_run_a_loop_of_its_own(client):
+    seen = []
+
+    class Greet:
+        def __init__(self):
+            self.greeting = asyncio.run(asyncio.sleep(0.01, "hello"))
+
+        async def handle(self, message):
+            await asyncio.sleep(0.01)
+            seen.append(f"{self.greeting} {message.text}")
+
+    with running(client, quorate.Network("greetings").add(quorate.process(name="greet")(Greet))):
+        client.send("greetings", "greet", "you")
+    assert seen == ["hello you"]
+
+
 def test_concurrent_calls_are_bounded_ordered_and_counted_once(client):
     active, peak, seen = set(), [], collections.defaultdict(list)
     is_full = asyncio.Event()

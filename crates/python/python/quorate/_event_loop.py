@@ -44,6 +44,26 @@ def start(
     return lambda: loop.call_soon_threadsafe(lambda: task.cancel())
 
 
+async def call_plainly(function: Callable[[], object]) -> None:
+    """Calls a function on the loop's thread as if no loop ran there, so that it may use `asyncio.run`."""
+    loop = asyncio.get_running_loop()
+    outcome: asyncio.Future[BaseException | None] = loop.create_future()
+
+    def call() -> None:
+        asyncio._set_running_loop(None)
+        try:
+            function()
+            outcome.set_result(None)
+        except BaseException as error:  # SystemExit would stop the loop
+            outcome.set_result(error)
+        finally:
+            asyncio._set_running_loop(loop)
+
+    loop.call_soon(call)
+    if error := await asyncio.shield(outcome):
+        raise error
+
+
 def wait(awaitable: Awaitable[Any]) -> Any:
     """Blocks this thread until the loop has the result."""
     results = []

@@ -172,6 +172,11 @@ class _AsyncHandler:
         """Starts a call, and returns what cancels it."""
         return _event_loop.start(self._loop, functools.partial(self._call, given), done)
 
+    def _make(self) -> None:
+        # Concurrent first calls all ask for it.
+        if not self._made:
+            self._made.append(_instantiate(self._component, self._config))
+
     async def _call(self, given: Any) -> None:
         sender: Message = given[0] if self._component.batch else given
         key = sender.key or sender.id
@@ -181,7 +186,7 @@ class _AsyncHandler:
         self._in_call[key] = asyncio.Event()
         try:
             if not self._made:
-                self._made.append(_instantiate(self._component, self._config))
+                await _event_loop.call_plainly(self._make)
             result = self._made[0](given)
             result = await result if inspect.isawaitable(result) else result
             if isinstance(result, AsyncIterable):
