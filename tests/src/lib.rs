@@ -20,7 +20,7 @@ pub fn is_long() -> bool {
     std::env::var_os("QUORATE_LONG").is_some()
 }
 
-/// The examples of docs/embedding.md.
+/// The examples of docs/embedding.md. One of them derives `serde::Deserialize`.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/embedding.md")]
 pub struct Embedding;

@@ -14,6 +14,7 @@ pub type InProcess =
 
 /// Where a client runs. The default is the caller's runtime, with network connections.
 #[derive(Clone, Default)]
+#[non_exhaustive]
 pub struct Embedding {
     /// Runs connections and keep-alives.
     pub runtime: Option<Handle>,

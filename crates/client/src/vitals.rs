@@ -22,6 +22,7 @@ pub fn vitals(client: &Client, endpoint: &Endpoint) -> Call<GetVitals> {
 
 /// Takes the first report of the stream.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct GetVitals;
 
 impl Operation for GetVitals {

@@ -57,7 +57,7 @@ impl Carts {
 async fn main() -> Result<(), Failure> {
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
-        .with_env_filter("warn,quorate=info")
+        .with_env_filter("warn,quorate=info,openraft=off")
         .init();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [data_dir, http, peer, optional @ ..] = arguments.as_slice() else {

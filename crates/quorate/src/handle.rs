@@ -47,7 +47,8 @@ impl Client {
     pub fn connect_with(config: ClientConfig, security: Security) -> Result<Self, Error> {
         let threads = Threads::start(1, None)?;
         let runtime = threads.handle().clone();
-        let embedding = Embedding { owner: Some(Arc::new(threads)), ..Embedding::default() };
+        let mut embedding = Embedding::default();
+        embedding.owner = Some(Arc::new(threads));
         Self::embedded(config, security, runtime, embedding)
     }
 
@@ -55,9 +56,9 @@ impl Client {
         config: ClientConfig,
         security: Security,
         runtime: Handle,
-        embedding: Embedding,
+        mut embedding: Embedding,
     ) -> Result<Self, Error> {
-        let embedding = Embedding { runtime: Some(runtime.clone()), ..embedding };
+        embedding.runtime = Some(runtime.clone());
         // Background tasks only make calls that are safe to retry.
         let control = embedding.client(config.clone().without_exactly_once(), security.clone())?;
         let raw = embedding.client(config, security)?;

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use quorate_client::internal::Embedding;
 use quorate_core::Name;
 pub use quorate_worker::{
     BatchOptions, BatchProcess, Caller, CallerError, CallerOptions, Components, ComponentsError,
@@ -35,7 +34,8 @@ impl Client {
         let mut options = WorkerOptions { aborts_when_stuck: false, ..WorkerOptions::new(listen) };
         options.session.ttl = self.session_ttl;
         configure(&mut options);
-        let on_host = Embedding { runtime: None, ..self.embedding.clone() };
+        let mut on_host = self.embedding.clone();
+        on_host.runtime = None;
         let client = on_host.client(self.config().clone(), self.security().clone())?;
         Ok(Worker::new(client, name, options, components))
     }

@@ -91,7 +91,7 @@ impl Site {
         let peer = eventually("a free port", || bind(&self.peers[machine]).ok());
         let client = (machine == 0).then(|| bind(&self.clients[0]).unwrap());
         let (report, waits_for) = watch::channel(String::new());
-        let sockets = Sockets { peer, client, http: None };
+        let sockets = Sockets::new(peer, client, None);
         Starting { task: runtime.spawn(serve(server, sockets, report)), waits_for }
     }
 }

@@ -13,6 +13,7 @@ pub use crate::{replica::seeded::Applicant, transport::seed::Seed};
 
 /// The bound sockets of a coordinator. Only the peer socket is required.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Sockets {
     /// gRPC between coordinators.
     pub peer: TcpListener,
@@ -20,6 +21,14 @@ pub struct Sockets {
     pub client: Option<TcpListener>,
     /// The web UI, metrics and health probes.
     pub http: Option<TcpListener>,
+}
+
+impl Sockets {
+    /// See the fields.
+    #[must_use]
+    pub fn new(peer: TcpListener, client: Option<TcpListener>, http: Option<TcpListener>) -> Self {
+        Self { peer, client, http }
+    }
 }
 
 impl From<Listeners> for Sockets {

@@ -170,7 +170,7 @@ impl Worker {
         concurrency: NonZeroUsize,
         more: impl FnOnce(Components) -> Components,
     ) {
-        self.add(|all| hosted(more(all), name, Hosting { spawn: instance::spawn, concurrency }));
+        self.add(|all| hosted(more(all), name, Hosting::new(instance::spawn, concurrency)));
     }
 
     fn add(&self, more: impl FnOnce(Components) -> Components) {

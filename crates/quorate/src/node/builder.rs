@@ -169,8 +169,7 @@ impl NodeBuilder {
         };
         let client = futures::future::OptionFuture::from(self.client.as_deref().map(bind));
         let http = futures::future::OptionFuture::from(self.http.as_deref().map(bind));
-        let sockets =
-            Sockets { peer, client: client.await.transpose()?, http: http.await.transpose()? };
+        let sockets = Sockets::new(peer, client.await.transpose()?, http.await.transpose()?);
         let files = server.security.files();
         let node = internal::serve(server, sockets, waiting).await.map_err(failed)?;
         // The client needs no certificate, but the links of a worker or caller that it starts do.
@@ -202,10 +201,10 @@ fn assemble(
     threads: Threads,
 ) -> Result<Node, Error> {
     let (routes, runtime) = (Arc::new(internal::routes(&coordinator)), threads.handle().clone());
-    let in_process = Some(calls::service(Arc::downgrade(&routes), runtime.clone()));
+    let mut embedding = Embedding::default();
+    embedding.in_process = Some(calls::service(Arc::downgrade(&routes), runtime.clone()));
     let address: SocketAddr = coordinator.client_address();
     let endpoint = if address.port() == 0 { IN_PROCESS.to_owned() } else { address.to_string() };
-    let embedding = Embedding { in_process, ..Embedding::default() };
     let client = Client::embedded(ClientConfig::new([endpoint]), security, runtime, embedding)?;
     Ok(Node { client, running: Some(Running { coordinator, routes, threads }) })
 }

@@ -10,6 +10,7 @@ use super::watchdog::Watched;
 
 /// How the instances of a component run. A graceful stop or a move waits for their calls instead of cancelling them.
 #[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
 pub struct Hosting {
     /// Runs an instance to its end on a new thread, within the context of the Tokio runtime. The component's processes are
     /// created, called and dropped there.
@@ -19,6 +20,15 @@ pub struct Hosting {
 }
 
 impl Hosting {
+    /// See the fields.
+    #[must_use]
+    pub fn new(
+        spawn: fn(BoxFuture<'static, ()>) -> io::Result<()>,
+        concurrency: NonZeroUsize,
+    ) -> Self {
+        Self { spawn, concurrency }
+    }
+
     /// Runs an instance on its thread. Dropping this cancels it; `tasks` then waits until it has stopped.
     pub(super) async fn run(
         self,
