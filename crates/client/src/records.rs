@@ -61,6 +61,12 @@ impl IntoKey for &str {
     }
 }
 
+impl IntoKey for &String {
+    fn into_key(self) -> Key {
+        self.as_str().into_key()
+    }
+}
+
 impl IntoKey for &[u8] {
     fn into_key(self) -> Key {
         Key::entry(Bytes::copy_from_slice(self))

@@ -48,7 +48,7 @@ impl Carts {
             None => 1,
         };
         // Fenced: the write fails if another copy has taken the shard over since the read.
-        shard.put(key, items.to_string()).await?;
+        shard.put(&key, items.to_string()).await?;
         Ok(format!("{items}\n").into_response())
     }
 }

@@ -4,8 +4,10 @@
 
 use std::{thread, time::Duration};
 
+use futures::FutureExt as _;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
+    task::JoinHandle,
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -71,6 +73,12 @@ impl Background {
         let aborting = CancellationToken::new();
         let closing = aborting.child_token();
         Self { control, runtime, owners: TaskTracker::new(), closing, aborting }
+    }
+
+    /// Starts a task that only reads. It ends before the node's coordinator stops.
+    pub(crate) fn follow(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        let task = self.aborting.clone().run_until_cancelled_owned(task);
+        self.runtime.spawn(task.map(drop))
     }
 
     /// Hands off all shards and singletons, and waits for that.

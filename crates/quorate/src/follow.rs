@@ -37,7 +37,7 @@ impl Client {
         let first = decode(key, mirror.records().get(&key.into_key()))?;
         let (values, value) = watch::channel(Arc::new(first));
         let (problems, problem) = watch::channel(None);
-        self.background.runtime.spawn(update(key.to_owned(), mirror, values, problems));
+        self.background.follow(update(key.to_owned(), mirror, values, problems));
         Ok(Followed { value, problem })
     }
 }

@@ -71,7 +71,8 @@ impl Client {
     }
 
     /// A handle whose shards and singletons use another session TTL than 10 s. Other copies take
-    /// them over this long after this process dies, is cut off, or blocks its runtime.
+    /// them over this long after this process dies, is cut off, or blocks its runtime. By default, a
+    /// cluster accepts 1 s to 1 h.
     #[must_use]
     pub fn with_session_ttl(&self, ttl: Duration) -> Self {
         Self { session_ttl: ttl, ..self.clone() }

@@ -61,9 +61,10 @@ pub mod store {
     //! The types that the store's calls take and return. [`Client`](crate::Client) dereferences to
     //! [`RawClient`], which has those calls.
 
+    pub use bytes::Bytes;
     pub use quorate_client::{
-        Call, Client as RawClient, ClientConfig, Error as CallError, ErrorKind, Leader,
-        LeaderWatch, Leadership, Lock, LockError, LockLoss, Reason, Response, Role,
+        Call, Client as RawClient, ClientConfig, Error as CallError, ErrorKind, IntoKey, IntoRange,
+        Leader, LeaderWatch, Leadership, Lock, LockError, LockLoss, Reason, Response, Role,
         Session as RawSession, SessionLoss, SessionOptions, Start, TransactionBuilder, Watch,
         WatchEvent, WatchOptions, WriteOutcome, entries, network_file,
         security::{Files, Security},

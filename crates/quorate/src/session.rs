@@ -48,7 +48,7 @@ impl Client {
 
 impl Session {
     /// Waits for a lock. It is the same lock as `quorate lock NAME` and Python's `lock(NAME)`: its keys
-    /// are under `lock/NAME/`.
+    /// are under `lock/NAME/`. It is not reentrant: a session that asks twice waits for itself.
     ///
     /// # Errors
     /// When the session is lost, or a call fails.

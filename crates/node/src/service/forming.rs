@@ -48,8 +48,9 @@ impl Forming {
             return refused;
         }
         let mut message = "the cluster is being formed".to_owned();
-        if other.is_none_or(|other| !other.visitor.is_stranger()) {
-            message += &format!(": this coordinator waits for {}", (self.waits_for)());
+        let waits_for = (self.waits_for)();
+        if !waits_for.is_empty() && other.is_none_or(|other| !other.visitor.is_stranger()) {
+            message += &format!(": this coordinator waits for {waits_for}");
         }
         ErrorDetails::new(Reason::NoQuorum, message).with_outcome(WriteOutcome::NotApplied).into()
     }

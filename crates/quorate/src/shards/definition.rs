@@ -129,20 +129,21 @@ impl Definition {
 
     /// Creates the set unless it exists.
     pub(super) async fn create(&self, client: &Client) -> Result<(), Error> {
-        if self.exists(client).await? {
-            return Ok(());
+        while !self.exists(client).await? {
+            // Applying a network replaces it, so copies that start together take turns.
+            let session = client.raw.open_session(SessionOptions::new(client.session_ttl)).await?;
+            let _turn = match session.lock(&format!("networks/{}/creating", self.name)).await {
+                Ok(lock) => lock,
+                Err(LockError::Call(error)) => return Err(error.into()),
+                // The session was lost in an outage.
+                Err(_) => continue,
+            };
+            if !self.exists(client).await? {
+                client.apply_network(&self.name, self.spec()).await?;
+            }
+            session.close().await?;
         }
-        // Applying a network replaces it, so copies that start together take turns.
-        let session = client.raw.open_session(SessionOptions::new(client.session_ttl)).await?;
-        let _turn = match session.lock(&format!("networks/{}/creating", self.name)).await {
-            Ok(lock) => lock,
-            Err(LockError::Call(error)) => return Err(error.into()),
-            Err(error) => return Err(Error::Start(format!("shard set {}: {error}", self.name))),
-        };
-        if !self.exists(client).await? {
-            client.apply_network(&self.name, self.spec()).await?;
-        }
-        Ok(session.close().await?)
+        Ok(())
     }
 }
 

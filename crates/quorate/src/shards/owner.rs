@@ -147,7 +147,8 @@ impl<'a> Holder<'a> {
                     return Err(Error::Invalid(message));
                 }
                 Err(_) if log.is_due() => {
-                    tracing::info!(%set, address, "waiting for the previous session at this address to expire");
+                    let left = give_up_at.saturating_duration_since(Instant::now());
+                    tracing::warn!(%set, address, gives_up_in = ?left, "the address is taken, by a crashed run or by another process; waiting for its session to expire");
                 }
                 Err(_) => {}
             }

@@ -46,7 +46,7 @@ impl Router {
     ) -> Result<Self, Error> {
         let (definition, table) = (definition.clone(), Arc::new(Table::new(definition.count)));
         let map = Map::open(&client.raw, definition.clone(), own, table.clone()).await?;
-        let _map = AbortOnDropHandle::new(client.background.runtime.spawn(map.run()));
+        let _map = AbortOnDropHandle::new(client.background.follow(map.run()));
         let timeout = client.session_ttl + client.config().timeout;
         Ok(Self(Arc::new(Shared { definition, table, timeout, _map })))
     }
