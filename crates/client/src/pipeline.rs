@@ -29,7 +29,10 @@ use quorate_proto::v1::{
 };
 use tokio::{
     runtime::Handle,
-    sync::{mpsc, oneshot},
+    sync::{
+        mpsc::{self, error::SendError},
+        oneshot,
+    },
 };
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Code, Status};
@@ -129,8 +132,7 @@ impl Pipeline {
         message_bytes_max: usize,
         embedding: &Embedding,
     ) -> Self {
-        // A call in this process has no framing and no system call to share with others.
-        let is_unknown = AtomicBool::new(embedding.in_process.is_some());
+        let is_unknown = AtomicBool::new(false);
         let (queue, runtime) = (Mutex::default(), embedding.runtime.clone());
         Self { channel, message_bytes_max, is_unknown, queue, runtime }
     }
@@ -151,8 +153,9 @@ impl Pipeline {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
         let (answer, told) = oneshot::channel();
         let waiting = Waiting { asked: request.ask(), timeout_ms, mark, answer };
-        if self.queue().send(waiting).await.is_err() {
-            return Ok(Err(broken()));
+        if let Err(SendError(Waiting { asked, .. })) = self.queue().send(waiting).await {
+            // The stream has ended, or its runtime has. A call of its own finds out why.
+            return M::unasked(asked).map_or_else(|| Ok(Err(broken())), Err);
         }
         let wrong = || Status::internal("the coordinator answered another kind of call");
         match told.await {
