@@ -90,8 +90,8 @@ async fn bad_input_is_named_and_changes_nothing() {
     let error = client.put_setting(&name("no_such_setting"), "1").await.unwrap_err();
     assert_eq!(error.reason(), Some(Reason::InvalidField));
     let after = client.settings().await.unwrap();
-    // One was set here, and one by the new cluster.
-    assert_eq!((after.revision(), after.value.records.len()), (before, 2));
+    // One was set here, and two by the new cluster.
+    assert_eq!((after.revision(), after.value.records.len()), (before, 3));
     client.reset_setting(&name("value_bytes_max")).await.unwrap();
     client.put("k", vec![0; 2000]).await.unwrap();
     cluster.shutdown().await;

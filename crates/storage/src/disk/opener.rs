@@ -1,10 +1,8 @@
 //! Keeps sled's large buffers from piling up in a process that restarts its coordinator.
 //!
 //! Opening a database touches some 25 MiB. glibc keeps freed memory in the arena of the thread that
-//! allocated it, so the process would grow by that much for each thread that ever opened one. Databases
-//! are therefore opened on threads that stay, and those threads release the memory afterwards.
-//!
-//! Invariant: there are as many threads as opens have ever run concurrently, so no open waits for another.
+//! allocated it, and only that thread can release all of it. Databases are therefore opened on threads
+//! that stay until the disk is dropped, and then release the memory.
 
 use std::{io, sync::mpsc, thread};
 
@@ -14,48 +12,56 @@ use quorate_platform::heap;
 /// Each flush advances sled's epoch, and frees up to eight bags of its deferred garbage.
 const FLUSHES: usize = 64;
 
-/// The threads that have no work.
-static IDLE: Mutex<Vec<Opener>> = Mutex::new(Vec::new());
+type Work = Box<dyn FnOnce() + Send>;
 
-struct Opener(mpsc::Sender<Box<dyn FnOnce() + Send>>);
+/// The idle threads of one disk: as many as it has run opens concurrently.
+#[derive(Debug, Default)]
+pub(super) struct Openers(Mutex<Vec<Opener>>);
 
-/// Runs `open` on one of these threads, and waits for it.
-pub(super) fn run<T: Send + 'static>(open: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-    let idle = IDLE.lock().pop();
-    idle.map_or_else(Opener::spawn, Ok)?.run(open)
+#[derive(Debug)]
+struct Opener {
+    work: mpsc::Sender<Work>,
+    thread: thread::JoinHandle<()>,
 }
 
-/// Returns the memory of closed databases to the system.
-pub(super) fn release_memory() {
-    let idle = std::mem::take(&mut *IDLE.lock());
-    for opener in idle {
-        let released = opener.run(|| {
-            (0..FLUSHES).for_each(|_| sled::crossbeam_pin().flush());
-            heap::trim_own_arena();
-        });
-        if let Err(error) = released {
-            tracing::debug!(%error, "memory was not released");
-        }
+impl Openers {
+    /// Runs `open` on one of the threads, and waits for it.
+    pub(super) fn run<T: Send + 'static>(
+        &self,
+        open: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let idle = self.0.lock().pop();
+        let opener = idle.map_or_else(Opener::spawn, Ok)?;
+        let (done, result) = mpsc::channel();
+        let sent = opener.work.send(Box::new(move || drop(done.send(open()))));
+        let result = sent.ok().and_then(|()| result.recv().ok());
+        let result =
+            result.ok_or_else(|| io::Error::other("the thread that opens databases panicked"))?;
+        self.0.lock().push(opener);
+        Ok(result)
     }
-    heap::trim();
+}
+
+impl Drop for Openers {
+    fn drop(&mut self) {
+        for Opener { work, thread } in self.0.get_mut().drain(..) {
+            drop(work);
+            if thread.join().is_err() {
+                tracing::debug!("the memory of a closed database was not released");
+            }
+        }
+        heap::trim();
+    }
 }
 
 impl Opener {
     fn spawn() -> io::Result<Self> {
-        let (sender, work) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
-        let named = thread::Builder::new().name("quorate-open".into());
-        named.spawn(move || work.into_iter().for_each(|work| work()))?;
-        Ok(Self(sender))
-    }
-
-    /// It is idle again afterwards.
-    fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-        let (done, result) = mpsc::channel();
-        let sent = self.0.send(Box::new(move || drop(done.send(work()))));
-        let result = sent.ok().and_then(|()| result.recv().ok());
-        let result =
-            result.ok_or_else(|| io::Error::other("the thread that opens databases panicked"))?;
-        IDLE.lock().push(self);
-        Ok(result)
+        let (work, queue) = mpsc::channel::<Work>();
+        let thread = thread::Builder::new().name("quorate-open".into()).spawn(move || {
+            queue.into_iter().for_each(|open| open());
+            (0..FLUSHES).for_each(|_| sled::crossbeam_pin().flush());
+            heap::trim_own_arena();
+        })?;
+        Ok(Self { work, thread })
     }
 }

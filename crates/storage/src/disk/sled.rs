@@ -29,7 +29,8 @@ use quorate_platform::{drop_cached_pages, thread_time, try_lock};
 use super::{
     Batch, Database, Disk, KeyValue, SLOT_BYTES, Slot, VALUE_BYTES_MAX,
     fence::{self, Fault, fence},
-    opener, small_files,
+    opener::Openers,
+    small_files,
 };
 use crate::{
     error::OpenError,
@@ -90,6 +91,7 @@ pub struct SledDisk {
     options: SledOptions,
     slots: Mutex<Option<Arc<File>>>,
     journal: Mutex<Option<Arc<File>>>,
+    openers: Openers,
 }
 
 impl SledDisk {
@@ -102,7 +104,13 @@ impl SledDisk {
         let dir = dir.into();
         fs::create_dir_all(&dir)?;
         sync_with_parent(&dir)?;
-        Ok(Self { dir, options, slots: Mutex::default(), journal: Mutex::default() })
+        Ok(Self {
+            dir,
+            options,
+            slots: Mutex::default(),
+            journal: Mutex::default(),
+            openers: Openers::default(),
+        })
     }
 
     fn config(&self, path: &Path) -> sled::Config {
@@ -119,7 +127,7 @@ impl SledDisk {
         loop {
             small_files::tidy(path)?;
             let config = self.config(path);
-            let opened = opener::run(move || fence("open", || config.open()))?;
+            let opened = self.openers.run(move || fence("open", || config.open()))?;
             match opened {
                 Ok(db) => return Ok(db),
                 Err(Fault::Sled(error)) if is_lock(&error) => {
@@ -184,12 +192,6 @@ impl SledDisk {
         // look through.
         drop_cached_pages(&file);
         Ok(journal.insert(Arc::new(file)).clone())
-    }
-}
-
-impl Drop for SledDisk {
-    fn drop(&mut self) {
-        opener::release_memory();
     }
 }
 
