@@ -26,7 +26,7 @@ use tokio::{net::TcpListener, sync::watch, task::JoinHandle, time::Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{
     service::Routes,
-    transport::{Server, server::TcpIncoming},
+    transport::server::{Router, TcpIncoming},
 };
 
 use crate::{
@@ -211,7 +211,8 @@ impl Node {
         let (storage, tasks) = (replica.storage_metrics(), replica.tasks().clone());
         let routes = server::routes(replica.peer(), stop_peers.clone());
         let routes = replica.seed_service().into_iter().fold(routes, seed::add_service);
-        let peers = serve_peers(routes, &tasks, listeners.peer, peers, stop_peers.clone());
+        let server = server::builder(&config).add_routes(routes);
+        let peers = serve_peers(server, &tasks, listeners.peer, peers, stop_peers.clone());
         let http = (addresses.metrics, &http);
         let servers = Servers::new(&config, security.clone(), http, storage, tasks);
         let servers = servers.map_err(metrics_error)?;
@@ -406,7 +407,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 fn serve_peers(
-    routes: Routes,
+    server: Router,
     tasks: &Tasks,
     listener: TcpListener,
     acceptor: Acceptor,
@@ -418,10 +419,6 @@ fn serve_peers(
     // Who should have used TLS is no coordinator of this cluster: it is told nothing.
     let accepted = accepted.try_filter(|(accepted, ())| std::future::ready(!accepted.is_refused));
     let incoming = accepted.map_ok(|(accepted, ())| accepted.stream);
-    let server = Server::builder()
-        .initial_connection_window_size(8 << 20)
-        .initial_stream_window_size(4 << 20)
-        .add_routes(routes);
     let until = stop.clone();
     tokio::spawn(tasks.lasting("peer server", until, async move {
         let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()).await;

@@ -2,8 +2,8 @@
 //!
 //! Invariants: entries are applied in order, once; a view is published before any reply of its
 //! entries is sent, so that whoever has a reply finds its write. An entry that cannot be decoded is
-//! fatal: this replica would differ from the others. So is one of a level that is not known here. Must
-//! not know what a command does.
+//! fatal: this replica would differ from the others. So is one of a level that is not known here. A long
+//! entry is applied on a blocking thread, so it delays no heartbeat. Must not know what a command does.
 
 use std::{
     io,
@@ -23,6 +23,7 @@ use quorate_core::{
 use crate::{
     checkpoint::{Checkpoint, CheckpointBuilder, Checkpoints},
     error::Fatal,
+    executor::{Executor, run},
     log::Shared,
     metrics::Metrics,
     raft_types::{Entry, LogId, Outcomes, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
@@ -31,6 +32,8 @@ use crate::{
 
 /// Maximum number of keys in an entry that readers wait for: a few milliseconds of work.
 const BRIEF_KEYS_MAX: usize = 512;
+/// Maximum size of an entry that is decoded and applied on the runtime's own thread.
+const INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// The replicated state, for openraft.
 pub struct StateMachine {
@@ -40,6 +43,7 @@ pub struct StateMachine {
     checkpoints: Checkpoints,
     log: Arc<Shared>,
     metrics: Arc<Metrics>,
+    executor: Executor,
 }
 
 impl StateMachine {
@@ -49,10 +53,11 @@ impl StateMachine {
         checkpoints: Checkpoints,
         log: Arc<Shared>,
         metrics: Arc<Metrics>,
+        executor: Executor,
     ) -> Self {
         log.know_level(state.level());
         let published = Arc::new(Published::new(view(state, &meta, 0)));
-        Self { last: meta.last_log_id, published, checkpoints, log, metrics }
+        Self { last: meta.last_log_id, published, checkpoints, log, metrics, executor }
     }
 
     /// Where the newest view is found.
@@ -67,11 +72,34 @@ impl StateMachine {
         &self.checkpoints
     }
 
+    /// Applies an entry here if that is quick, else on a blocking thread.
+    async fn apply_entry(&self, entry: Entry) -> io::Result<Outcomes> {
+        let is_small = match &entry.payload {
+            EntryPayload::Normal(proposal) => proposal.bytes().len() <= INLINE_BYTES_MAX,
+            _ => true,
+        };
+        let batch = if is_small { self.decode(&entry)? } else { None };
+        if is_small && batch.as_ref().is_none_or(is_brief) {
+            return Ok(self.apply_decoded(entry, batch));
+        }
+        let machine = Self {
+            published: self.published.clone(),
+            checkpoints: self.checkpoints.clone(),
+            log: self.log.clone(),
+            metrics: self.metrics.clone(),
+            ..*self
+        };
+        let apply = move || {
+            let batch = if is_small { batch } else { machine.decode(&entry)? };
+            Ok(machine.apply_decoded(entry, batch))
+        };
+        run(self.executor, apply).await?
+    }
+
     /// Applies an entry and publishes the view after it.
-    fn apply_entry(&mut self, entry: Entry) -> io::Result<Outcomes> {
+    fn apply_decoded(&self, entry: Entry, batch: Option<Batch>) -> Outcomes {
         let index = LogIndex(entry.log_id.index());
         let term = Term(entry.log_id.committed_leader_id().term);
-        let batch = self.decode(&entry)?;
         let apply = |view: &mut View| {
             if let EntryPayload::Membership(membership) = entry.payload {
                 view.membership = StoredMembership::new(Some(entry.log_id), membership);
@@ -88,8 +116,7 @@ impl StateMachine {
             true => self.published.change_in_place(apply),
             false => self.published.change_copy(apply),
         };
-        self.last = Some(entry.log_id);
-        Ok(Outcomes { term, index, outcomes })
+        Outcomes { term, index, outcomes }
     }
 
     /// The commands of an entry, if it is one that has commands.
@@ -153,10 +180,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let began = Instant::now();
+        let (began, mut commands) = (Instant::now(), 0);
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            let outcomes = self.apply_entry(entry)?;
+            // A backlog of brief entries is long work too.
+            if commands >= BRIEF_KEYS_MAX {
+                commands = 0;
+                tokio::task::yield_now().await;
+            }
+            let id = entry.log_id;
+            let outcomes = self.apply_entry(entry).await?;
+            self.last = Some(id);
+            commands += outcomes.outcomes.len();
             if let Some(responder) = responder {
                 responder.send(outcomes);
             }

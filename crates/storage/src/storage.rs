@@ -225,6 +225,16 @@ impl Storage {
         Ok(())
     }
 
+    /// The latest vote, durable or not. None: there is none, or it was not started.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn vote(&self) -> Option<crate::Vote> {
+        match &*self.inner.phase.lock() {
+            Phase::Started { shared, .. } => shared.view().vote,
+            Phase::Open(_) | Phase::Closed => None,
+        }
+    }
+
     /// The last entry of the log, or the last one that was purged. None: there is none, or it was not started.
     #[must_use]
     pub fn last_entry(&self) -> Option<LogId> {
@@ -315,8 +325,14 @@ impl Storage {
             options.checkpoint_block_bytes,
         );
         let reader = LogReader::new(shared.clone(), *executor, options.payload_bytes_max);
-        let machine =
-            StateMachine::new(initial, meta, checkpoints.clone(), shared, metrics.clone());
+        let machine = StateMachine::new(
+            initial,
+            meta,
+            checkpoints.clone(),
+            shared,
+            metrics.clone(),
+            *executor,
+        );
         let published = machine.published().clone();
         Ok(Started { log: LogStore::new(reader), machine, published, checkpoints })
     }

@@ -49,6 +49,11 @@ impl Raft {
         self.contact_max()
     }
 
+    /// For a follower's disk to make progress, before that follower stops acknowledging heartbeats.
+    pub(crate) fn stall_max(&self) -> Duration {
+        4 * self.election_max()
+    }
+
     /// For somebody to lead, when a call needs a leader and there is none.
     pub(crate) fn leader_wait_max(&self) -> Duration {
         self.election_max()

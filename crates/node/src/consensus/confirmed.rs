@@ -186,7 +186,7 @@ fn committed_of(
 }
 
 /// Whether a log that ends with `last` can hold this entry. Terms never fall along a log.
-fn covers(last: LogId, entry: LogId) -> bool {
+pub(super) fn covers(last: LogId, entry: LogId) -> bool {
     last.index >= entry.index && last.committed_leader_id() >= entry.committed_leader_id()
 }
 

@@ -29,6 +29,8 @@ use crate::tasks::Tasks;
 pub(crate) struct LeaderHeard {
     start: Instant,
     last_us: AtomicU64,
+    /// False from when the leader's lease is dropped until a leader is heard again.
+    is_leased: AtomicBool,
     /// Whether somebody waits for the next message.
     is_awaited: AtomicBool,
     heard: Notify,
@@ -42,6 +44,7 @@ impl LeaderHeard {
         Self {
             start: Instant::now(),
             last_us: AtomicU64::new(0),
+            is_leased: AtomicBool::new(false),
             is_awaited: AtomicBool::new(false),
             heard: Notify::new(),
             stream_ended: Notify::new(),
@@ -53,6 +56,7 @@ impl LeaderHeard {
     pub(crate) fn now(&self) {
         let us = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.last_us.store(us.max(1), Ordering::Relaxed);
+        self.is_leased.store(true, Ordering::Relaxed);
         if self.is_awaited.load(Ordering::Relaxed) && self.is_awaited.swap(false, Ordering::AcqRel)
         {
             self.heard.notify_one();
@@ -69,6 +73,16 @@ impl LeaderHeard {
     pub(crate) fn last(&self) -> Option<Instant> {
         let us = self.last_us.load(Ordering::Relaxed);
         (us > 0).then(|| self.start + Duration::from_micros(us))
+    }
+
+    /// Ends the leader's lease until it is heard again.
+    pub(super) fn drop_lease(&self) {
+        self.is_leased.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether a leader was heard within `lease`, and its lease was not dropped since.
+    pub(super) fn holds_lease(&self, lease: Duration) -> bool {
+        self.is_leased.load(Ordering::Relaxed) && self.within(lease)
     }
 
     fn within(&self, limit: Duration) -> bool {

@@ -11,6 +11,7 @@ pub(crate) mod contact;
 mod failures;
 pub(crate) mod forward;
 pub(crate) mod heartbeat;
+pub(crate) mod heartbeat_ack;
 mod install;
 pub(crate) mod membership;
 pub(crate) mod network;

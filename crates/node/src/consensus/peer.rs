@@ -27,11 +27,12 @@ use super::{
     confirmed::Confirmed,
     contact::{LeaderHeard, LeaderStream},
     forward::{self, check_header},
+    heartbeat_ack::HeartbeatAck,
     install,
     membership::{Announced, Members},
     proposer::Proposer,
     reads::Reads,
-    transfer, wire,
+    succession, transfer, wire,
 };
 use crate::{
     bootstrap::Introduction,
@@ -64,6 +65,8 @@ pub(crate) struct Serving {
     pub(crate) checkpoints: Checkpoints,
     /// Notes when the leader is heard.
     pub(crate) heard: Arc<LeaderHeard>,
+    /// Acknowledges heartbeats without openraft.
+    pub(crate) heartbeats: HeartbeatAck,
     /// Where forwarded commands go.
     pub(crate) proposer: Proposer,
     /// Gives read indexes.
@@ -183,6 +186,11 @@ impl Peer for PeerService {
         self.learned.confirmed.take(&request, &serving.members.published)?;
         let request = wire::append_request(request)?;
         let prev = request.prev_log_id;
+        if serving.heartbeats.accepts(&request) {
+            serving.heard.now();
+            serving.heartbeats.pass_on(request);
+            return Ok(wire::to_append_response(Ok(prev)));
+        }
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let answer = serving.raft.append_entries(request).await.map_err(stopped)?;
         let result = match answer {
@@ -196,13 +204,21 @@ impl Peer for PeerService {
 
     async fn vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
         let serving = self.checked(request.header)?;
-        let answer = serving.raft.vote(wire::vote_request(request)?).await.map_err(stopped)?;
+        let request = wire::vote_request(request)?;
+        let answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
+            Some(refusal) => refusal,
+            None => serving.raft.vote(request).await.map_err(stopped)?,
+        };
         Ok(wire::to_vote_response(&answer))
     }
 
     async fn pre_vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
         let serving = self.checked(request.header)?;
-        let answer = serving.raft.pre_vote(wire::vote_request(request)?).await.map_err(stopped)?;
+        let request = wire::vote_request(request)?;
+        let answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
+            Some(refusal) => refusal,
+            None => serving.raft.pre_vote(request).await.map_err(stopped)?,
+        };
         Ok(wire::to_vote_response(&answer))
     }
 
@@ -212,6 +228,7 @@ impl Peer for PeerService {
     ) -> Result<v1::PeerTransferResponse, PeerError> {
         let serving = self.checked(request.header)?;
         let request = wire::transfer_request(request)?;
+        serving.heard.drop_lease();
         let answer = serving.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(match answer {
             Ok(()) => v1::PeerTransferResponse { accepted: true, message: String::new() },

@@ -13,18 +13,24 @@
 //! from the beginning. So a follower may end it early. Where this finds nobody, openraft's own election
 //! timeout does.
 //!
+//! openraft never renews a lease that was ended, for the rest of the term. So votes are also checked against a lease of
+//! our own, which the leader's next message renews: see [`refusal`].
+//!
 //! Invariant: a leader that a majority hears stays. The others refuse the pre-vote, and no term grows.
 
 use std::{sync::Arc, time::Duration};
 
-use openraft::{async_runtime::watch::WatchReceiver, raft::TransferLeaderRequest};
+use openraft::{
+    async_runtime::watch::WatchReceiver,
+    raft::{TransferLeaderRequest, VoteRequest, VoteResponse},
+};
 use quorate_core::MemberId;
 use quorate_proto::v1::{self, read_index_response::Result as ReadAnswer};
-use quorate_storage::Vote;
+use quorate_storage::{TypeConfig, Vote};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::{contact::LeaderHeard, membership::Members};
+use super::{Raft, contact::LeaderHeard, membership::Members};
 use crate::transport::Lane;
 
 /// How long each voter has for an election before the next one tries, at first: some round trips and writes
@@ -33,6 +39,20 @@ const TURN: Duration = Duration::from_millis(25);
 
 /// How soon a leader that is well goes on when it has ended a stream: it begins another one.
 const NEXT_STREAM_MAX: Duration = Duration::from_millis(4);
+
+/// The response to a vote or pre-vote request while this follower hears its leader. None: openraft decides.
+pub(super) fn refusal(
+    raft: &Raft,
+    heard: &LeaderHeard,
+    request: &VoteRequest<TypeConfig>,
+) -> Option<VoteResponse<TypeConfig>> {
+    let lease = Duration::from_millis(raft.config().election_timeout_max);
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    let follows = metrics.current_leader.is_some_and(|leader| leader != *raft.node_id());
+    let refuses = follows && !request.leadership_transfer && heard.holds_lease(lease);
+    refuses.then(|| VoteResponse::new(metrics.vote, None, false))
+}
 
 /// Watches the leader that this coordinator follows.
 pub(crate) struct Succession {
@@ -122,22 +142,27 @@ impl Succession {
         })
     }
 
-    /// Whether it says within the limit that it leads, with a majority behind it.
+    /// Whether it says within the limit that it leads, with a majority behind it. A leader that is too busy for that
+    /// leads if it was heard meanwhile.
     async fn leads(&self, leader: &Followed, limit: Duration) -> bool {
         let (from, cluster_id) = (self.members.me.get(), self.members.cluster.get());
         let header = v1::PeerHeader { cluster_id, from, to: leader.id.get() };
         // A new handle makes a new connection: one that broke says nothing of who is there now.
         let peer = self.members.transport.peer(leader.id, &leader.address, Lane::Control);
         let asked = peer.read_index(v1::ReadIndexRequest { header: Some(header) });
-        let answer = timeout(limit, asked).await;
-        matches!(answer, Ok(Ok(v1::ReadIndexResponse { result: Some(ReadAnswer::Index(_)) })))
+        let asked_at = Instant::now();
+        match timeout(limit, asked).await {
+            Ok(answer) => answer.is_ok_and(|it| matches!(it.result, Some(ReadAnswer::Index(_)))),
+            Err(_) => self.heard.last().is_some_and(|at| at > asked_at),
+        }
     }
 
     /// Asks for votes until somebody leads. None: consensus has ended.
     async fn replace(&self, lost: &Followed) -> Option<()> {
         let raft = &self.members.raft;
         let lost_at = Instant::now();
-        // Ends the lease here and does no more, since it names another member than this one.
+        self.heard.drop_lease();
+        // Ends openraft's lease here and does no more, since it names another member than this one.
         let end_of_lease = TransferLeaderRequest::new(lost.vote, lost.id.get(), None);
         raft.handle_transfer_leader(end_of_lease).await.ok()?.ok();
 

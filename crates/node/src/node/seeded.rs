@@ -18,7 +18,7 @@ use crate::{
     seeds::FOUNDING_FILE,
     servers::{Servers, duplicate, metrics_error, security_error},
     tasks::Tasks,
-    transport::seed,
+    transport::{seed, server},
 };
 
 /// What a node starts with.
@@ -70,7 +70,8 @@ impl Start<'_> {
         let tasks = Tasks::new(stop.clone(), watch::Sender::new(None));
         let routes = seed::add_service(Routes::default(), applicant.service());
         let acceptor = self.security.of_peers().map_err(security_error)?;
-        serve_peers(routes, &tasks, duplicate(&self.sockets.peer)?, acceptor, stop.clone());
+        let server = server::builder(&self.server.config).add_routes(routes);
+        serve_peers(server, &tasks, duplicate(&self.sockets.peer)?, acceptor, stop.clone());
 
         let storage = applicant.storage_metrics();
         let mut discovery = std::pin::pin!(applicant.discover(self.waits_for));

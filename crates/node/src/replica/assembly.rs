@@ -19,6 +19,7 @@ use crate::{
         contact::{self, Contact},
         forward::Links,
         heartbeat,
+        heartbeat_ack::HeartbeatAck,
         membership::{AddressKeeper, AddressParts, LevelKeeper, Members, MembersParts},
         peer::Serving,
         proposer::{self, Proposer},
@@ -68,7 +69,9 @@ impl Replica {
         };
         tasks.spawn_lasting("succession", succession.run(stop.clone()));
         let sessions = self.start_sessions(&members);
+        let (storage, stall_max) = (self.storage.clone(), self.config.raft.stall_max());
         let serving = Serving {
+            heartbeats: HeartbeatAck::new(raft.clone(), storage, tasks.clone(), stall_max),
             cluster,
             raft: raft.clone(),
             checkpoints,

@@ -99,7 +99,8 @@ impl Batches {
                             continue;
                         }
                         let leader = leader_of(&self.parts.raft).map(|(id, _)| id);
-                        let message = "the expiry of a session was not decided in time".to_owned();
+                        let message =
+                            "the opening or expiry of a session was not applied in time".to_owned();
                         self.give_up(&unavailable(leader, message));
                         tokio::time::sleep(AGAIN_AFTER).await;
                     }

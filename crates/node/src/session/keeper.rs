@@ -18,7 +18,7 @@ use quorate_core::{
 };
 use quorate_proto::v1;
 use quorate_storage::{EncodedRequest, View};
-use tokio::time::Instant;
+use tokio::{sync::watch::error::RecvError, time::Instant};
 
 use super::{
     KeepAliveOutcome, Parts,
@@ -100,13 +100,14 @@ impl Keeper {
                 deadlines.heard(*id, received);
             }
         }
+        let mut committed = LogIndex(0);
         if !planted(Mutation::KeepAliveWithoutQuorum) {
-            let index = self.shared.parts.reads.index_as_leader().await?;
-            self.applied(index, give_up).await?;
+            committed = self.shared.parts.reads.index_as_leader().await?;
+            self.term_applied(committed, give_up).await?;
         }
         let mut kept = KeepAliveOutcome::default();
         for chunk in sessions.chunks(CHUNK) {
-            self.acknowledge(chunk, received, &mut kept)?;
+            self.acknowledge(chunk, received, committed, &mut kept)?;
             tokio::task::yield_now().await;
         }
         self.shared.batches.fetch_add(1, Ordering::Relaxed);
@@ -117,6 +118,7 @@ impl Keeper {
         &self,
         chunk: &[SessionId],
         received: Instant,
+        committed: LogIndex,
         kept: &mut KeepAliveOutcome,
     ) -> Result<(), Unanswered> {
         let mut deadlines = self.lock();
@@ -125,15 +127,33 @@ impl Keeper {
             let leader = leader_of(&self.shared.parts.raft).map(|(id, _)| id);
             return Err(not_leader(leader));
         }
-        deadlines.keep(chunk, received, |id| view.state.session(id).is_some(), kept);
+        let state = &view.state;
+        let may_open = |id: &SessionId| {
+            view.index < committed
+                && id.restore == state.identity().restore_epoch
+                && id.revision > state.revision()
+        };
+        let (too_new, known): (Vec<_>, Vec<_>) = chunk.iter().copied().partition(may_open);
+        kept.undecided.extend(too_new);
+        deadlines.keep(&known, received, |id| state.session(id).is_some(), kept);
         Ok(())
     }
 
-    async fn applied(&self, index: LogIndex, give_up: Instant) -> Result<(), Unanswered> {
-        let mut applied = self.shared.parts.published.subscribe();
-        let reached = applied.wait_for(|applied| *applied >= index);
+    /// Waits until the first entry of the term is applied, which is at `committed` or before.
+    async fn term_applied(&self, committed: LogIndex, give_up: Instant) -> Result<(), Unanswered> {
+        let parts = &self.shared.parts;
+        let mut applied = parts.published.subscribe();
+        let is_applied = |view: Arc<View>| {
+            view.index >= committed || Some(view.term) == leading_term(&parts.raft)
+        };
+        let reached = async {
+            while !is_applied(parts.published.load()) {
+                applied.changed().await?;
+            }
+            Ok::<(), RecvError>(())
+        };
         match tokio::time::timeout_at(give_up, reached).await {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(Unanswered::Stopped { fate: Fate::NotApplied }),
             Err(_) => {
                 Err(self.no_answer("this coordinator did not catch up with the leader in time"))

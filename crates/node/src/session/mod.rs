@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! streams of clients --> keep_alives: one batch at a time --> leading: keeper
-//!                                   |                       |  heard (deadlines), a quorum confirms, applied
+//!                                   |                       |  heard (deadlines), a quorum confirms
 //!                                   +--> following:         |  due: ExpireSession --> proposer, never forwarded
 //!                                        the leader's keeper
 //! ```
@@ -13,7 +13,9 @@
 //! - An answer comes only after a quorum confirmed the leader in a round begun after the
 //!   receipt. A later leader was therefore elected after the receipt, and starts all times afresh.
 //! - An answer comes only from a leader that has applied the first entry of its term. What earlier
-//!   leaders may have logged about the session was applied by then.
+//!   leaders may have logged about the session was applied by then. It waits for no later entry: this
+//!   leader knows its own expiries, and a session that is closed ends when the close is applied here,
+//!   before that is acknowledged. A session that is too new for the applied state is undecided.
 //! - An expiry is proposed later than the holder could still count on any answer, and from then on
 //!   the session's keep-alives wait for what comes of it, and hold up nobody else's. Marking it and
 //!   taking a keep-alive exclude each other. Once a proposal may be in the log, only the log says
@@ -64,7 +66,7 @@ pub(crate) struct Parts {
 pub(crate) struct KeepAliveOutcome {
     /// They have ended.
     ended: Vec<SessionId>,
-    /// Their expiry is under way.
+    /// Their expiry is under way, or their opening may not be applied yet.
     undecided: Vec<SessionId>,
 }
 

@@ -9,9 +9,24 @@ use quorate_proto::v1::{
     raft_service_server::{RaftService, RaftServiceServer},
 };
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming, service::Routes};
+use tonic::{Request, Response, Status, Streaming, service::Routes, transport::Server};
 
-use super::{Peer, PeerStream, grpc::MESSAGE_BYTES_MAX};
+use super::{
+    Peer, PeerStream,
+    grpc::{MESSAGE_BYTES_MAX, Timing},
+};
+use crate::config::Config;
+
+/// A server for peers. It pings a silent connection and drops it without a response, so a peer whose machine vanished
+/// leaves no connection or stream behind. Elections do not depend on that, so it pings less often than callers do.
+pub(crate) fn builder(config: &Config) -> Server {
+    let timing = Timing::of(config.raft.election_max());
+    Server::builder()
+        .initial_connection_window_size(8 << 20)
+        .initial_stream_window_size(4 << 20)
+        .http2_keepalive_interval(Some(4 * timing.dead_after))
+        .http2_keepalive_timeout(Some(timing.dead_after))
+}
 
 /// The gRPC services of a coordinator for its peers. Streams end when `stop` is cancelled.
 #[must_use]

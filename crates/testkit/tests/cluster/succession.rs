@@ -86,6 +86,66 @@ async fn a_false_alarm_of_one_follower_changes_no_leader() {
     cluster.shutdown().await;
 }
 
+/// The first follower's dropped lease must return, or it would vote for the second.
+#[tokio::test(start_paused = true)]
+async fn false_alarms_of_both_followers_in_turn_change_no_leader() {
+    let (cluster, leader, others) = led(10).await;
+    let before = term(&cluster, leader);
+    for follower in [others[0], others[1], others[0]] {
+        cluster.doubt_leader(follower).unwrap();
+        sleep(SECOND).await;
+        cluster.network().partition(&[leader], &[follower]);
+        sleep(3 * SECOND).await;
+        cluster.network().heal();
+        sleep(2 * SECOND).await;
+    }
+    assert_eq!(cluster.leader(SECOND).await, Ok(leader));
+    assert_eq!(term(&cluster, leader), before);
+    cluster.shutdown().await;
+}
+
+/// Each fsync takes longer than the longest election timeout, as under bulk writes.
+#[tokio::test(start_paused = true)]
+async fn followers_with_busy_disks_keep_their_leader_and_confirm_keep_alives() {
+    let (cluster, leader, others) = led(11).await;
+    let before = term(&cluster, leader);
+    others.iter().for_each(|id| cluster.slow_disk(*id, 2 * SECOND).unwrap());
+    let keeping = async {
+        for _ in 0..50 {
+            let began = Instant::now();
+            let follower = cluster.coordinator(others[0]).unwrap();
+            assert_eq!(follower.keep_alive(Vec::new()).await, Ok(Vec::new()));
+            assert!(began.elapsed() < SECOND / 10, "{:?}", began.elapsed());
+            sleep(SECOND / 5).await;
+        }
+    };
+    let writing = async {
+        loop {
+            write(&cluster, leader).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = keeping => {}
+        () = writing => unreachable!("it never ends"),
+    }
+    assert!(cluster.members().all(|id| term(&cluster, id) == before));
+    cluster.mend_disks();
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_with_hung_disks_are_no_quorum() {
+    let (cluster, leader, others) = led(12).await;
+    others.iter().for_each(|id| cluster.slow_disk(*id, 20 * SECOND).unwrap());
+    let coordinator = cluster.coordinator(leader).unwrap();
+    let written = coordinator.propose(put("key", "hung"), Instant::now() + 10 * SECOND).await;
+    assert!(written.is_err() && !*coordinator.in_contact().borrow(), "{written:?}");
+    cluster.mend_disks();
+    cluster.converge(60 * SECOND).await.unwrap();
+    cluster.shutdown().await;
+}
+
 /// A round trip of 250 ms, with heartbeats every 150 ms.
 #[tokio::test(start_paused = true)]
 async fn links_that_are_slower_than_heartbeats_come_keep_their_leader() {
