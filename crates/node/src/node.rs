@@ -22,7 +22,7 @@ use futures::TryStreamExt as _;
 use quorate_plan::Strategies;
 use quorate_storage::{Disk, Executor, Fatal, SimulatedBarrier, SledDisk, SledOptions};
 use quorate_tls::Acceptor;
-use tokio::{net::TcpListener, sync::watch, task::JoinHandle, time::Instant};
+use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle, time::Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{
     service::Routes,
@@ -142,12 +142,14 @@ impl Node {
         listeners: Listeners,
         change: impl FnOnce(Environment) -> Environment,
     ) -> Result<Self, StartError> {
-        Self::serve_sockets(server, listeners.into(), watch::Sender::default(), change).await
+        let (services, waits_for) = (Handle::current(), watch::Sender::default());
+        Self::serve_sockets(server, listeners.into(), services, waits_for, change).await
     }
 
     async fn serve_sockets(
         server: ServerConfig,
         sockets: Sockets,
+        services: Handle,
         waits_for: watch::Sender<String>,
         change: impl FnOnce(Environment) -> Environment,
     ) -> Result<Self, StartError> {
@@ -176,7 +178,7 @@ impl Node {
             }
             None => open(server.config.clone(), environment).await?,
         };
-        Self::start_replica(replica, server, security, sockets).await
+        Self::start_replica(replica, server, security, sockets, services).await
     }
 
     /// Like [`Node::start_on`], with strategies or health checks of one's own, or, for tests that make faults, with a disk,
@@ -191,7 +193,8 @@ impl Node {
     ) -> Result<Self, StartError> {
         let config = followed(config)?;
         let replica = open(config.clone(), environment).await?;
-        Self::start_replica(replica, config.into(), Security::default(), listeners.into()).await
+        let (security, services) = (Security::default(), Handle::current());
+        Self::start_replica(replica, config.into(), security, listeners.into(), services).await
     }
 
     async fn start_replica(
@@ -199,13 +202,14 @@ impl Node {
         ServerConfig { http, silence_ms_max, webhook_request, .. }: ServerConfig,
         security: Security,
         listeners: Sockets,
+        services: Handle,
     ) -> Result<Self, StartError> {
         let addresses = Addresses::of(&listeners)?;
         let (stop_clients, stop_peers) = (CancellationToken::new(), CancellationToken::new());
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];
 
         let config = replica.config().clone();
-        let replica = replica.with_silence(silence_ms_max);
+        let replica = replica.with_silence(silence_ms_max).with_services(services.clone());
         let replica = Arc::new(replica.with_webhook_request(webhook_request));
         let peers = security.of_peers().map_err(security_error)?;
         let (storage, tasks) = (replica.storage_metrics(), replica.tasks().clone());
@@ -216,7 +220,10 @@ impl Node {
         let http = (addresses.metrics, &http);
         let servers = Servers::new(&config, security.clone(), http, storage, tasks);
         let servers = servers.map_err(metrics_error)?;
-        let metrics = listeners.http.map(|it| servers.serve_metrics(it, stop_clients.clone()));
+        let metrics = listeners.http.map(|listener| {
+            let _services = services.enter();
+            servers.serve_metrics(listener, stop_clients.clone())
+        });
         let metrics = metrics.transpose().map_err(security_error)?;
         let coordinator = match join(&replica, &servers, listeners.client.as_ref()).await {
             Ok(coordinator) => coordinator,
@@ -227,6 +234,7 @@ impl Node {
                 return Err(error);
             }
         };
+        let _services = services.enter();
         let (clients, routes, vitals) =
             servers.serve_clients(&coordinator, listeners.client, stop_clients.clone())?;
         replica.tell(Arc::new(vitals));

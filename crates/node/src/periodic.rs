@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorate_core::Settings;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::coordinator::Coordinator;
 
-/// How often the setting is looked at.
+/// How soon after a change of the state the setting is read again.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// When something was done last.
@@ -24,7 +24,9 @@ impl Periodic {
 
     /// Waits for the next time.
     pub(crate) async fn next(&mut self, coordinator: &Coordinator) {
+        let mut applied = coordinator.applied();
         loop {
+            applied.mark_unchanged();
             let interval = (self.interval_ms)(coordinator.view().state.settings());
             let due = self.last + Duration::from_millis(interval);
             let now = Instant::now();
@@ -32,7 +34,11 @@ impl Periodic {
                 self.last = now;
                 return;
             }
-            sleep_until(due.min(now + LOOK_EVERY)).await;
+            let changed = async {
+                drop(applied.changed().await);
+                sleep(LOOK_EVERY).await;
+            };
+            drop(timeout_at(due, changed).await);
         }
     }
 }

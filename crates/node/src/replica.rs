@@ -18,7 +18,7 @@ use quorate_storage::{
     Disk, Executor, Fatal, MemberAddress, OpenError, Options, Published, SimulatedBarrier, Started,
     Storage,
 };
-use tokio::{sync::watch, time::timeout};
+use tokio::{runtime::Handle, sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -118,6 +118,8 @@ pub struct Replica {
     /// How long its leader may be silent.
     silence_max: Duration,
     webhook_request: RequestOptions,
+    /// Where controllers and health checks run. None: on the runtime of consensus.
+    services: Option<Handle>,
     fatal: watch::Sender<Option<Fatal>>,
     /// None: the configuration names its id.
     seeded: Option<SeededMember>,
@@ -172,6 +174,7 @@ impl Replica {
         Self {
             silence_max: config.raft.silence_max(),
             webhook_request: RequestOptions::default(),
+            services: None,
             config,
             environment,
             transport,
@@ -193,6 +196,12 @@ impl Replica {
     /// With `[health.webhook_request]`.
     pub(crate) fn with_webhook_request(mut self, options: RequestOptions) -> Self {
         self.webhook_request = options;
+        self
+    }
+
+    /// With another runtime for controllers and health checks.
+    pub(crate) fn with_services(mut self, runtime: Handle) -> Self {
+        self.services = Some(runtime);
         self
     }
 
@@ -266,8 +275,7 @@ impl Replica {
         let transport = self.environment.transport.clone();
         let idle_max = self.config.raft.call_max();
         let confirmed = self.learned.confirmed.clone();
-        let network =
-            NetworkFactory::new(transport.clone(), cluster, me, confirmed.clone(), idle_max);
+        let network = NetworkFactory::new(transport.clone(), cluster, me, confirmed, idle_max);
         let timing = consensus::raft_config(&self.config).map_err(StartError::Config)?;
         let raft = Raft::new(me.get(), Arc::new(timing), network, started.log, started.machine)
             .await
@@ -284,9 +292,6 @@ impl Replica {
         let published = &started.published;
         let (parts, serving) =
             self.start_parts(raft.clone(), cluster, started.checkpoints, published);
-        let every = self.config.raft.heartbeat();
-        self.tasks
-            .spawn_lasting("confirmations", confirmed.keep(raft.clone(), every, self.stop.clone()));
         if let Some(seeded) = &self.seeded {
             self.start_seeded(seeded, &parts.members).await?;
         }
@@ -299,6 +304,7 @@ impl Replica {
         let coordinator = Coordinator::new(parts, started.published);
         self.write_initial_settings(&coordinator, joined.initialise);
         let clock: Arc<dyn Clock> = self.clock.clone();
+        let _services = self.services.as_ref().map(Handle::enter);
         controller::start(&coordinator, &clock, &self.tasks, &self.stop);
         let checks = (self.environment.checks.clone(), clock);
         let hook = Hook::of(&self.config, &self.webhook_request);

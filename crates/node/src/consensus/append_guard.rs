@@ -22,6 +22,7 @@ use futures::{Stream, StreamExt, stream, stream::BoxStream};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use quorate_proto::v1;
 use quorate_storage::{LogId, TypeConfig};
+use tokio::sync::Notify;
 
 use super::{
     network::{RpcResult, rpc_error},
@@ -34,6 +35,8 @@ use crate::transport::{PeerError, PeerErrorKind, PeerStream};
 pub(super) struct AppendGuard {
     /// How many requests have no answer yet.
     waiting: Arc<AtomicU64>,
+    /// Notified of each request.
+    sent: Arc<Notify>,
     /// Whether the stream was ended because a request said nothing new.
     idles: Arc<AtomicBool>,
 }
@@ -59,6 +62,7 @@ impl AppendGuard {
                 guard.idles.store(true, Ordering::Relaxed);
             } else {
                 guard.waiting.fetch_add(1, Ordering::Relaxed);
+                guard.sent.notify_one();
             }
             ready(!idles)
         })
@@ -75,7 +79,7 @@ impl AppendGuard {
             let guard = self.clone();
             async move {
                 let mut answers = state?;
-                let answer = next_in_time(&mut answers, &guard.waiting, idle_max).await;
+                let answer = next_in_time(&mut answers, &guard, idle_max).await;
                 let answer = match answer {
                     Some(answer) => {
                         guard.waiting.fetch_sub(1, Ordering::Relaxed);
@@ -108,7 +112,7 @@ impl AppendGuard {
 /// The next answer, or that there is none in time. None: the stream has ended.
 async fn next_in_time(
     answers: &mut PeerStream<v1::AppendResponse>,
-    waiting: &AtomicU64,
+    guard: &AppendGuard,
     idle_max: Duration,
 ) -> Option<Result<v1::AppendResponse, PeerError>> {
     // Looked at twice per limit: a request that waits at two looks in a row, without an answer in
@@ -117,7 +121,12 @@ async fn next_in_time(
     loop {
         match tokio::time::timeout(idle_max / 2, answers.next()).await {
             Ok(answer) => return answer,
-            Err(_) if waiting.load(Ordering::Relaxed) == 0 => waited_before = false,
+            // An idle stream needs no timer.
+            Err(_) if guard.waiting.load(Ordering::Relaxed) == 0 => tokio::select! {
+                biased;
+                answer = answers.next() => return answer,
+                () = guard.sent.notified() => waited_before = false,
+            },
             Err(_) if !waited_before => waited_before = true,
             Err(_) => {
                 let message = format!("no answer to an append for {idle_max:?}");

@@ -11,7 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use quorate_storage::{LogId, Metrics};
 use tokio_util::sync::CancellationToken;
 
-use super::Raft;
+use super::{Raft, ticker::Ticker};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How many times the bytes between two checkpoints are kept for members that lag.
@@ -22,6 +22,7 @@ pub(crate) async fn run(
     raft: Raft,
     metrics: Arc<Metrics>,
     bytes_max: u64,
+    ticker: Ticker,
     stop: CancellationToken,
 ) {
     let written = || metrics.entry_bytes.load(Ordering::Relaxed);
@@ -31,7 +32,7 @@ pub(crate) async fn run(
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = ticker.every(LOOK_EVERY) => {}
         }
         let now = written();
         let (last_index, applied, covered) = {

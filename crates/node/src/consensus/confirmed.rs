@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use quorate_core::MemberId;
 use quorate_proto::v1;
 use quorate_storage::{Confirmations, LogId, Published, Storage};
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Raft, wire};
@@ -121,28 +121,14 @@ impl Confirmed {
         }
     }
 
-    /// Keeps what this member learns as the leader, and writes what is known to the disk. Until `stop`.
-    pub(crate) async fn keep(
-        self: Arc<Self>,
-        raft: Raft,
-        every: Duration,
-        stop: CancellationToken,
-    ) {
+    /// Writes what is known to the disk, until `stop`.
+    pub(crate) async fn keep(self: Arc<Self>, raft: Raft, stop: CancellationToken) {
         let mut saved = self.known.lock().clone();
-        let mut save_at = Instant::now() + SAVE_EVERY;
         while !stop.is_cancelled() {
+            stop.run_until_cancelled(tokio::time::sleep(SAVE_EVERY)).await;
             self.learn(&raft);
-            if Instant::now() >= save_at {
-                save_at = Instant::now() + SAVE_EVERY;
-                self.save(&mut saved).await;
-            }
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                () = tokio::time::sleep(every) => {}
-            }
+            self.save(&mut saved).await;
         }
-        self.save(&mut saved).await;
     }
 
     async fn save(&self, saved: &mut Confirmations) {
@@ -158,7 +144,7 @@ impl Confirmed {
     }
 
     /// What a leader knows of the members. Those that were removed are forgotten.
-    fn learn(&self, raft: &Raft) {
+    pub(super) fn learn(&self, raft: &Raft) {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();

@@ -4,6 +4,9 @@
 //! largest election timeout. This coordinator is out of contact when there has been no such leader
 //! for half as long again, so an election or a transfer that succeeds is none. Out of contact, waiting writes are answered
 //! `UNKNOWN`, reads fail and streams end.
+//!
+//! In contact, this sleeps until the contact would lapse, and openraft's tick is off: a leader's heartbeats have their
+//! own timer, and no election timeout ends before the contact does.
 
 use std::{
     sync::{
@@ -17,11 +20,11 @@ use openraft::{Instant as _, async_runtime::watch::WatchReceiver};
 use quorate_core::MemberId;
 use tokio::{
     sync::{Notify, watch},
-    time::Instant,
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
-use super::Raft;
+use super::{Raft, RoleChanges};
 use crate::tasks::Tasks;
 
 /// Remembers when the leader was heard last, and what speaks against it.
@@ -114,18 +117,24 @@ impl Drop for LeaderStream {
     }
 }
 
-/// The leader that this coordinator may count on now: itself with a quorum behind it, or another
-/// that it heard from. None: out of contact.
-fn leader_in_contact(raft: &Raft, heard: &LeaderHeard, limit: Duration) -> Option<MemberId> {
-    if let Ok(leader) = raft.as_leader() {
-        let me = *raft.node_id();
+/// The leader that this coordinator may count on now, and until when without further messages: itself with a quorum
+/// behind it, or another that it heard from. None: out of contact.
+fn leader_in_contact(
+    raft: &Raft,
+    heard: &LeaderHeard,
+    limit: Duration,
+) -> Option<(MemberId, Instant)> {
+    let me = *raft.node_id();
+    let (leader, silence) = match raft.as_leader() {
         // openraft notes answers of others only: to a lone voter nobody has any to give.
-        let alone = raft.voter_ids().all(|voter| voter == me);
-        let acked = || leader.last_quorum_acked().is_some_and(|at| at.elapsed() <= limit);
-        return (alone || acked()).then_some(MemberId(me));
-    }
-    let leader = raft.server_metrics().borrow_watched().current_leader?;
-    (leader != *raft.node_id() && heard.within(limit)).then_some(MemberId(leader))
+        Ok(_) if raft.voter_ids().all(|voter| voter == me) => (me, Duration::ZERO),
+        Ok(leader) => (me, leader.last_quorum_acked()?.elapsed()),
+        Err(_) => {
+            let leader = raft.server_metrics().borrow_watched().current_leader;
+            (leader.filter(|leader| *leader != me)?, heard.last()?.elapsed())
+        }
+    };
+    (silence < limit).then(|| (MemberId(leader), Instant::now() + (limit - silence)))
 }
 
 /// How contact is judged.
@@ -133,7 +142,7 @@ fn leader_in_contact(raft: &Raft, heard: &LeaderHeard, limit: Duration) -> Optio
 pub(crate) struct Timing {
     /// Silence longer than this is no contact.
     pub(crate) limit: Duration,
-    /// How often to look.
+    /// How often to check while no leader is in contact.
     pub(crate) every: Duration,
 }
 
@@ -199,17 +208,18 @@ async fn look(
     stop: &CancellationToken,
     tell: impl Fn(Option<MemberId>, bool) -> bool,
 ) {
-    let mut tick = tokio::time::interval(timing.every);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut server = raft.server_metrics();
+    let mut roles = RoleChanges::new(raft);
     // Tells of the first answers of a quorum, and of much else.
     let mut answers = raft.metrics();
-    let mut last_good: Option<Instant> = None;
+    let (mut last_good, mut lapses_at) = (None, None::<Instant>);
     let mut had_contact = false;
     loop {
-        let leader = leader_in_contact(raft, heard, timing.limit);
-        if leader.is_some() {
-            last_good = Some(Instant::now());
+        let (now, before) = (Instant::now(), lapses_at);
+        let leader;
+        (leader, lapses_at) = leader_in_contact(raft, heard, timing.limit).unzip();
+        last_good = lapses_at.or(before).map(|until| until.min(now)).or(last_good);
+        if leader.is_some() != before.is_some() {
+            raft.runtime_config().tick(leader.is_none());
         }
         // An election is no loss of contact until it takes too long.
         let there = last_good.is_some_and(|at| at.elapsed() <= timing.limit / 2);
@@ -226,8 +236,8 @@ async fn look(
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            _ = tick.tick() => {}
-            changed = server.changed() => if changed.is_err() { break },
+            () = sleep_until(lapses_at.unwrap_or(now + timing.every)) => {}
+            is_running = roles.next() => if !is_running { break },
             () = heard.next(), if leader.is_none() => {}
             changed = answers.changed(), if leader.is_none() && raft.is_leader() => {
                 if changed.is_err() { break }

@@ -3,24 +3,30 @@
 //! openraft gives a heartbeat up when the next one is due, so that a link slower than that would lose its
 //! leader. Its own interval is therefore how long an answer may take, and this one sets the pace.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use super::Raft;
+use super::{Raft, RoleChanges, confirmed::Confirmed, ticker::Ticker};
 
-/// Tells the others every so often that this coordinator leads, while it does. Until `stop`.
-pub(crate) async fn keep(raft: Raft, every: Duration, stop: CancellationToken) {
-    let mut tick = tokio::time::interval(every);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            _ = tick.tick() => {}
+/// Sends a heartbeat on every tick while this coordinator leads, with what the members have confirmed. Until `stop`.
+pub(crate) async fn keep(
+    raft: Raft,
+    confirmed: Arc<Confirmed>,
+    ticker: Ticker,
+    stop: CancellationToken,
+) {
+    let mut roles = RoleChanges::new(&raft);
+    let beating = async {
+        while roles.next().await {
+            while raft.is_leader() {
+                confirmed.learn(&raft);
+                if raft.trigger().heartbeat().await.is_err() {
+                    return;
+                }
+                ticker.tick().await;
+            }
         }
-        if raft.is_leader() && raft.trigger().heartbeat().await.is_err() {
-            return;
-        }
-    }
+    };
+    stop.run_until_cancelled(beating).await;
 }

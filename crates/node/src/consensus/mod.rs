@@ -22,12 +22,14 @@ pub(crate) mod readmission;
 pub(crate) mod reads;
 pub(crate) mod removal;
 pub(crate) mod succession;
+pub(crate) mod ticker;
 pub(crate) mod transfer;
 mod wire;
 
 pub(crate) use failures::watch_failures;
 pub(crate) use raft_config::raft_config;
 
+use openraft::{metrics::RaftServerMetrics, type_config::alias::WatchReceiverOf};
 use quorate_core::{MemberId, Term};
 use quorate_storage::{StateMachine, TypeConfig};
 
@@ -41,6 +43,45 @@ pub(crate) fn leading_term(raft: &Raft) -> Option<Term> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     metrics.state.is_leader().then_some(Term(metrics.current_term))
+}
+
+/// Notifies of changes of role, vote, leader and membership.
+pub(crate) struct RoleChanges {
+    raft: Raft,
+    server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    /// A change was seen and not reported yet.
+    is_pending: bool,
+}
+
+impl RoleChanges {
+    pub(crate) fn new(raft: &Raft) -> Self {
+        Self { raft: raft.clone(), server: raft.server_metrics(), is_pending: true }
+    }
+
+    /// Waits for the next change, until all of openraft's metrics show it: it publishes them one after the other.
+    /// The first call reports the present. False: consensus has ended. Cancel safe.
+    pub(crate) async fn next(&mut self) -> bool {
+        use openraft::async_runtime::watch::WatchReceiver;
+
+        if !self.is_pending && self.server.changed().await.is_err() {
+            return false;
+        }
+        self.is_pending = true;
+        let mut metrics = self.raft.metrics();
+        loop {
+            {
+                let (all, server) = (metrics.borrow_and_update(), self.server.borrow_and_update());
+                let is_same = (all.state, all.vote) == (server.state, server.vote);
+                if is_same && all.membership_config == server.membership_config {
+                    self.is_pending = false;
+                    return true;
+                }
+            }
+            if metrics.changed().await.is_err() {
+                return false;
+            }
+        }
+    }
 }
 
 /// The leader that openraft knows of, and its peer address.

@@ -96,18 +96,21 @@ impl Succession {
         let patience = self.silence_max / 2;
         let mut answered_at = Instant::now();
         loop {
-            server.borrow_and_update();
+            let leads = server.borrow_and_update().state.is_leader();
             let followed = self.followed();
             let heard_at = || self.heard.last().map_or(answered_at, |at| at.max(answered_at));
             let is_in_doubt = tokio::select! {
                 biased;
                 changed = server.changed() => {
                     changed.ok()?;
+                    if leads {
+                        answered_at = Instant::now();
+                    }
                     continue;
                 }
                 () = self.heard.doubted() => if followed.is_some() { return followed } else { false },
                 () = self.heard.stream_ended() => self.is_silent_for(NEXT_STREAM_MAX).await,
-                () = sleep_until(heard_at() + patience) => heard_at().elapsed() >= patience,
+                () = sleep_until(heard_at() + patience), if !leads => heard_at().elapsed() >= patience,
             };
             if is_in_doubt {
                 if let Some(followed) = followed

@@ -1,7 +1,7 @@
 //! What the `quorate` crate needs to embed a coordinator, and the simulation to run one with seeds.
 //! Not part of the released API.
 
-use tokio::{net::TcpListener, sync::watch};
+use tokio::{net::TcpListener, runtime::Handle, sync::watch};
 use tonic::service::Routes;
 
 use super::Node;
@@ -40,14 +40,18 @@ impl From<Listeners> for Sockets {
 /// Like [`Node::serve_on`], with optional client and HTTP sockets. With seeds, `waits_for` receives
 /// text that completes "waiting for".
 ///
+/// Consensus and sessions run on the caller's runtime; controllers, health checks and the servers for clients run on
+/// `services`.
+///
 /// # Errors
 /// [`StartError`].
 pub async fn serve(
     server: ServerConfig,
     sockets: Sockets,
+    services: Handle,
     waits_for: watch::Sender<String>,
 ) -> Result<Node, StartError> {
-    Node::serve_sockets(server, sockets, waits_for, |environment| environment).await
+    Node::serve_sockets(server, sockets, services, waits_for, |environment| environment).await
 }
 
 /// The node's gRPC client services. A call through them has the identity of this process, which

@@ -25,6 +25,7 @@ use crate::{
         proposer::{self, Proposer},
         reads::{self, Reads},
         succession::Succession,
+        ticker::Ticker,
     },
     coordinator::Parts,
     planner::Planner,
@@ -53,11 +54,10 @@ impl Replica {
         let contact = Contact::start(raft.clone(), heard.clone(), timing, tasks, stop.clone());
         let proposer = self.start_proposer(raft.clone(), cluster, contact.clone(), published);
         let reads = self.start_reads(raft.clone(), cluster);
-        self.bound_log(raft.clone());
-        let beating = heartbeat::keep(raft.clone(), self.config.raft.heartbeat(), stop.clone());
-        tasks.spawn_lasting("heartbeats", beating);
         let members =
             Members::new(self.members(&raft, cluster, (&proposer, &reads), &contact, published));
+        self.bound_log(&members);
+        self.send_heartbeats(&members);
         tasks.spawn(LevelKeeper::new(members.clone()).run(stop.clone()));
         let keeper = ClockKeeper::new(members.clone(), self.clock.clone());
         tasks.spawn_lasting("clock", keeper.run(stop.clone()));
@@ -124,6 +124,7 @@ impl Replica {
             transport: self.environment.transport.clone(),
             tasks: self.tasks.clone(),
             contact_max: self.config.raft.contact_max(),
+            ticker: Ticker::new(self.config.raft.heartbeat()),
             turn: Semaphore::new(1),
         }
     }
@@ -193,9 +194,19 @@ impl Replica {
         reads::start(raft, transport, cluster, round_max, &self.tasks, self.stop.clone())
     }
 
-    fn bound_log(&self, raft: Raft) {
+    fn send_heartbeats(&self, members: &Members) {
+        let (raft, confirmed, stop) = (&members.raft, &self.learned.confirmed, &self.stop);
+        let beating =
+            heartbeat::keep(raft.clone(), confirmed.clone(), members.ticker, stop.clone());
+        self.tasks.spawn_lasting("heartbeats", beating);
+        let saving = confirmed.clone().keep(raft.clone(), stop.clone());
+        self.tasks.spawn_lasting("confirmations", saving);
+    }
+
+    fn bound_log(&self, members: &Members) {
+        let (raft, ticker) = (members.raft.clone(), members.ticker);
         let (metrics, bytes_max) = (self.storage.metrics(), self.config.raft.checkpoint_bytes);
-        let compacting = compaction::run(raft, metrics, bytes_max, self.stop.clone());
+        let compacting = compaction::run(raft, metrics, bytes_max, ticker, self.stop.clone());
         self.tasks.spawn_lasting("compaction", compacting);
     }
 

@@ -155,6 +155,24 @@ impl Deadlines {
         due
     }
 
+    /// The earliest time at which a session can be due: `now` while an expiry is under way, since it may be void.
+    /// Brings at most `steps_max` places in the queue up to date, so the result may be too early, and never too late.
+    pub(super) fn next_due(&mut self, now: Instant, steps_max: usize) -> Option<Instant> {
+        if self.proposed > 0 {
+            return Some(now);
+        }
+        for _ in 0..steps_max {
+            let Reverse((at, id)) = *self.queue.peek()?;
+            let deadline = self.timers.get(&id).map(|timer| timer.heard + timer.allowed);
+            if deadline == Some(at) {
+                break;
+            }
+            self.queue.pop();
+            self.queue.extend(deadline.map(|deadline| Reverse((deadline, id))));
+        }
+        self.queue.peek().map(|Reverse((at, _))| *at)
+    }
+
     /// Notes what came of an expiry that was under way in a term.
     pub(super) fn settle(&mut self, id: SessionId, term: Term, settled: ExpiryOutcome) {
         if self.term != Some(term) {
@@ -213,6 +231,19 @@ mod tests {
         assert_eq!(due(&mut deadlines, start + ALLOWED - MS), []);
         assert_eq!(due(&mut deadlines, start + ALLOWED), [session(1)]);
         assert_eq!(due(&mut deadlines, start + 10 * ALLOWED), [], "an expiry is under way");
+    }
+
+    #[test]
+    fn the_next_deadline_follows_keep_alives() {
+        assert_eq!(Deadlines::default().next_due(Instant::now(), 10), None);
+        let (mut deadlines, start) = leading(2);
+        deadlines.heard(session(1), start + 30 * MS);
+        deadlines.heard(session(2), start + 20 * MS);
+        assert_eq!(deadlines.next_due(start, 1), Some(start + ALLOWED), "too early is safe");
+        let next = start + 20 * MS + ALLOWED;
+        assert_eq!(deadlines.next_due(start, 10), Some(next));
+        assert_eq!(due(&mut deadlines, next), [session(2)]);
+        assert_eq!(deadlines.next_due(next, 10), Some(next), "an expiry is under way");
     }
 
     /// 14 and 15, the keep-alive first.

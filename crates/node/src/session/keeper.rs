@@ -18,17 +18,20 @@ use quorate_core::{
 };
 use quorate_proto::v1;
 use quorate_storage::{EncodedRequest, View};
-use tokio::{sync::watch::error::RecvError, time::Instant};
+use tokio::{
+    sync::watch::error::RecvError,
+    time::{Instant, sleep_until},
+};
 
 use super::{
     KeepAliveOutcome, Parts,
     deadlines::Deadlines,
     expiry::Expiry,
-    pause::{EVERY, PauseGuard},
+    pause::{EVERY, LEAD_TIME, PauseGuard},
 };
 use crate::{
     consensus::{
-        leader_of, leading_term,
+        RoleChanges, leader_of, leading_term,
         peer::SessionKeeper,
         proposer::{self, Answer, not_leader},
     },
@@ -41,6 +44,8 @@ const CHUNK: usize = 1_000;
 const EXPIRIES_MAX: usize = 256;
 /// How long to wait before an expiry of which nothing is known is proposed again.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
+/// How long to sleep without any deadline, unless the state changes.
+const IDLE_MAX: Duration = Duration::from_secs(3_600);
 
 /// The leader's knowledge of sessions. A clone is another handle.
 #[derive(Clone)]
@@ -182,23 +187,32 @@ impl Keeper {
         view
     }
 
+    /// Checks the deadlines when one is near or the state has changed, at most once per [`EVERY`].
     async fn run(self) {
-        let stop = self.shared.parts.stop.clone();
-        let mut tick = tokio::time::interval(EVERY);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut pause = PauseGuard::new(Instant::now());
-        loop {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                _ = tick.tick() => {}
+        let parts = &self.shared.parts;
+        let (mut applied, mut roles) = (parts.published.subscribe(), RoleChanges::new(&parts.raft));
+        let (mut pause, mut planned) = (PauseGuard::default(), Instant::now());
+        let checking = async {
+            loop {
+                applied.mark_unchanged();
+                let now = Instant::now();
+                let may_decide = pause.look(planned, now);
+                if self.arm().await && may_decide {
+                    self.expire_due(now);
+                }
+                let soonest = now + EVERY;
+                let due = self.lock().next_due(now, CHUNK).unwrap_or(now + IDLE_MAX);
+                planned = due.checked_sub(LEAD_TIME).map_or(soonest, |at| at.max(soonest));
+                sleep_until(soonest).await;
+                tokio::select! {
+                    biased;
+                    () = sleep_until(planned) => {}
+                    Ok(()) = applied.changed() => {}
+                    true = roles.next() => {}
+                }
             }
-            let now = Instant::now();
-            let may_decide = pause.look(now);
-            if self.arm().await && may_decide {
-                self.expire_due(now);
-            }
-        }
+        };
+        parts.stop.run_until_cancelled(checking).await;
     }
 
     /// Starts the times of sessions that are new here. False when this coordinator does not lead.

@@ -8,42 +8,39 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How often it is looked for sessions whose time is over.
+/// How often deadlines are checked while one is near.
 pub(super) const EVERY: Duration = Duration::from_millis(50);
 /// A look that comes later than this after it should have was held up.
 const LATE: Duration = Duration::from_millis(50);
 /// How long is waited after that: as long as it was held up, within these bounds.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(1);
+/// Looks begin this long before the first deadline. A pause that covers the first of them is either measured as
+/// [`WAIT_MAX`] or more, or ends that long before the deadline.
+pub(super) const LEAD_TIME: Duration = WAIT_MAX.saturating_mul(2);
 
 /// Notices looks that come too late.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct PauseGuard {
-    last: Instant,
     wait_until: Option<Instant>,
 }
 
 impl PauseGuard {
-    /// Begins now.
-    pub(super) fn new(now: Instant) -> Self {
-        Self { last: now, wait_until: None }
-    }
-
-    /// Notes a look. True when it may decide.
-    pub(super) fn look(&mut self, now: Instant) -> bool {
-        let late = now.saturating_duration_since(self.last).saturating_sub(EVERY);
-        self.last = now;
+    /// Notes a look that was planned for `planned`. True when it may decide.
+    pub(super) fn look(&mut self, planned: Instant, now: Instant) -> bool {
+        let late = now.saturating_duration_since(planned);
         match self.wait_until {
             Some(until) if now < until => false,
-            Some(_) => {
+            // The end of a wait excuses only the look that it was planned for.
+            Some(until) if planned <= until + EVERY => {
                 self.wait_until = None;
                 true
             }
-            None if late > LATE => {
+            _ if late > LATE => {
                 self.wait_until = Some(now + late.clamp(WAIT_MIN, WAIT_MAX));
                 false
             }
-            None => true,
+            _ => true,
         }
     }
 }
@@ -57,10 +54,10 @@ mod tests {
     #[test]
     fn a_look_in_time_decides() {
         let mut now = Instant::now();
-        let mut guard = PauseGuard::new(now);
+        let mut guard = PauseGuard::default();
         for _ in 0..100 {
             now += EVERY + 20 * MS;
-            assert!(guard.look(now));
+            assert!(guard.look(now - 20 * MS, now));
         }
     }
 
@@ -68,11 +65,12 @@ mod tests {
     fn after_a_pause_it_waits_as_long_but_not_forever() {
         for (paused_ms, waits_ms) in [(150, 100), (400, 350), (60_000, 1_000)] {
             let mut now = Instant::now();
-            let mut guard = PauseGuard::new(now);
+            let mut guard = PauseGuard::default();
+            let planned = now + EVERY;
             now += paused_ms * MS;
-            assert!(!guard.look(now));
+            assert!(!guard.look(planned, now));
             let resumed = now;
-            while !guard.look(now) {
+            while !guard.look(now, now) {
                 now += 10 * MS;
             }
             assert_eq!(now - resumed, waits_ms * MS, "after {paused_ms} ms");
@@ -82,12 +80,20 @@ mod tests {
     #[test]
     fn one_that_is_always_late_decides_now_and_then() {
         let mut now = Instant::now();
-        let mut guard = PauseGuard::new(now);
+        let mut guard = PauseGuard::default();
         let mut decided = 0;
         for _ in 0..100 {
+            let planned = now + EVERY;
             now += 300 * MS;
-            decided += u32::from(guard.look(now));
+            decided += u32::from(guard.look(planned, now));
         }
         assert_eq!(decided, 50);
+    }
+
+    #[test]
+    fn a_wait_that_ended_while_idle_does_not_hide_the_next_pause() {
+        let (mut guard, start) = (PauseGuard::default(), Instant::now());
+        assert!(!guard.look(start, start + 200 * MS));
+        assert!(!guard.look(start + 8_000 * MS, start + 20_000 * MS));
     }
 }

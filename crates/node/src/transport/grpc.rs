@@ -1,7 +1,8 @@
 //! Peers over gRPC.
 //!
 //! One lazily made HTTP/2 connection per peer and lane. Dead connections are noticed by HTTP/2
-//! pings and `TCP_USER_TIMEOUT`, within [`Timing::dead_after`], and made again on next use.
+//! pings and `TCP_USER_TIMEOUT`, within [`Timing::dead_after`], and made again on next use. A connection without a
+//! call is probed by TCP keep-alive instead, which wakes no thread on either side.
 
 use std::{
     pin::Pin,
@@ -99,6 +100,11 @@ fn tcp(timing: Timing) -> HttpConnector {
     let mut connector = HttpConnector::new();
     connector.set_nodelay(true);
     connector.set_connect_timeout(Some(timing.connect));
+    // The kernel counts whole seconds.
+    let probe_every = (timing.dead_after / 3).max(Duration::from_secs(1));
+    connector.set_keepalive(Some(probe_every));
+    connector.set_keepalive_interval(Some(probe_every));
+    connector.set_keepalive_retries(Some(2));
     #[cfg(target_os = "linux")]
     connector.set_tcp_user_timeout(Some(timing.dead_after));
     connector
@@ -109,7 +115,6 @@ fn connect_lazy(endpoint: Endpoint, timing: Timing, connector: Connector) -> Cha
         .connect_timeout(timing.connect)
         .http2_keep_alive_interval(timing.dead_after / 2)
         .keep_alive_timeout(timing.dead_after / 2)
-        .keep_alive_while_idle(true)
         .initial_connection_window_size(8 << 20)
         .initial_stream_window_size(4 << 20)
         .connect_with_connector_lazy(connector)

@@ -8,7 +8,7 @@ use quorate_node::{
     config::{SecurityMode, ServerConfig},
     internal::{self, Sockets},
 };
-use tokio::{net::TcpListener, sync::watch, time::timeout};
+use tokio::{net::TcpListener, runtime::Handle, sync::watch, time::timeout};
 
 use super::{Node, Running, calls};
 use crate::{
@@ -137,12 +137,15 @@ impl NodeBuilder {
     pub async fn start(self) -> Result<Node, Error> {
         let workers = std::thread::available_parallelism().map_or(2, usize::from);
         let threads = Threads::start(workers.clamp(2, 4), Some(JOIN_MAX))?;
+        // One thread: calls cannot delay it, and a heartbeat wakes no second one.
+        let consensus = Threads::start(1, Some(JOIN_MAX))?;
         let (waiting, waits_for) = watch::channel("the data directory".to_owned());
         let limit = self.start_timeout;
         let started = timeout(limit, async {
-            let serving = threads.handle().spawn(self.serve(waiting.clone()));
+            let serving = self.serve(threads.handle().clone(), waiting.clone());
+            let serving = consensus.handle().spawn(serving);
             let (coordinator, security) = serving.await.map_err(failed)??;
-            let node = assemble(coordinator, security, threads)?;
+            let node = assemble(coordinator, security, threads, consensus)?;
             wait_for_quorum(&node, &waiting).await?;
             Ok(node)
         });
@@ -151,9 +154,10 @@ impl NodeBuilder {
         })
     }
 
-    /// Runs on the node's threads, which then drive its sockets.
+    /// Runs on the thread of consensus, which then drives the peer socket.
     async fn serve(
         self,
+        services: Handle,
         waiting: watch::Sender<String>,
     ) -> Result<(quorate_node::Node, Security), Error> {
         let name =
@@ -171,7 +175,7 @@ impl NodeBuilder {
         let http = futures::future::OptionFuture::from(self.http.as_deref().map(bind));
         let sockets = Sockets::new(peer, client.await.transpose()?, http.await.transpose()?);
         let files = server.security.files();
-        let node = internal::serve(server, sockets, waiting).await.map_err(failed)?;
+        let node = internal::serve(server, sockets, services, waiting).await.map_err(failed)?;
         // The client needs no certificate, but the links of a worker or caller that it starts do.
         let security = files.map(Security::read).transpose().map_err(failed)?;
         Ok((node, security.unwrap_or_default()))
@@ -199,6 +203,7 @@ fn assemble(
     coordinator: quorate_node::Node,
     security: Security,
     threads: Threads,
+    consensus: Threads,
 ) -> Result<Node, Error> {
     let (routes, runtime) = (Arc::new(internal::routes(&coordinator)), threads.handle().clone());
     let mut embedding = Embedding::default();
@@ -206,7 +211,7 @@ fn assemble(
     let address: SocketAddr = coordinator.client_address();
     let endpoint = if address.port() == 0 { IN_PROCESS.to_owned() } else { address.to_string() };
     let client = Client::embedded(ClientConfig::new([endpoint]), security, runtime, embedding)?;
-    Ok(Node { client, running: Some(Running { coordinator, routes, threads }) })
+    Ok(Node { client, running: Some(Running { coordinator, routes, threads, consensus }) })
 }
 
 /// Waits until a linearizable read succeeds.

@@ -32,7 +32,9 @@ struct Running {
     coordinator: quorate_node::Node,
     /// The client holds them weakly.
     routes: Arc<Routes>,
+    /// Run calls, controllers and the background tasks of the client.
     threads: Threads,
+    consensus: Threads,
 }
 
 impl Node {
@@ -93,7 +95,9 @@ impl Node {
 
     /// Stops on a new thread, because the caller's may belong to a runtime. Drops `done` afterwards.
     fn stop(&mut self, done: impl Send + 'static) {
-        let Some(Running { coordinator, routes, threads }) = self.running.take() else { return };
+        let Some(Running { coordinator, routes, threads, consensus }) = self.running.take() else {
+            return;
+        };
         let client = self.client.clone();
         let stop = move || {
             threads.handle().block_on(async {
@@ -104,7 +108,7 @@ impl Node {
                 drop(routes);
                 coordinator.shutdown().await;
             });
-            drop(threads);
+            drop((threads, consensus));
             drop(done);
         };
         if let Err(error) = thread::Builder::new().name("quorate-stop".into()).spawn(stop) {

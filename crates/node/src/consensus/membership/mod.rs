@@ -74,6 +74,7 @@ pub(crate) struct MembersParts {
     pub(crate) tasks: Tasks,
     /// A member that was not heard for longer is not counted on.
     pub(crate) contact_max: Duration,
+    pub(crate) ticker: super::ticker::Ticker,
     /// Held by the one change that is under way here.
     pub(crate) turn: Semaphore,
 }

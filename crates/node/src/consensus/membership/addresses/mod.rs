@@ -114,7 +114,7 @@ impl AddressKeeper {
         let looking = async {
             loop {
                 self.look().await;
-                tokio::time::sleep(LOOK_EVERY).await;
+                self.members.ticker.every(LOOK_EVERY).await;
             }
         };
         tokio::select! {

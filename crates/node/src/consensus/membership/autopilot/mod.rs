@@ -49,7 +49,7 @@ impl Autopilot {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let reconciling = async {
             loop {
-                tokio::time::sleep(RECONCILE_INTERVAL).await;
+                self.members.ticker.every(RECONCILE_INTERVAL).await;
                 if let Err(error) = self.reconcile().await {
                     tracing::warn!(%error, "an automatic change of the members failed; retrying");
                 }
