@@ -126,6 +126,8 @@ fn leader_in_contact(
 ) -> Option<(MemberId, Instant)> {
     let me = *raft.node_id();
     let (leader, silence) = match raft.as_leader() {
+        // After a restart, the vote of the former term says that it leads.
+        Ok(_) if !raft.is_leader() => return None,
         // openraft notes answers of others only: to a lone voter nobody has any to give.
         Ok(_) if raft.voter_ids().all(|voter| voter == me) => (me, Duration::ZERO),
         Ok(leader) => (me, leader.last_quorum_acked()?.elapsed()),

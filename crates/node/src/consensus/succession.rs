@@ -113,12 +113,13 @@ impl Succession {
                 () = sleep_until(heard_at() + patience), if !leads => heard_at().elapsed() >= patience,
             };
             if is_in_doubt {
+                let asked_at = Instant::now();
                 if let Some(followed) = followed
                     && !self.leads(&followed, patience).await
                 {
                     return Some(followed);
                 }
-                answered_at = Instant::now();
+                answered_at = asked_at;
             }
         }
     }
