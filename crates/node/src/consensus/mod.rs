@@ -45,6 +45,28 @@ pub(crate) fn leading_term(raft: &Raft) -> Option<Term> {
     metrics.state.is_leader().then_some(Term(metrics.current_term))
 }
 
+/// Waits until this leader's own log is as durable as it is long now, or its vote has changed.
+///
+/// Followers can commit without it. A leader that did not wait for its disk after large entries would fill the log's
+/// queue, which blocks openraft and its heartbeats.
+pub(crate) async fn own_log_durable(raft: &Raft) {
+    use openraft::async_runtime::watch::WatchReceiver;
+
+    let metrics = raft.metrics();
+    let (vote, last) = {
+        let metrics = metrics.borrow_watched();
+        (metrics.state.is_leader().then_some(metrics.vote), metrics.last_log_index)
+    };
+    let mut progress = raft.watch_log_progress();
+    let durable = progress.wait_until(|flushed| {
+        flushed.as_ref().is_none_or(|flushed| {
+            Some(flushed.vote) != vote || flushed.last_log_id.map(|id| id.index) >= last
+        })
+    });
+    // An error means that consensus has ended.
+    drop(durable.await);
+}
+
 /// Notifies of changes of role, vote, leader and membership.
 pub(crate) struct RoleChanges {
     raft: Raft,

@@ -75,6 +75,9 @@ const QUEUE_BYTES_MAX: usize = 256 << 20;
 const CROWD_MIN: usize = 3;
 const LINGER_MAX: Duration = Duration::from_millis(3);
 
+/// An entry of this size keeps its place until it is on the leader's own disk.
+const LARGE_BYTES_MIN: usize = 256 << 10;
+
 /// Where a command came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
@@ -262,6 +265,7 @@ impl Dispatcher {
             return;
         }
         let proposal = Proposal::join(self.clock.unix_ms(), &commands);
+        let large = (proposal.bytes().len() >= LARGE_BYTES_MIN).then(|| self.raft.clone());
         let (responder, outcome) = ProgressResponder::complete_only();
         if self.raft.write(proposal).responder(responder).await.is_err() {
             let stopped = || Err(Unanswered::Stopped { fate: Fate::NotApplied });
@@ -281,6 +285,9 @@ impl Dispatcher {
                     answers.into_iter().for_each(|answer| drop(answer.send(lost())));
                     drop(outcome.await);
                 }
+            }
+            if let Some(raft) = large {
+                super::own_log_durable(&raft).await;
             }
             drop(permit);
         });

@@ -135,8 +135,8 @@ impl NodeBuilder {
     /// # Errors
     /// [`Error::Start`], with the cause.
     pub async fn start(self) -> Result<Node, Error> {
-        let workers = std::thread::available_parallelism().map_or(2, usize::from);
-        let threads = Threads::start(workers.clamp(2, 4), Some(JOIN_MAX))?;
+        let cores = std::thread::available_parallelism().map_or(2, usize::from);
+        let threads = Threads::start(cores.clamp(2, 4) - 1, Some(JOIN_MAX))?;
         // One thread: calls cannot delay it, and a heartbeat wakes no second one.
         let consensus = Threads::start(1, Some(JOIN_MAX))?;
         let (waiting, waits_for) = watch::channel("the data directory".to_owned());

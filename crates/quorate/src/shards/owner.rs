@@ -258,7 +258,14 @@ struct Tenure<'a> {
 
 impl<'a> Tenure<'a> {
     fn begin(owner: &'a Owner, partition: OwnedPartition) -> Self {
-        let shard = |number| Shard::new(number, partition.clone(), owner.client.raw.clone());
+        let shard = |number| {
+            Shard::new(
+                number,
+                partition.clone(),
+                owner.client.raw.clone(),
+                owner.table.has_load.clone(),
+            )
+        };
         let shards: Vec<_> = numbers(partition.processes()).map(shard).collect();
         for shard in &shards {
             owner.table.publish(shard);
@@ -313,6 +320,8 @@ impl Drop for Tenure<'_> {
 /// Sends the loads that the host has reported.
 async fn report_loads(client: quorate_client::Client, table: Arc<Table>, session: SessionId) {
     let mut log = LogLimit::default();
+    // A host that reports none needs no timer.
+    table.has_load.notified().await;
     loop {
         sleep(REPORT_EVERY).await;
         let load = |shard: &Shard| {

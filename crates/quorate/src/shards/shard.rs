@@ -8,6 +8,7 @@ use quorate_client::{
     Call, Client, IntoKey, IntoRange, OwnedPartition, TransactionBuilder, transaction::Commit,
 };
 use quorate_core::Epoch;
+use tokio::sync::Notify;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 /// A shard that this process owns, or owned, in one epoch. Cheap to clone. Holding one does not delay
@@ -21,6 +22,8 @@ struct State {
     client: Client,
     guards: TaskTracker,
     load: Mutex<Option<f64>>,
+    /// Notified of the first reported load.
+    has_load: Arc<Notify>,
 }
 
 /// Keeps a shard from being handed off until it is dropped, for at most the handoff timeout.
@@ -31,11 +34,23 @@ pub struct ShardGuard {
 }
 
 impl Shard {
-    pub(super) fn new(number: u32, partition: OwnedPartition, client: Client) -> Self {
+    pub(super) fn new(
+        number: u32,
+        partition: OwnedPartition,
+        client: Client,
+        has_load: Arc<Notify>,
+    ) -> Self {
         let guards = TaskTracker::new();
         // Closing a tracker only lets its wait end; it still hands out tokens.
         guards.close();
-        Self(Arc::new(State { number, partition, client, guards, load: Mutex::default() }))
+        Self(Arc::new(State {
+            number,
+            partition,
+            client,
+            guards,
+            load: Mutex::default(),
+            has_load,
+        }))
     }
 
     /// Its number, from 0 to the count minus 1.
@@ -82,8 +97,8 @@ impl Shard {
     /// Tells the balancer how busy the shard is, from 0 (idle) to 1 (fully busy); other values are
     /// clamped. The latest value is sent once a second. Without reports, all shards count as equal.
     pub fn report_load(&self, load: f64) {
-        if !load.is_nan() {
-            *self.0.load.lock() = Some(load.clamp(0.0, 1.0));
+        if !load.is_nan() && self.0.load.lock().replace(load.clamp(0.0, 1.0)).is_none() {
+            self.0.has_load.notify_one();
         }
     }
 

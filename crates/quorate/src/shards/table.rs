@@ -20,6 +20,8 @@ pub(super) struct Table {
     /// Why the table may be outdated.
     problem: Mutex<Option<String>>,
     is_stopped: AtomicBool,
+    /// Notified when the host first reports a load for a shard.
+    pub(super) has_load: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
@@ -31,7 +33,13 @@ struct Slot {
 impl Table {
     pub(super) fn new(count: u32) -> Self {
         let slots = (0..count).map(|_| RwLock::default()).collect();
-        Self { slots, changed: Notify::new(), problem: Mutex::default(), is_stopped: false.into() }
+        Self {
+            slots,
+            changed: Notify::new(),
+            problem: Mutex::default(),
+            is_stopped: false.into(),
+            has_load: Arc::default(),
+        }
     }
 
     /// None: the shard has no owner, or is moving.

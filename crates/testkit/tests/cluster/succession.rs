@@ -134,6 +134,23 @@ async fn followers_with_busy_disks_keep_their_leader_and_confirm_keep_alives() {
     cluster.shutdown().await;
 }
 
+/// Unchecked, the followers would commit more during one fsync than the leader's log can queue.
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_a_busy_disk_slows_large_writes_and_stays() {
+    let (cluster, leader, _) = led(13).await;
+    let before = term(&cluster, leader);
+    cluster.slow_disk(leader, 3 * SECOND).unwrap();
+    let coordinator = cluster.coordinator(leader).unwrap();
+    let (until, mut written) = (Instant::now() + 2 * SECOND, 0);
+    while coordinator.propose(put("key", vec![0; 1_000_000]), until).await.is_ok() {
+        written += 1;
+    }
+    assert!((1..16).contains(&written), "{written} writes");
+    assert!(cluster.members().all(|id| term(&cluster, id) == before));
+    cluster.mend_disks();
+    cluster.shutdown().await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn followers_with_hung_disks_are_no_quorum() {
     let (cluster, leader, others) = led(12).await;
