@@ -6,8 +6,26 @@ use quorate::{
     Error, Node, ShardEvent,
     store::{ErrorKind, SessionOptions, Start, WatchEvent, WatchOptions, WriteOutcome},
 };
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::rig::{Rig, event, remote, serve, single, soon};
+
+#[tokio::test]
+async fn the_peer_server_drops_a_connection_that_ignores_pings() {
+    let rig = Rig::new(1);
+    let builder = rig.builder(0).configure(|server| {
+        let raft = &mut server.config.raft;
+        (raft.heartbeat_ms, raft.election_ms_min, raft.election_ms_max) = (50, 200, 400);
+    });
+    let node = builder.start().await.unwrap();
+    let mut peer = tokio::net::TcpStream::connect(node.peer_address()).await.unwrap();
+    // The HTTP/2 preface and an empty SETTINGS frame.
+    peer.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
+    let mut received = Vec::new();
+    drop(soon("the connection ends", peer.read_to_end(&mut received)).await);
+    let ping = [0, 0, 8, 6, 0, 0, 0, 0, 0];
+    assert!(received.windows(ping.len()).any(|frame| frame == ping), "{received:?}");
+}
 
 #[tokio::test]
 async fn dropping_a_node_frees_its_directory_while_handles_live() {

@@ -12,9 +12,12 @@ use std::{
 use quorate_node::{
     Coordinator,
     coordinator::{Role, Unanswered},
-    core::{Command, Key, MemberId, Operation, Record, Reply, SessionId, Term, Transaction},
+    core::{
+        Command, Key, KeyRange, Kind, MemberId, Operation, Precondition, Record, Reply, SessionId,
+        Term, Test, Transaction,
+    },
 };
-use quorate_testkit::{Conditions, SimCluster};
+use quorate_testkit::{Conditions, SimCluster, TestCluster};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::{
     task::JoinHandle,
@@ -187,6 +190,48 @@ async fn an_expiry_that_a_deposed_leader_proposed_is_gone_with_its_term() {
     cluster.converge(30 * SECOND).await.unwrap();
     assert!(!has_ended(deposed, id));
     assert_eq!(deposed.sessions_expired(), 0);
+    cluster.shutdown().await;
+}
+
+/// 14, in real time and on a member with a single runtime thread: a keep-alive overtakes a committed entry.
+#[tokio::test]
+async fn a_keep_alive_does_not_wait_for_apply() {
+    let cluster = TestCluster::start(1).await.unwrap();
+    let coordinator = cluster.coordinator(cluster.leader().await.unwrap()).unwrap();
+    let id = open(&coordinator, 60 * SECOND).await;
+    let propose = |transaction| {
+        coordinator.propose(Command::Transaction(transaction), Instant::now() + 60 * SECOND)
+    };
+    for part in 0..5 {
+        let put = |number| Operation::Put {
+            key: Key::entry(format!("jobs/{part}/{number}")),
+            record: Record::Entry("done".into()),
+            return_previous: false,
+        };
+        let success = (0..1_000).map(put).collect();
+        propose(Transaction { success, ..Transaction::default() }).await.unwrap();
+    }
+    let target = KeyRange::Prefix(Kind::Entry, "jobs/".into());
+    let preconditions = vec![Precondition { target, test: Test::Value("done".into()) }; 16];
+    let scan = Transaction { preconditions, ..Transaction::default() };
+    let scanning = async {
+        loop {
+            propose(scan.clone()).await.unwrap().outcome.result.unwrap();
+        }
+    };
+    let overtaking = async {
+        loop {
+            let committed = coordinator.status().committed_index;
+            assert_eq!(keep(&coordinator, id).await, Ok(vec![]));
+            if coordinator.view().index < committed {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        overtaken = timeout(60 * SECOND, overtaking) => overtaken.expect("one overtakes"),
+        () = scanning => unreachable!("it never ends"),
+    }
     cluster.shutdown().await;
 }
 
