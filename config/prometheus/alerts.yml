@@ -52,6 +52,18 @@
           }
         },
         {
+          "alert": "QuorateOverloaded",
+          "expr": "rate(quorate_requests_shed_total[2m]) > 0",
+          "for": "5m",
+          "labels": {
+            "severity": "warning"
+          },
+          "annotations": {
+            "summary": "{{ $labels.instance }} sheds requests: {{ $labels.resource }} is exhausted",
+            "description": "Callers get OVERLOADED. The log of this coordinator names one of them every 10 seconds."
+          }
+        },
+        {
           "alert": "QuorateDiskLow",
           "expr": "max(quorate_alerts{check=\"disk_space\"}) > 0",
           "for": "1m",

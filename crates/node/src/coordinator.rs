@@ -20,7 +20,10 @@ use quorate_core::{
     mutation::{Mutation, planted},
 };
 use quorate_storage::{EncodedRequest, LogId, Mark, Published, View};
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::{oneshot, watch},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -34,6 +37,7 @@ use crate::{
         transfer,
     },
     members::{MemberChange, MemberContact, MemberInfo},
+    overload::Flow,
     planner::Planner,
     session::Sessions,
     tasks::Tasks,
@@ -141,16 +145,29 @@ impl Coordinator {
         request: impl Into<Request>,
         deadline: Instant,
     ) -> Result<Committed, Unanswered> {
-        let request = request.into();
+        self.propose_as(None, request.into(), deadline).await
+    }
+
+    /// As [`Coordinator::propose`], within the share of a flow. None: that of this process.
+    pub(crate) async fn propose_as(
+        &self,
+        flow: Option<Flow>,
+        request: Request,
+        deadline: Instant,
+    ) -> Result<Committed, Unanswered> {
         if planted(Mutation::AckBeforeQuorum) && self.parts.raft.is_leader() {
             return Ok(self.answer_early(request, deadline));
         }
-        let request = EncodedRequest::new(&request);
+        let (proposer, encoded) = (&self.parts.proposer, EncodedRequest::new(&request));
+        let weight = proposer.weigh(&request.command, encoded.len());
+        let flow = flow.unwrap_or_else(|| Flow::of(&self.parts.me));
+        drop(request);
         let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
         let mut backoff = Duration::from_millis(5);
         loop {
             self.wait_for_leader(patience).await?;
-            let refused = match self.submit(request.clone(), Origin::Here, deadline).await {
+            let waiting = proposer.submit_as(encoded.clone(), Origin::Here, flow, weight)?;
+            let refused = match self.outcome(waiting, deadline).await {
                 Err(error) if error.is_worth_another_try() => error,
                 answer => return answer,
             };
@@ -173,7 +190,7 @@ impl Coordinator {
         Committed { term: view.term, index: LogIndex(view.index.get() + 1), outcome }
     }
 
-    /// Commits a request only if this coordinator leads: it is never forwarded.
+    /// Commits a request in the control lane, only if this coordinator leads: it is never forwarded.
     ///
     /// # Errors
     /// As [`Coordinator::propose`], at once when another leads.
@@ -182,7 +199,9 @@ impl Coordinator {
         request: &Request,
         deadline: Instant,
     ) -> Result<Committed, Unanswered> {
-        self.submit(EncodedRequest::new(request), Origin::Forwarded, deadline).await
+        let waiting =
+            self.parts.proposer.submit(EncodedRequest::new(request), Origin::Forwarded)?;
+        self.outcome(waiting, deadline).await
     }
 
     /// The term in which this coordinator leads, once it has applied an entry of that term. None:
@@ -217,8 +236,7 @@ impl Coordinator {
         Some((index(metrics.cluster_committed), voters.map(of).collect()))
     }
 
-    async fn submit(&self, request: EncodedRequest, origin: Origin, deadline: Instant) -> Answer {
-        let mut waiting = self.parts.proposer.submit(request, origin)?;
+    async fn outcome(&self, mut waiting: oneshot::Receiver<Answer>, deadline: Instant) -> Answer {
         let unknown = |message: &str| {
             let (fate, leader) = (Fate::Unknown, self.status().leader);
             Err(Unanswered::Unavailable { fate, leader, message: message.to_owned() })

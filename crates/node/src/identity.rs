@@ -17,6 +17,7 @@ use tonic::Status;
 
 use crate::{
     clock::{Clock as _, SystemClock},
+    overload::Flow,
     security::Gate,
 };
 
@@ -100,6 +101,11 @@ impl Identity {
     /// The address that it calls from.
     pub(crate) fn from(&self) -> Option<SocketAddr> {
         self.0.as_ref()?.from
+    }
+
+    /// Whose share its requests count against. None: that of this process.
+    pub(crate) fn flow(&self) -> Option<Flow> {
+        self.account().map(Flow::of).or_else(|| self.from().as_ref().map(Flow::of))
     }
 
     /// Whose roles count. None: nobody is known, and everything is allowed.

@@ -16,6 +16,7 @@
 //! | `exports` | the public parts of `core`, `plan`, `proto` and `storage` |
 //! | `clock` | the time of day, as a trait |
 //! | `tasks` | the tasks of a coordinator, of which some must not end before it |
+//! | `overload` | what requests cost, and fair queueing between callers |
 //! | `config` | configuration: shape, defaults, file, environment, rules |
 //! | `security` | how connections are secured, by one set of credentials |
 //! | `identity` | who calls, and what that one may do |
@@ -76,6 +77,7 @@ mod initial_settings;
 mod node;
 mod other_members;
 mod outcome;
+mod overload;
 mod periodic;
 mod rpc;
 mod security;

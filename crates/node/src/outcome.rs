@@ -51,10 +51,10 @@ pub enum Unanswered {
         /// What happened.
         message: String,
     },
-    /// The queue for writes is full. gRPC `RESOURCE_EXHAUSTED`, reason `OVERLOADED`.
-    #[error("too many writes are waiting: limits.proposals_max = {limit}")]
+    /// A queue for writes is full. gRPC `RESOURCE_EXHAUSTED`, reason `OVERLOADED`.
+    #[error("{}", overloaded(*limit))]
     Overloaded {
-        /// The queue's length.
+        /// The queue's length. 0: it is full by cost, or it is the leader's.
         limit: usize,
         /// When to try again.
         retry_after: Duration,
@@ -109,6 +109,13 @@ impl Unanswered {
     /// Whether the same call may well succeed a moment later, and surely was not applied.
     pub(crate) fn is_worth_another_try(&self) -> bool {
         matches!(self, Self::Unavailable { fate: Fate::NotApplied, .. })
+    }
+}
+
+fn overloaded(limit: usize) -> String {
+    match limit {
+        0 => "too many writes, or too expensive ones, are waiting: try again".to_owned(),
+        _ => format!("too many writes are waiting: limits.proposals_max = {limit}"),
     }
 }
 

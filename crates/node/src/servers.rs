@@ -160,7 +160,9 @@ impl Servers {
         let vitals = Vitals::new(coordinator, self.config.node.data_dir.clone(), self.page.clone());
         let routes = routes_with(&context, vitals.clone());
         let bytes_max = network_bytes_max(&self.config.limits);
-        self.site.gateway.get_or_init(|| Gateway::new(routes.clone(), vitals.clone(), bytes_max));
+        let gateway =
+            Gateway::new(routes.clone(), vitals.clone(), bytes_max, &self.metrics.shedding);
+        self.site.gateway.get_or_init(|| gateway);
         let accepted = match listener {
             Some(listener) => TcpIncoming::from(listener).with_nodelay(Some(true)).left_stream(),
             None => futures::stream::pending().right_stream(),

@@ -57,8 +57,14 @@ impl EncodedRequest {
     /// # Errors
     /// When they are no request of a format that this build reads.
     pub fn from_bytes(bytes: Bytes) -> Result<Self, codec::DecodeError> {
-        codec::decode::<Request>(&bytes)?;
-        Ok(Self(bytes))
+        Ok(Self::decode(bytes)?.0)
+    }
+
+    /// As [`EncodedRequest::from_bytes`], and also returns the request.
+    #[doc(hidden)]
+    pub fn decode(bytes: Bytes) -> Result<(Self, Request), codec::DecodeError> {
+        let request = codec::decode(&bytes)?;
+        Ok((Self(bytes), request))
     }
 
     /// The encoded bytes, for a peer.

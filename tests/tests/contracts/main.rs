@@ -18,6 +18,7 @@ mod http;
 mod interface;
 mod membership;
 mod monitor;
+mod overload;
 mod ownership;
 mod permissions;
 mod pipeline;

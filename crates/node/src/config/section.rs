@@ -178,7 +178,7 @@ pub struct Limits {
     /// Largest answer that lists records in pages, bytes, framing included; `more` is set when records
     /// are left out. A single larger record goes alone.
     pub response_bytes_max: usize,
-    /// Writes that may wait for the leader on this member; one more is refused as OVERLOADED.
+    /// Writes that may wait in one lane of this member; beyond that, one is shed as OVERLOADED.
     pub proposals_max: usize,
     /// Change streams on this member; one more is refused as LIMIT_EXCEEDED.
     pub watchers_max: usize,

@@ -4,6 +4,10 @@
 //! that wait are sent together. When the stream breaks, or another leader has taken over and the last one
 //! does not answer, those that were sent are `Unknown` (they may be in the leader's log) and those that
 //! were not are `NotApplied`.
+//!
+//! A message holds commands of one class, so a reply never waits for heavier work, and the windows of
+//! `lanes` bound what is ahead of it on the stream. The upper half of a command's id is its flow, which
+//! lets the leader be fair between the callers of a follower. To older releases the id is just a number.
 
 use std::{
     collections::BTreeMap,
@@ -22,10 +26,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Raft,
-    proposer::{Answer, Origin, Pending, Proposer, fail},
+    lanes::FORWARDED_MAX,
+    proposer::{Answer, Batch, Origin, Permit, Proposer, fail, retry_after},
 };
 use crate::{
     outcome::{Committed, Fate, Unanswered},
+    overload::Flow,
     tasks::Tasks,
     transport::{Lane, Peer, PeerError, PeerErrorKind, PeerStream, Transport},
 };
@@ -33,8 +39,8 @@ use crate::{
 /// How long a leader that was replaced may take to answer what it was sent: its machine may be gone.
 const LAST_ANSWERS_MAX: Duration = Duration::from_millis(100);
 
-/// Batches that wait for the stream to take them, at most.
-const BATCHES_MAX: usize = 1024;
+/// The capacity of a link's channels: more than the windows of all lanes together.
+const BATCHES_MAX: usize = 4 * FORWARDED_MAX;
 
 /// The link to whoever leads. A clone is another handle.
 #[derive(Clone)]
@@ -52,7 +58,7 @@ pub(crate) struct Links {
 struct Link {
     leader: MemberId,
     address: String,
-    batches: mpsc::Sender<Vec<Pending>>,
+    batches: mpsc::Sender<Batch>,
 }
 
 impl Links {
@@ -70,8 +76,8 @@ impl Links {
     }
 
     /// Sends commands to the leader.
-    pub(crate) fn send(&self, leader: MemberId, address: &str, batch: Vec<Pending>) {
-        if batch.is_empty() {
+    pub(super) fn send(&self, leader: MemberId, address: &str, batch: Batch) {
+        if batch.commands.is_empty() {
             return;
         }
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
@@ -83,10 +89,7 @@ impl Links {
         }
         let Some(link) = current.as_ref() else { return };
         if let Err(refused) = link.batches.try_send(batch) {
-            let full = matches!(refused, mpsc::error::TrySendError::Full(_));
-            for pending in refused.into_inner() {
-                fail(pending, not_sent(leader, full));
-            }
+            not_sent(refused.into_inner(), leader);
         }
     }
 
@@ -101,30 +104,29 @@ impl Links {
         let open_max = self.open_max;
         let (raft, stop) = (self.raft.clone(), self.stop.clone());
         self.tasks.spawn(async move {
-            let link = LinkTask { raft, leader, sent: BTreeMap::new(), next_id: 0 };
+            let link = LinkTask { raft, leader, sent: BTreeMap::new(), sequence: 0 };
             link.run(peer, header, waiting, open_max, stop).await;
         });
         Link { leader, address: address.to_owned(), batches }
     }
 }
 
-fn not_sent(leader: MemberId, full: bool) -> Unanswered {
-    if full {
-        let retry_after = Duration::from_millis(50);
-        return Unanswered::Overloaded { limit: BATCHES_MAX, retry_after };
-    }
-    Unanswered::Unavailable {
+fn not_sent(batch: Batch, leader: MemberId) {
+    let reason = Unanswered::Unavailable {
         fate: Fate::NotApplied,
         leader: Some(leader),
         message: format!("the leader, member {leader}, cannot be reached"),
-    }
+    };
+    batch.commands.into_iter().for_each(|pending| fail(pending, reason.clone()));
 }
 
 struct LinkTask {
     raft: Raft,
     leader: MemberId,
-    sent: BTreeMap<u64, oneshot::Sender<Answer>>,
-    next_id: u64,
+    /// By id: who waits, and the permit of the command's batch.
+    sent: BTreeMap<u64, (oneshot::Sender<Answer>, Arc<Permit>)>,
+    /// The lower half of the last id. It wraps long after that command was answered.
+    sequence: u32,
 }
 
 impl LinkTask {
@@ -132,7 +134,7 @@ impl LinkTask {
         mut self,
         peer: Arc<dyn Peer>,
         header: v1::PeerHeader,
-        mut waiting: mpsc::Receiver<Vec<Pending>>,
+        mut waiting: mpsc::Receiver<Batch>,
         open_max: Duration,
         stop: CancellationToken,
     ) {
@@ -151,9 +153,9 @@ impl LinkTask {
         }
         waiting.close();
         while let Ok(batch) = waiting.try_recv() {
-            batch.into_iter().for_each(|pending| fail(pending, not_sent(self.leader, false)));
+            not_sent(batch, self.leader);
         }
-        for answer in std::mem::take(&mut self.sent).into_values() {
+        for (answer, _) in std::mem::take(&mut self.sent).into_values() {
             drop(answer.send(Err(self.unknown())));
         }
     }
@@ -176,11 +178,11 @@ impl LinkTask {
         &mut self,
         mut replies: PeerStream<v1::ProposeResponse>,
         requests: &mpsc::Sender<v1::ProposeRequest>,
-        waiting: &mut mpsc::Receiver<Vec<Pending>>,
+        waiting: &mut mpsc::Receiver<Batch>,
         stop: &CancellationToken,
     ) {
         let mut replaced = std::pin::pin!(Self::replaced(self.raft.clone(), self.leader));
-        let mut next: Option<Vec<Pending>> = None;
+        let mut next: Option<Batch> = None;
         let mut more = true;
         while more || next.is_some() || !self.sent.is_empty() {
             tokio::select! {
@@ -205,31 +207,35 @@ impl LinkTask {
                 },
             }
         }
-        for pending in next.into_iter().flatten() {
-            fail(pending, not_sent(self.leader, false));
+        if let Some(batch) = next {
+            not_sent(batch, self.leader);
         }
     }
 
-    fn request(&mut self, batch: Vec<Pending>) -> v1::ProposeRequest {
-        let commands = batch
+    fn request(&mut self, Batch { commands, permit }: Batch) -> v1::ProposeRequest {
+        let permit = Arc::new(permit);
+        let commands = commands
             .into_iter()
             .filter(|pending| !pending.answer.is_closed())
             .map(|pending| {
-                self.next_id += 1;
-                self.sent.insert(self.next_id, pending.answer);
-                let command = pending.command.bytes().clone();
-                v1::ForwardedCommand { id: self.next_id, command }
+                self.sequence = self.sequence.wrapping_add(1);
+                let id = u64::from(pending.flow.0) << 32 | u64::from(self.sequence);
+                self.sent.insert(id, (pending.answer, permit.clone()));
+                v1::ForwardedCommand { id, command: pending.command.bytes().clone() }
             })
             .collect();
         v1::ProposeRequest { header: None, commands }
     }
 
     fn answer(&mut self, reply: v1::ForwardedReply) {
-        let Some(waiting) = self.sent.remove(&reply.id) else { return };
+        let Some((waiting, permit)) = self.sent.remove(&reply.id) else { return };
         let answer = match reply.result {
             Some(Wire::Committed(bytes)) => codec::decode::<(Term, LogIndex, Outcome)>(&bytes)
                 .map(|(term, index, outcome)| Committed { term, index, outcome })
                 .map_err(|error| self.garbled(&error.to_string())),
+            Some(Wire::Error(error)) if error.overloaded => {
+                Err(Unanswered::Overloaded { limit: 0, retry_after: retry_after(permit.class()) })
+            }
             Some(Wire::Error(error)) => Err(from_wire(error)),
             None => Err(self.garbled("no result")),
         };
@@ -320,13 +326,16 @@ pub(super) fn serve(
 type Submitted = (u64, Result<oneshot::Receiver<Answer>, Unanswered>);
 
 fn submit(one: v1::ForwardedCommand, proposer: &Proposer) -> Submitted {
-    let waiting = EncodedRequest::from_bytes(one.command)
+    let waiting = EncodedRequest::decode(one.command)
         .map_err(|error| Unanswered::Unavailable {
             fate: Fate::NotApplied,
             leader: None,
             message: format!("a forwarded command cannot be read: {error}"),
         })
-        .and_then(|command| proposer.submit(command, Origin::Forwarded));
+        .and_then(|(encoded, request)| {
+            let weight = proposer.weigh(&request.command, encoded.len());
+            proposer.submit_as(encoded, Origin::Forwarded, Flow::from_high_bits(one.id), weight)
+        });
     (one.id, waiting)
 }
 

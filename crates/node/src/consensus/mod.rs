@@ -13,6 +13,7 @@ pub(crate) mod forward;
 pub(crate) mod heartbeat;
 pub(crate) mod heartbeat_ack;
 mod install;
+mod lanes;
 pub(crate) mod membership;
 pub(crate) mod network;
 pub(crate) mod peer;

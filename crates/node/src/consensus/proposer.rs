@@ -1,7 +1,7 @@
 //! Turns commands into log entries.
 //!
 //! ```text
-//! callers --> queue (bounded) --> dispatcher --> leading: one entry for all that wait --> raft
+//! callers --> lanes (bounded) --> dispatcher --> leading: one entry per batch --> raft
 //!                                      |
 //!                                      +--> following: the link to the leader (`forward`)
 //! ```
@@ -14,66 +14,57 @@
 //! The commands of one entry share its log index. Each has a revision of its own, so that (log index,
 //! revision) orders them.
 
-use std::{
-    collections::VecDeque,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use openraft::{errors::ClientWriteError, impls::ProgressResponder, raft::ClientWriteResult};
-use quorate_core::{Level, MemberId};
+use openraft::{
+    async_runtime::watch::WatchReceiver as _, errors::ClientWriteError, impls::ProgressResponder,
+    raft::ClientWriteResult,
+};
+use parking_lot::Mutex;
+use quorate_core::{Command, Level, MemberId};
 use quorate_storage::{EncodedRequest, Proposal, Published, TypeConfig};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::{Instant, sleep_until},
+};
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, clock_keeper, contact::Contact, forward::Links, leader_of};
+pub(crate) use super::lanes::Limits;
+use super::{
+    Raft, clock_keeper,
+    contact::Contact,
+    forward::Links,
+    lanes::{Lanes, Next, Route, Slot},
+    leader_of,
+};
 use crate::{
     clock::{Clock as _, LeaderClock},
     outcome::{Committed, Fate, Unanswered},
+    overload::{
+        Flow,
+        cost::{Class, Weight},
+    },
     tasks::Tasks,
 };
 
 /// What a waiting caller gets.
 pub(crate) type Answer = Result<Committed, Unanswered>;
 
-/// A command and who waits for it.
-#[derive(Debug)]
-pub(crate) struct Pending {
-    /// The command.
-    pub(crate) command: EncodedRequest,
-    /// Where it came from.
-    pub(crate) origin: Origin,
-    /// Who waits.
-    pub(crate) answer: oneshot::Sender<Answer>,
-    _room: Room,
-}
-
-/// The bytes that a waiting command takes of the queue's budget.
-#[derive(Debug)]
-struct Room {
-    bytes: usize,
-    used: Arc<AtomicUsize>,
-}
-
-impl Drop for Room {
-    fn drop(&mut self) {
-        self.used.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
 /// The largest command, encoded. Far below the largest log entry, of which it may be the last part.
 pub(crate) const COMMAND_BYTES_MAX: usize = 32 << 20;
-/// Bytes of commands that wait at most, unless there is only one.
-const QUEUE_BYTES_MAX: usize = 256 << 20;
 
-/// From this number of commands in an entry on, callers are many: the next entry waits until that one
-/// is applied, but no longer than [`LINGER_MAX`]. Each entry costs every member a barrier and a message,
-/// so fewer and larger ones answer them all sooner.
-const CROWD_MIN: usize = 3;
-const LINGER_MAX: Duration = Duration::from_millis(3);
+/// A command and who waits for it.
+#[derive(Debug)]
+pub(super) struct Pending {
+    /// The command.
+    pub(super) command: EncodedRequest,
+    /// Where it came from.
+    origin: Origin,
+    /// Whose share it counts against.
+    pub(super) flow: Flow,
+    /// Who waits.
+    pub(super) answer: oneshot::Sender<Answer>,
+}
 
 /// An entry of this size keeps its place until it is on the leader's own disk.
 const LARGE_BYTES_MIN: usize = 256 << 10;
@@ -87,77 +78,33 @@ pub(crate) enum Origin {
     Forwarded,
 }
 
-/// Sizes of the proposer.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
-    /// Commands that wait at most; one more is refused.
-    pub(crate) queue: usize,
-    /// Commands in one log entry at most.
-    pub(crate) batch: usize,
-    /// Bytes of commands in one log entry at most; a single larger command goes alone.
-    pub(crate) batch_bytes: usize,
-    /// Log entries proposed and not yet applied at most.
-    pub(crate) in_flight: usize,
+/// Commands of one class that go into one log entry, or one message to the leader.
+pub(super) struct Batch {
+    pub(super) commands: Vec<Pending>,
+    pub(super) permit: Permit,
+}
+
+/// The place of a batch in the window of its lane, until it is dropped.
+pub(super) struct Permit {
+    queue: Arc<Queue>,
+    slot: Slot,
+}
+
+/// What callers and the dispatcher share.
+#[derive(Debug)]
+struct Queue {
+    /// None: the dispatcher has stopped.
+    lanes: Mutex<Option<Lanes<Pending>>>,
+    /// Tells the dispatcher that a batch may be ready.
+    changed: Notify,
 }
 
 /// The way in. A clone is another handle.
 #[derive(Debug, Clone)]
 pub(crate) struct Proposer {
-    queue: mpsc::Sender<Pending>,
+    queue: Arc<Queue>,
     limit: usize,
-    bytes_used: Arc<AtomicUsize>,
     published: Arc<Published>,
-}
-
-impl Proposer {
-    /// Takes a command, or says that too many wait, or that some member may not know it.
-    pub(crate) fn submit(
-        &self,
-        command: EncodedRequest,
-        origin: Origin,
-    ) -> Result<oneshot::Receiver<Answer>, Unanswered> {
-        let needed = command.since();
-        // Most need no look at the state.
-        if needed > Level::RELEASED {
-            let in_force = self.published.load().state.level();
-            if needed > in_force {
-                return Err(Unanswered::LevelTooLow { needed, in_force });
-            }
-        }
-        self.submit_unchecked(command, origin)
-    }
-
-    /// Takes a command whatever its level: the one that raises the level comes before it is in force.
-    pub(crate) fn submit_unchecked(
-        &self,
-        command: EncodedRequest,
-        origin: Origin,
-    ) -> Result<oneshot::Receiver<Answer>, Unanswered> {
-        let bytes = command.len();
-        if bytes > COMMAND_BYTES_MAX {
-            return Err(Unanswered::TooLarge { bytes, max: COMMAND_BYTES_MAX });
-        }
-        let overloaded =
-            Unanswered::Overloaded { limit: self.limit, retry_after: Duration::from_millis(50) };
-        let before = self.bytes_used.fetch_add(bytes, Ordering::Relaxed);
-        let room = Room { bytes, used: self.bytes_used.clone() };
-        if before > 0 && before + bytes > QUEUE_BYTES_MAX {
-            return Err(overloaded);
-        }
-        let (answer, waiting) = oneshot::channel();
-        match self.queue.try_send(Pending { command, origin, answer, _room: room }) {
-            Ok(()) => Ok(waiting),
-            Err(mpsc::error::TrySendError::Full(_)) => Err(overloaded),
-            Err(mpsc::error::TrySendError::Closed(_)) => {
-                Err(Unanswered::Stopped { fate: Fate::NotApplied })
-            }
-        }
-    }
-
-    /// How many commands wait in the queue.
-    pub(crate) fn waiting(&self) -> usize {
-        self.queue.max_capacity() - self.queue.capacity()
-    }
 }
 
 /// Takes what is submitted to the log, or to the leader.
@@ -167,8 +114,136 @@ pub(crate) struct Dispatcher {
     clock: Arc<LeaderClock>,
     contact: Contact,
     limits: Limits,
-    in_flight: Arc<Semaphore>,
+    queue: Arc<Queue>,
     tasks: Tasks,
+}
+
+impl Permit {
+    /// The class of its batch.
+    pub(super) fn class(&self) -> Class {
+        self.slot.class
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let waiting = self.queue.lanes.lock().as_mut().map_or(0, |lanes| {
+            lanes.settle(self.slot);
+            lanes.waiting_in(self.slot.class)
+        });
+        if waiting > 0 {
+            self.queue.changed.notify_one();
+        }
+    }
+}
+
+impl Queue {
+    fn waiting(&self) -> usize {
+        self.lanes.lock().as_ref().map_or(0, Lanes::waiting)
+    }
+
+    /// The next batch, or until when its commands linger.
+    fn next(self: &Arc<Self>, route: Route) -> Result<Batch, Option<Instant>> {
+        let next = self.lanes.lock().as_mut().map(|lanes| lanes.next(route, Instant::now()));
+        match next.unwrap_or(Next::Blocked(None)) {
+            Next::Batch(commands, slot) => {
+                Ok(Batch { commands, permit: Permit { queue: self.clone(), slot } })
+            }
+            Next::Blocked(until) => Err(until),
+        }
+    }
+
+    /// Refuses all commands that wait.
+    fn refuse(&self, reason: &Unanswered) {
+        let waiting = self.lanes.lock().as_mut().map(Lanes::drain);
+        waiting.into_iter().flatten().for_each(|pending| fail(pending, reason.clone()));
+    }
+}
+
+impl Proposer {
+    /// Takes a command of the coordinator itself, in the control lane.
+    ///
+    /// # Errors
+    /// As [`Proposer::submit_as`].
+    pub(crate) fn submit(
+        &self,
+        command: EncodedRequest,
+        origin: Origin,
+    ) -> Result<oneshot::Receiver<Answer>, Unanswered> {
+        let weight = Weight::internal(command.len());
+        self.submit_as(command, origin, Flow::INTERNAL, weight)
+    }
+
+    /// Takes a command whatever its level: the one that raises the level comes before it is in force.
+    pub(crate) fn submit_unchecked(
+        &self,
+        command: EncodedRequest,
+        origin: Origin,
+    ) -> Result<oneshot::Receiver<Answer>, Unanswered> {
+        let weight = Weight::internal(command.len());
+        self.enqueue(command, origin, Flow::INTERNAL, weight)
+    }
+
+    /// The weight of a client's command with this encoded size.
+    pub(crate) fn weigh(&self, command: &Command, bytes: usize) -> Weight {
+        Weight::of(&self.published.load().state, command, bytes)
+    }
+
+    /// Takes a command of a flow. If it is shed, now or later, its answer is `Overloaded`.
+    ///
+    /// # Errors
+    /// When it is too large, some member may not know it, or this coordinator has stopped.
+    pub(crate) fn submit_as(
+        &self,
+        command: EncodedRequest,
+        origin: Origin,
+        flow: Flow,
+        weight: Weight,
+    ) -> Result<oneshot::Receiver<Answer>, Unanswered> {
+        let needed = command.since();
+        // Most need no look at the state.
+        if needed > Level::RELEASED {
+            let in_force = self.published.load().state.level();
+            if needed > in_force {
+                return Err(Unanswered::LevelTooLow { needed, in_force });
+            }
+        }
+        self.enqueue(command, origin, flow, weight)
+    }
+
+    /// How many commands wait in the lanes.
+    pub(crate) fn waiting(&self) -> usize {
+        self.queue.waiting()
+    }
+
+    fn enqueue(
+        &self,
+        command: EncodedRequest,
+        origin: Origin,
+        flow: Flow,
+        weight: Weight,
+    ) -> Result<oneshot::Receiver<Answer>, Unanswered> {
+        let bytes = command.len();
+        if bytes > COMMAND_BYTES_MAX {
+            return Err(Unanswered::TooLarge { bytes, max: COMMAND_BYTES_MAX });
+        }
+        let (answer, waiting) = oneshot::channel();
+        let (before, shed) = {
+            let mut lanes = self.queue.lanes.lock();
+            let lanes = lanes.as_mut().ok_or(Unanswered::Stopped { fate: Fate::NotApplied })?;
+            let before = lanes.waiting_in(weight.class);
+            (before, lanes.push(flow, weight, Pending { command, origin, flow, answer }))
+        };
+        if before == 0 {
+            self.queue.changed.notify_one();
+        }
+        let limit = if before >= self.limit { self.limit } else { 0 };
+        let retry_after = retry_after(weight.class);
+        for pending in shed {
+            fail(pending, Unanswered::Overloaded { limit, retry_after });
+        }
+        Ok(waiting)
+    }
 }
 
 impl Dispatcher {
@@ -181,88 +256,57 @@ impl Dispatcher {
         limits: Limits,
         tasks: &Tasks,
     ) -> Self {
-        let in_flight = Arc::new(Semaphore::new(limits.in_flight));
-        Self { raft, links, clock, contact, limits, in_flight, tasks: tasks.clone() }
+        let lanes = Mutex::new(Some(Lanes::new(limits)));
+        let queue = Arc::new(Queue { lanes, changed: Notify::new() });
+        Self { raft, links, clock, contact, limits, queue, tasks: tasks.clone() }
     }
 
     /// Runs until `stop`. Gives the way in. `published` has the level in force.
     pub(crate) fn start(self, published: Arc<Published>, stop: CancellationToken) -> Proposer {
-        let limit = self.limits.queue;
-        let (queue, received) = mpsc::channel(limit);
-        self.tasks.clone().spawn_lasting("proposer", self.run(received, stop));
-        Proposer { queue, limit, bytes_used: Arc::default(), published }
+        let proposer = Proposer { queue: self.queue.clone(), limit: self.limits.queue, published };
+        self.tasks.clone().spawn_lasting("proposer", async move {
+            stop.run_until_cancelled(self.run()).await;
+        });
+        proposer
     }
 
-    async fn run(self, mut queue: mpsc::Receiver<Pending>, stop: CancellationToken) {
-        let mut waiting = VecDeque::with_capacity(self.limits.batch);
-        let mut lingers = false;
+    /// Returns when openraft has stopped.
+    async fn run(&self) {
+        let mut server = self.raft.server_metrics();
         loop {
+            while self.queue.waiting() == 0 {
+                self.queue.changed.notified().await;
+            }
+            drop(server.borrow_and_update());
+            let leads = self.raft.is_leader();
+            let dispatched = if leads { self.propose_next().await } else { self.forward_next() };
+            // Whatever arrives while a window is full goes into the next batch.
+            let Err(until) = dispatched else { continue };
             tokio::select! {
                 biased;
-                () = stop.cancelled() => break,
-                first = queue.recv() => match first {
-                    Some(pending) => waiting.push_back(pending),
-                    None => break,
-                },
+                () = self.queue.changed.notified() => {}
+                () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {}
+                () = self.contact.lost(), if leads => self.queue.refuse(&no_quorum()),
+                changed = server.changed() => if changed.is_err() { return },
             }
-            if self.raft.is_leader() {
-                // Whatever comes while earlier entries are under way goes into the next one.
-                let permit = tokio::select! {
-                    biased;
-                    () = stop.cancelled() => break,
-                    permit = self.ready(lingers) => permit,
-                    () = self.contact.lost() => None,
-                };
-                let has_room = self.gather(&mut queue, &mut waiting);
-                lingers = has_room && waiting.len() >= CROWD_MIN;
-                match permit {
-                    Some(permit) => self.propose(waiting.drain(..), permit).await,
-                    None => waiting.drain(..).for_each(|pending| fail(pending, no_quorum())),
-                }
-            } else {
-                self.gather(&mut queue, &mut waiting);
-                self.forward(waiting.drain(..).collect());
-            }
-        }
-        queue.close();
-        while let Some(pending) = waiting.pop_front().or_else(|| queue.try_recv().ok()) {
-            fail(pending, Unanswered::Stopped { fate: Fate::NotApplied });
         }
     }
 
-    /// Waits until this leader knows the time and has room for one more entry.
-    async fn ready(&self, lingers: bool) -> Option<OwnedSemaphorePermit> {
-        clock_keeper::started(&self.raft, &self.clock).await;
-        if lingers {
-            let all = u32::try_from(self.limits.in_flight).unwrap_or(u32::MAX);
-            drop(tokio::time::timeout(LINGER_MAX, self.in_flight.acquire_many(all)).await);
+    /// Proposes the next batch as one entry, once this leader knows the time.
+    async fn propose_next(&self) -> Result<(), Option<Instant>> {
+        tokio::select! {
+            biased;
+            () = clock_keeper::started(&self.raft, &self.clock) => {}
+            () = self.contact.lost() => return Err(None),
         }
-        self.in_flight.clone().acquire_owned().await.ok()
-    }
-
-    /// Takes what waits, as far as it fits into an entry. True: there is room for more.
-    fn gather(&self, queue: &mut mpsc::Receiver<Pending>, waiting: &mut VecDeque<Pending>) -> bool {
-        let mut bytes: usize = waiting.iter().map(|pending| pending.command.len()).sum();
-        while waiting.len() < self.limits.batch && bytes < self.limits.batch_bytes {
-            match queue.try_recv() {
-                Ok(pending) => {
-                    bytes += pending.command.len();
-                    waiting.push_back(pending);
-                }
-                Err(_) => return true,
-            }
-        }
-        false
-    }
-
-    /// Proposes one entry for all of them. Those whose callers are gone are left out.
-    async fn propose(&self, pending: impl Iterator<Item = Pending>, permit: OwnedSemaphorePermit) {
-        let (commands, answers): (Vec<_>, Vec<_>) = pending
+        let Batch { commands, permit } = self.queue.next(Route::Log)?;
+        let (commands, answers): (Vec<_>, Vec<_>) = commands
+            .into_iter()
             .filter(|pending| !pending.answer.is_closed())
             .map(|pending| (pending.command, pending.answer))
             .unzip();
         if commands.is_empty() {
-            return;
+            return Ok(());
         }
         let proposal = Proposal::join(self.clock.unix_ms(), &commands);
         let large = (proposal.bytes().len() >= LARGE_BYTES_MIN).then(|| self.raft.clone());
@@ -270,7 +314,7 @@ impl Dispatcher {
         if self.raft.write(proposal).responder(responder).await.is_err() {
             let stopped = || Err(Unanswered::Stopped { fate: Fate::NotApplied });
             answers.into_iter().for_each(|answer| drop(answer.send(stopped())));
-            return;
+            return Ok(());
         }
         let contact = self.contact.clone();
         self.tasks.spawn(async move {
@@ -291,21 +335,37 @@ impl Dispatcher {
             }
             drop(permit);
         });
+        Ok(())
     }
 
-    fn forward(&self, pending: Vec<Pending>) {
-        let leader = leader_of(&self.raft);
+    /// Sends the next batch to the leader.
+    fn forward_next(&self) -> Result<(), Option<Instant>> {
         let me = MemberId(*self.raft.node_id());
-        let (mine, forwarded): (Vec<_>, Vec<_>) =
-            pending.into_iter().partition(|pending| pending.origin == Origin::Here);
-        for refused in forwarded {
-            fail(refused, not_leader(leader.as_ref().map(|(id, _)| *id)));
+        let Some((leader, address)) = leader_of(&self.raft).filter(|(id, _)| *id != me) else {
+            self.queue.refuse(&not_leader(None));
+            return Ok(());
+        };
+        let mut batch = self.queue.next(Route::Link)?;
+        for refused in batch.commands.extract_if(.., |it| it.origin == Origin::Forwarded) {
+            fail(refused, not_leader(Some(leader)));
         }
-        match leader {
-            Some((id, address)) if id != me => self.links.send(id, &address, mine),
-            _ => mine.into_iter().for_each(|pending| fail(pending, not_leader(None))),
+        self.links.send(leader, &address, batch);
+        Ok(())
+    }
+}
+
+impl Drop for Dispatcher {
+    fn drop(&mut self) {
+        let lanes = self.queue.lanes.lock().take();
+        for pending in lanes.into_iter().flat_map(|mut lanes| lanes.drain()) {
+            fail(pending, Unanswered::Stopped { fate: Fate::NotApplied });
         }
     }
+}
+
+/// How long a caller should pause after a command of this class was shed.
+pub(super) fn retry_after(class: Class) -> Duration {
+    Duration::from_millis(if class == Class::Heavy { 250 } else { 50 })
 }
 
 /// Hands the outcomes of one log entry to those who wait for them, in order.
@@ -340,7 +400,7 @@ fn deliver(outcome: Option<ClientWriteResult<TypeConfig>>, answers: Vec<oneshot:
 }
 
 /// Tells a caller that there will be no outcome.
-pub(crate) fn fail(pending: Pending, reason: Unanswered) {
+pub(super) fn fail(pending: Pending, reason: Unanswered) {
     drop(pending.answer.send(Err(reason)));
 }
 

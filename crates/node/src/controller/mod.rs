@@ -24,6 +24,7 @@ mod leader_changes;
 mod partitioner;
 mod runner;
 pub(crate) mod scaler;
+mod timeline;
 
 use std::sync::Arc;
 

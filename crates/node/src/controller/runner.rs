@@ -9,7 +9,7 @@
 //! A controller decides; everything else is here: when it looks, whether this coordinator leads, what the
 //! settings say against it, and what becomes of its commands.
 //!
-//! Invariants: a new leader's controller knows nothing but the state. A periodic one plans for the
+//! Invariants: a new leader's controller knows nothing but the state, and when its revisions were made. A periodic one plans for the
 //! first time when this coordinator has led for one interval. What is refused or has no outcome is planned
 //! again at a later look.
 
@@ -47,6 +47,11 @@ pub(super) trait Controller: Default + Send + Sync + 'static {
 
     /// What the settings say against acting.
     fn held(settings: &Settings) -> Option<HoldReason>;
+
+    /// Forgets what it learned as the leader. Called in each new term, and at each pass while another leads.
+    fn reset(self, _state: &State) -> Self {
+        Self::default()
+    }
 
     /// Takes in what has changed, also while it is held back. Cheap. False: there is nothing to plan.
     fn follow(&mut self, _state: &State, _now: Now) -> bool {
@@ -162,7 +167,7 @@ struct Runner<C> {
     started: Instant,
     /// The term in which it looked last.
     term: Option<Term>,
-    /// None: it has yet to look in this term.
+    /// None: it has yet to look, or is planning.
     controller: Option<C>,
 }
 
@@ -199,13 +204,16 @@ impl<C: Controller> Runner<C> {
         let term = self.coordinator.leads();
         let is_new = term != self.term;
         self.term = term;
-        let known = self.controller.take().filter(|_| !is_new);
+        let (view, now) = (self.coordinator.view(), self.now());
+        let mut controller = self.controller.take().unwrap_or_default();
+        if is_new || term.is_none() {
+            controller = controller.reset(&view.state);
+        }
         if term.is_none() {
             self.looked(Some(HoldReason::NotLeading), 0);
+            self.controller = Some(controller);
             return Next::Wait(None);
         }
-        let (view, now) = (self.coordinator.view(), self.now());
-        let mut controller = known.unwrap_or_default();
         let began = Instant::now();
         let has_work = controller.follow(&view.state, now);
         let followed = began.elapsed();

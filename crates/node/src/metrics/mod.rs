@@ -15,6 +15,7 @@ mod leaders;
 mod pools;
 mod rpc;
 mod sessions;
+mod shedding;
 mod state;
 mod storage;
 mod streams;
@@ -27,6 +28,7 @@ pub use connections::ConnectionMetrics;
 pub use leaders::LeaderMetrics;
 pub use rpc::RpcMetrics;
 pub use sessions::SessionMetrics;
+pub(crate) use shedding::{Resource, Shedding};
 pub use state::StateCollector;
 pub use storage::StorageCollector;
 pub use streams::StreamMetrics;
@@ -48,6 +50,8 @@ pub struct Metrics {
     pub connections: ConnectionMetrics,
     /// Changes of leader.
     pub leaders: LeaderMetrics,
+    /// Requests that were shed.
+    pub(crate) shedding: Shedding,
 }
 
 impl Metrics {
@@ -62,6 +66,7 @@ impl Metrics {
             sessions: SessionMetrics::new(&registry),
             connections: ConnectionMetrics::new(&registry),
             leaders: LeaderMetrics::new(&registry),
+            shedding: Shedding::new(&registry),
             registry,
         }
     }

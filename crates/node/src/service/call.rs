@@ -11,7 +11,6 @@ use std::{
 
 use axum::{body::Body, extract::Request, response::Response};
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate_proto::{ErrorDetails, Reason};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 use tower::{Layer, Service};
@@ -19,7 +18,8 @@ use tower::{Layer, Service};
 use super::{
     admission::Admission,
     connection_limit::OtherSide,
-    request_size::{SharedMemory, name_limit},
+    request_memory::{RequestMemory, too_slow},
+    request_size::name_limit,
     served_body::{ServedBody, panicked},
 };
 use crate::{
@@ -34,7 +34,7 @@ use crate::{
 pub(super) struct CallLayer {
     pub(super) metrics: RpcMetrics,
     pub(super) panics: Panics,
-    pub(super) memory: SharedMemory,
+    pub(super) memory: RequestMemory,
     /// None: everybody may call.
     pub(super) admission: Option<Arc<Admission>>,
     pub(super) limits: Arc<Limits>,
@@ -81,7 +81,7 @@ impl CallLayer {
             }
         }
         request.extensions_mut().insert(identity.clone());
-        let (request, _share) = self.memory.receive(request);
+        let (request, _held) = self.memory.receive(request, identity.clone());
         let answer = AssertUnwindSafe(async { inner.call(request).await }).catch_unwind();
         let Ok(answer) = timeout(self.answer_max(), answer).await else {
             return too_slow().into_http();
@@ -133,11 +133,6 @@ where
     }
 }
 
-fn too_slow() -> Status {
-    let message = "the request took too long to arrive";
-    ErrorDetails::new(Reason::LimitExceeded, message).with_code(Code::DeadlineExceeded).into()
-}
-
 /// The code of an answer. What failed has it in the headers; what did not, or is a stream, has it
 /// in the trailers.
 fn code(response: &Response) -> Code {
@@ -155,8 +150,8 @@ mod tests {
     async fn served(answer: fn() -> Response) -> (Response, Panics) {
         let panics = Panics::default();
         let limits = Arc::new(Limits::default());
-        let memory = SharedMemory::new(&limits);
-        let metrics = crate::metrics::Metrics::new().rpc;
+        let metrics = crate::metrics::Metrics::new();
+        let (memory, metrics) = (RequestMemory::new(&limits, &metrics.shedding), metrics.rpc);
         let layer = CallLayer { metrics, panics: panics.clone(), memory, admission: None, limits };
         let service = tower::service_fn(move |_| async move { Ok::<_, Infallible>(answer()) });
         (layer.layer(service).call(Request::default()).await.unwrap(), panics)

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::{
     partitions::range,
-    read::Reader,
+    read::{Extent, Reader},
     write::{Sender, Writer, wrong_reply},
 };
 
@@ -33,8 +33,8 @@ impl ConnectionService for Connections {
     ) -> Result<Response<v1::ListConnectionsResponse>, Status> {
         let (request, caller) = self.reader.open(request);
         let wanted = Wanted::read(&request)?;
-        let needs = [Need::read(wanted.range.clone())];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+        let (view, header, _turn) =
+            self.reader.scan(request.read, &caller, &wanted.range, Extent::ALL).await?;
         let connections = wanted.of(&view.state);
         Ok(Response::new(v1::ListConnectionsResponse { header: Some(header.into()), connections }))
     }

@@ -8,6 +8,7 @@
 pub(crate) mod call_places;
 pub(crate) mod connection_limit;
 pub(crate) mod page;
+pub(crate) mod request_memory;
 pub(crate) mod request_size;
 
 mod access;
@@ -30,6 +31,7 @@ mod read;
 mod resources;
 mod routes;
 mod scaling;
+mod scans;
 mod served_body;
 mod sessions;
 mod snapshot;

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status, async_trait};
 use super::{
     caller::Caller,
     drawing::Picture,
-    read::Reader,
+    read::{Extent, Reader},
     write::{Sender, Writer, wrong_reply},
 };
 use crate::{
@@ -70,8 +70,9 @@ impl NetworkService for Networks {
         request: Request<v1::ListNetworksRequest>,
     ) -> Result<Response<v1::ListNetworksResponse>, Status> {
         let (request, caller) = self.reader.open(request);
-        let needs = [Need::read(KeyRange::all(Kind::Network))];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+        let range = KeyRange::all(Kind::Network);
+        let (view, header, _turn) =
+            self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
         let networks = summaries(&view.state).iter().map(Into::into).collect();
         Ok(Response::new(v1::ListNetworksResponse { header: Some(header.into()), networks }))
     }

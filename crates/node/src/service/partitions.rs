@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::{
     placement::Question,
-    read::Reader,
+    read::{Extent, Reader},
     split_merge::{merge, split},
     write::{Sender, Writer, wrong_reply},
 };
@@ -36,8 +36,8 @@ impl PartitionService for Partitions {
     ) -> Result<Response<v1::ListPartitionsResponse>, Status> {
         let (request, caller) = self.reader.open(request);
         let range = range(Kind::Partition, &request.network)?;
-        let needs = [Need::read(range.clone())];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+        let (view, header, _turn) =
+            self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
         let partitions = sorted(&view.state, &range);
         Ok(Response::new(v1::ListPartitionsResponse { header: Some(header.into()), partitions }))
     }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::{Context, audit::Audit, caller::Caller, store::Store};
+use super::{Context, audit::Audit, caller::Caller, request_memory::Pool, store::Store};
 use crate::{
     activity::{PanicPlace, Panics, panic_message},
     config::Limits,
@@ -40,6 +40,8 @@ pub(super) struct Pipelines {
     pub(super) panics: Panics,
     pub(super) audit: Audit,
     pub(super) limits: Limits,
+    /// The memory of calls, shared with unary ones.
+    memory: Pool,
     /// Calls under way on one stream, at most; further ones wait.
     pub(super) calls_max: usize,
     /// Cancelled when this coordinator is about to stop.
@@ -47,12 +49,13 @@ pub(super) struct Pipelines {
 }
 
 impl Pipelines {
-    pub(super) fn new(context: &Context, audit: Audit) -> Self {
+    pub(super) fn new(context: &Context, audit: Audit, memory: Pool) -> Self {
         let calls_max = context.config.limits.connection_streams_max;
         Self {
             metrics: context.metrics.rpc.clone(),
             panics: context.coordinator.panics().clone(),
             audit,
+            memory,
             limits: context.config.limits.clone(),
             calls_max: usize::try_from(calls_max).unwrap_or(usize::MAX),
             stop: context.shutdown.clone(),
@@ -184,6 +187,8 @@ fn path(asked: Option<&Asked>) -> &'static str {
 
 /// Boxed one by one, so that a call takes the memory that its own kind needs.
 async fn ask(store: &Store, asked: Option<Asked>, caller: Caller) -> Result<Answer, Status> {
+    let bytes = asked.as_ref().map_or(0, Asked::encoded_len);
+    let _reservation = store.pipelines.memory.reserve(&caller.identity, bytes)?;
     match asked {
         Some(Asked::Range(it)) => store.serve_range(it, caller).boxed().await.map(Answer::Range),
         Some(Asked::Put(it)) => store.serve_put(it, caller).boxed().await.map(Answer::Put),

@@ -1,8 +1,8 @@
 //! Reads, as every service makes them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use quorate_core::Need;
+use quorate_core::{KeyRange, Need};
 use quorate_proto::{
     ConvertError,
     convert::{Consistency, Header},
@@ -11,23 +11,57 @@ use quorate_proto::{
 use quorate_storage::View;
 use tonic::{Request, Status};
 
-use super::caller::Caller;
+use super::{
+    Context,
+    caller::Caller,
+    scans::{Scans, Turn},
+};
 use crate::{
     config::Limits,
     coordinator::{Coordinator, Freshness},
+    metrics::{Resource, Shedding},
+    overload::{Flow, cost},
     rpc::{header, status},
 };
+
+/// How long a caller should pause after a heavy read was shed.
+const SCAN_AGAIN: Duration = Duration::from_millis(250);
+
+/// How much of a range a read covers at most, in records.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Extent {
+    pub(super) returned: usize,
+    pub(super) visited: usize,
+}
+
+impl Extent {
+    /// Every record is returned.
+    pub(super) const ALL: Self = Self { returned: usize::MAX, visited: usize::MAX };
+
+    /// One page of the size that a request asks for; 0: no limit of its own.
+    pub(super) fn page(limit: u32) -> Self {
+        let records = if limit == 0 { usize::MAX } else { limit as usize };
+        Self { returned: records, visited: records }
+    }
+}
 
 /// Reads on behalf of clients.
 #[derive(Clone)]
 pub(super) struct Reader {
     coordinator: Coordinator,
     limits: Limits,
+    scans: Scans,
+    shedding: Shedding,
 }
 
 impl Reader {
-    pub(super) fn new(coordinator: Coordinator, limits: Limits) -> Self {
-        Self { coordinator, limits }
+    pub(super) fn new(context: &Context) -> Self {
+        Self {
+            coordinator: context.coordinator.clone(),
+            limits: context.config.limits.clone(),
+            scans: Scans::for_this_machine(),
+            shedding: context.metrics.shedding.clone(),
+        }
     }
 
     pub(super) fn coordinator(&self) -> &Coordinator {
@@ -58,6 +92,34 @@ impl Reader {
         }
         let header = header::of_view(self.coordinator.member_id(), &view);
         Ok((view, header))
+    }
+
+    /// As [`Reader::view`], for a read of a range. A heavy read waits for a turn, and keeps it while it
+    /// builds its response.
+    pub(super) async fn scan(
+        &self,
+        options: Option<v1::ReadOptions>,
+        caller: &Caller,
+        range: &KeyRange,
+        extent: Extent,
+    ) -> Result<(Arc<View>, Header, Option<Turn>), Status> {
+        let needs = [Need::read(range.clone())];
+        let (view, header) = self.view(options, caller, &needs).await?;
+        let Some(cost) = cost::heavy_read(&view.state, range, extent.returned, extent.visited)
+        else {
+            return Ok((view, header, None));
+        };
+        // A view that waits would keep an old state in memory. A newer one is just as fresh.
+        drop(view);
+        let Caller { identity, deadline } = caller;
+        let flow = identity.flow().unwrap_or(Flow::INTERNAL);
+        let Some(turn) = Box::pin(self.scans.turn(flow, cost, *deadline)).await else {
+            return Err(self.shedding.refuse(Resource::ReadQueue, identity, SCAN_AGAIN));
+        };
+        let view = self.coordinator.view();
+        identity.check(&view.state, &needs)?;
+        let header = header::of_view(self.coordinator.member_id(), &view);
+        Ok((view, header, Some(turn)))
     }
 
     async fn read(&self, freshness: Freshness, caller: &Caller) -> Result<Arc<View>, Status> {

@@ -1,21 +1,6 @@
 //! How large a request may be: `limits.request_bytes_max`, and a network eight times that.
-//!
-//! What a network has beyond the limit of other requests comes out of memory that all of them share, and
-//! is given back when its call has ended: until then the network is in memory. Without that, a few
-//! callers could take as much as they have connections.
 
-use std::{
-    pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    task::{Context, Poll, ready},
-};
-
-use axum::{body::Body, extract::Request, response::Response};
-use bytes::Bytes;
-use http_body::{Frame, SizeHint};
+use axum::{body::Body, response::Response};
 use quorate_proto::{
     ErrorDetails, Reason,
     v1::{definition_service_server, network_service_server},
@@ -28,113 +13,15 @@ use crate::config::Limits;
 /// command can be.
 const NETWORK_FACTOR: usize = 8;
 
-/// How many of the largest networks are received at a time.
-const LARGEST_AT_ONCE: usize = 8;
-
 /// The largest request that describes a network, bytes.
 pub(crate) fn network_bytes_max(limits: &Limits) -> usize {
     limits.request_bytes_max.saturating_mul(NETWORK_FACTOR)
 }
 
-fn is_of_networks(path: &str) -> bool {
+/// Whether a call to this path may describe a network.
+pub(super) fn is_of_networks(path: &str) -> bool {
     let services = [network_service_server::SERVICE_NAME, definition_service_server::SERVICE_NAME];
     path.split('/').nth(1).is_some_and(|service| services.contains(&service))
-}
-
-/// The memory that large networks share. A clone is another handle.
-#[derive(Debug, Clone)]
-pub(super) struct SharedMemory {
-    free: Arc<AtomicUsize>,
-    /// What every request may have without it, bytes.
-    each: usize,
-}
-
-/// What a call has of it, until it is dropped.
-#[derive(Debug)]
-pub(super) struct Share {
-    free: Arc<AtomicUsize>,
-    taken: AtomicUsize,
-}
-
-impl SharedMemory {
-    pub(super) fn new(limits: &Limits) -> Self {
-        let all = network_bytes_max(limits).saturating_mul(LARGEST_AT_ONCE);
-        Self { free: Arc::new(AtomicUsize::new(all)), each: limits.request_bytes_max }
-    }
-
-    /// Takes what the request needs while it is received. The share belongs to the call.
-    pub(super) fn receive(&self, request: Request) -> (Request, Option<Arc<Share>>) {
-        if !is_of_networks(request.uri().path()) {
-            return (request, None);
-        }
-        let share = Share { free: self.free.clone(), taken: AtomicUsize::new(0) };
-        let share = Arc::new(share);
-        let (each, taking) = (self.each, share.clone());
-        let receive = |body| Body::new(ReceivedBody { body, left: each, share: taking });
-        (request.map(receive), Some(share))
-    }
-}
-
-impl Share {
-    fn take(&self, bytes: usize) -> bool {
-        let taken = self
-            .free
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(bytes));
-        if taken.is_ok() {
-            self.taken.fetch_add(bytes, Ordering::Relaxed);
-        }
-        taken.is_ok()
-    }
-}
-
-impl Drop for Share {
-    fn drop(&mut self) {
-        self.free.fetch_add(*self.taken.get_mut(), Ordering::Relaxed);
-    }
-}
-
-/// A request's body that takes memory as it comes.
-struct ReceivedBody {
-    body: Body,
-    /// What it may still have without sharing.
-    left: usize,
-    share: Arc<Share>,
-}
-
-impl http_body::Body for ReceivedBody {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        let bytes = match &frame {
-            Some(Ok(frame)) => frame.data_ref().map_or(0, Bytes::len),
-            _ => 0,
-        };
-        let beyond = bytes.saturating_sub(self.left);
-        self.left = self.left.saturating_sub(bytes);
-        if beyond > 0 && !self.share.take(beyond) {
-            return Poll::Ready(Some(Err(axum::Error::new(no_memory()))));
-        }
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
-}
-
-fn no_memory() -> Status {
-    let message = "this coordinator is receiving too many large networks: try again";
-    let retry_after = std::time::Duration::from_secs(1);
-    ErrorDetails::new(Reason::Overloaded, message).with_retry_after(retry_after).into()
 }
 
 /// Turns the transport's own complaint about an oversized request to `path` into an error that names the
@@ -163,8 +50,6 @@ fn limit_exceeded(path: &str, limits: &Limits) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use http_body_util::BodyExt as _;
-
     use super::*;
 
     const LIMITS: fn() -> Limits = || Limits { request_bytes_max: 5, ..Limits::default() };
@@ -192,28 +77,5 @@ mod tests {
         assert_eq!(other.extensions().get::<Status>().unwrap().code(), Code::OutOfRange);
         let fine = name_limit(Response::default(), PUT, &LIMITS());
         assert!(fine.extensions().get::<Status>().is_none());
-    }
-
-    #[tokio::test]
-    async fn large_networks_share_memory_until_their_calls_end() {
-        let memory = SharedMemory::new(&LIMITS());
-        let all = memory.free.load(Ordering::Relaxed);
-        assert_eq!(all, 5 * 8 * 8);
-        let receive = async |path: &str, bytes: usize| {
-            let request = Request::builder().uri(path).body(Body::from(vec![0; bytes])).unwrap();
-            let (request, share) = memory.receive(request);
-            (request.into_body().collect().await.map(|body| body.to_bytes().len()), share)
-        };
-        let (small, _share) = receive(APPLY, 5).await;
-        assert_eq!((small.unwrap(), memory.free.load(Ordering::Relaxed)), (5, all));
-        let (large, first) = receive(APPLY, 5 + all).await;
-        assert_eq!((large.unwrap(), memory.free.load(Ordering::Relaxed)), (5 + all, 0));
-        let (refused, _share) = receive(APPLY, 6).await;
-        let status = Status::from_error(Box::new(refused.unwrap_err()));
-        assert_eq!(status.code(), Code::ResourceExhausted);
-        let (other, share) = receive(PUT, 100).await;
-        assert!(share.is_none() && other.unwrap() == 100);
-        drop(first);
-        assert_eq!(memory.free.load(Ordering::Relaxed), all);
     }
 }

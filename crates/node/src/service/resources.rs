@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::{
     page::{bytes_of, room},
-    read::Reader,
+    read::{Extent, Reader},
     write::{Sender, Writer, wrong_reply},
 };
 
@@ -127,8 +127,8 @@ impl ResourceService for Pools {
             text => Some(allocation_id(text, "after")?),
         };
         let range = KeyRange::Prefix(Kind::Allocation, prefix.into());
-        let needs = [Need::read(range.clone())];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+        let extent = Extent::page(request.limit);
+        let (view, header, _turn) = self.reader.scan(request.read, &caller, &range, extent).await?;
         let most = view.state.settings().range_records_max;
         let limit = if request.limit == 0 { most } else { most.min(request.limit.into()) };
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);

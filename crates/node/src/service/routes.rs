@@ -22,26 +22,11 @@ use quorate_proto::{
 use tonic::service::Routes;
 
 use super::{
-    Context,
-    access::Access,
-    admission::Admission,
-    audit::Audit,
-    call::CallLayer,
-    cluster::Cluster,
-    connections::Connections,
-    health,
-    load_reports::LoadReports,
-    network::Networks,
-    partitions::Partitions,
-    pipeline::Pipelines,
-    read::Reader,
-    request_size::{SharedMemory, network_bytes_max},
-    resources::Pools,
-    sessions::Sessions,
-    snapshot::Snapshots,
-    store::Store,
-    workers::Workers,
-    write::Writer,
+    Context, access::Access, admission::Admission, audit::Audit, call::CallLayer, cluster::Cluster,
+    connections::Connections, health, load_reports::LoadReports, network::Networks,
+    partitions::Partitions, pipeline::Pipelines, read::Reader, request_memory::RequestMemory,
+    request_size::network_bytes_max, resources::Pools, sessions::Sessions, snapshot::Snapshots,
+    store::Store, workers::Workers, write::Writer,
 };
 use crate::{
     vitals::Vitals,
@@ -84,8 +69,9 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
     let bytes_max = limits.request_bytes_max;
     let following = metrics.leaders.clone().follow(coordinator.clone(), shutdown.clone());
     tasks.spawn(coordinator.lasting("changes of leader", shutdown, following));
-    let reader = Reader::new(coordinator.clone(), limits.clone());
-    let writer = Writer::new(coordinator.clone(), limits.clone(), metrics.writes.clone());
+    let reader = Reader::new(context);
+    let writer = Writer::new(context);
+    let memory = RequestMemory::new(limits, &metrics.shedding);
     let watches = Watches::start(
         coordinator.clone(),
         limits.clone(),
@@ -98,7 +84,7 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
         reader: reader.clone(),
         writer: writer.clone(),
         response_bytes_max: limits.response_bytes_max,
-        pipelines: Pipelines::new(context, audit.clone()),
+        pipelines: Pipelines::new(context, audit.clone(), memory.calls.clone()),
     };
     let cluster = Cluster {
         reader: reader.clone(),
@@ -139,7 +125,6 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
     let routes = add_reflection(add_health(routes, context));
     let (metrics, panics) = (metrics.rpc.clone(), coordinator.panics().clone());
-    let memory = SharedMemory::new(limits);
     let coordinator = coordinator.clone();
     let admission = Some(Arc::new(Admission { coordinator, audit, limits: limits.clone() }));
     let layer = CallLayer { metrics, panics, memory, admission, limits: Arc::new(limits.clone()) };

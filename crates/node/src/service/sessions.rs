@@ -2,7 +2,7 @@
 
 use futures::{Stream, StreamExt as _, stream::BoxStream};
 use prometheus::IntGauge;
-use quorate_core::{Command, KeyRange, Kind, Need, Rejection, Reply, SessionId};
+use quorate_core::{Command, KeyRange, Kind, Rejection, Reply, SessionId};
 use quorate_proto::{
     ErrorDetails,
     convert::write::required_session,
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{
-    read::Reader,
+    read::{Extent, Reader},
     write::{Sender, Writer, wrong_reply},
 };
 use crate::{
@@ -85,8 +85,9 @@ impl SessionService for Sessions {
         request: Request<v1::ListSessionsRequest>,
     ) -> Result<Response<v1::ListSessionsResponse>, Status> {
         let (request, caller) = self.reader.open(request);
-        let needs = [Need::read(KeyRange::all(Kind::Session))];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+        let range = KeyRange::all(Kind::Session);
+        let (view, header, _turn) =
+            self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
         let sessions = view.state.sessions().filter_map(|(id, held)| {
             let session = view.state.session(id)?;
             Some(v1::SessionSummary {

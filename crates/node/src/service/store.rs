@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream::BoxStream};
-use quorate_core::{Need, Transaction};
+use quorate_core::Transaction;
 use quorate_proto::{
     convert::{
         key::required_range,
@@ -11,13 +11,15 @@ use quorate_proto::{
     },
     v1::{self, store_service_server::StoreService},
 };
+use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{
     caller::Caller,
     page::{Bounds, Detail, Page, page, room},
     pipeline::{self, Pipelines},
-    read::Reader,
+    read::{Extent, Reader},
+    served_body::panicked,
     write::{Sender, Writer},
 };
 use crate::identity::Identity;
@@ -44,21 +46,31 @@ impl Store {
         caller: Caller,
     ) -> Result<v1::RangeResponse, Status> {
         let range = required_range(request.selector, "selector")?;
-        let (view, header) =
-            self.reader.view(request.read, &caller, &[Need::read(range.clone())]).await?;
+        let counts_all = request.count_only || !request.without_count;
+        let one_page = Extent::page(request.limit);
+        let extent = Extent {
+            returned: if request.count_only { 0 } else { one_page.returned },
+            visited: if counts_all { usize::MAX } else { one_page.visited },
+        };
+        let (view, header, turn) = self.reader.scan(request.read, &caller, &range, extent).await?;
         let header = Some(header.into());
         let rest = v1::RangeResponse { header, records: vec![], more: true, count: u64::MAX };
         let bounds = Bounds {
             records_max: records_max(request.limit, view.state.settings().range_records_max),
             bytes_max: room(self.response_bytes_max, &rest),
-            counts_all: request.count_only || !request.without_count,
+            counts_all,
         };
         let detail = match (request.count_only, request.keys_only) {
             (true, _) => Detail::CountOnly,
             (false, true) => Detail::KeysOnly,
             (false, false) => Detail::Full,
         };
-        let Page { records, more, count } = page(&view.state, &range, detail, bounds);
+        let read = move || page(&view.state, &range, detail, bounds);
+        let (Page { records, more, count }, _turn) = match turn {
+            None => (read(), None),
+            // A count may visit millions of records, which must not block the threads of consensus.
+            turn => spawn_blocking(move || (read(), turn)).await.map_err(|_| panicked())?,
+        };
         Ok(v1::RangeResponse { header, records, more, count })
     }
 

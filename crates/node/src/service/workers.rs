@@ -3,8 +3,8 @@
 use std::{collections::HashMap, sync::Arc};
 
 use quorate_core::{
-    Command, Key, KeyRange, Kind, Load, LoadId, Name, Need, Reason, Record, RegisterWorker,
-    Rejection, Reply, Right, SessionId, State, Versioned, Worker, level::WITH_THROUGHPUT,
+    Command, Key, KeyRange, Kind, Load, LoadId, Name, Reason, Record, RegisterWorker, Rejection,
+    Reply, Right, SessionId, State, Versioned, Worker, level::WITH_THROUGHPUT,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
@@ -24,7 +24,7 @@ use super::{
     load_reports::{LoadReports, fits, holds},
     partitions::placement,
     placement::Question,
-    read::Reader,
+    read::{Extent, Reader},
     write::{Sender, Writer, wrong_reply},
 };
 use crate::{
@@ -137,8 +137,9 @@ impl WorkerService for Workers {
         request: Request<v1::ListWorkersRequest>,
     ) -> Result<Response<v1::ListWorkersResponse>, Status> {
         let (request, caller) = self.reader.open(request);
-        let needs = [Need::read(KeyRange::all(Kind::Worker))];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+        let range = KeyRange::all(Kind::Worker);
+        let (view, header, _turn) =
+            self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
         let workers = summaries(&view.state);
         Ok(Response::new(v1::ListWorkersResponse { header: Some(header.into()), workers }))
     }

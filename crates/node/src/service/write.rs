@@ -16,11 +16,11 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::caller::Caller;
+use super::{Context, caller::Caller};
 use crate::{
     config::Limits,
-    coordinator::{Committed, Coordinator, Freshness},
-    metrics::WriteMetrics,
+    coordinator::{Committed, Coordinator, Freshness, Unanswered},
+    metrics::{Resource, Shedding, WriteMetrics},
     rpc::{header, status},
 };
 
@@ -33,11 +33,17 @@ pub(super) struct Writer {
     coordinator: Coordinator,
     limits: Limits,
     metrics: WriteMetrics,
+    shedding: Shedding,
 }
 
 impl Writer {
-    pub(super) fn new(coordinator: Coordinator, limits: Limits, metrics: WriteMetrics) -> Self {
-        Self { coordinator, limits, metrics }
+    pub(super) fn new(context: &Context) -> Self {
+        Self {
+            coordinator: context.coordinator.clone(),
+            limits: context.config.limits.clone(),
+            metrics: context.metrics.writes.clone(),
+            shedding: context.metrics.shedding.clone(),
+        }
     }
 
     /// Through which it writes.
@@ -145,7 +151,12 @@ impl Writer {
         self.wait_for_level(command.since(), sender.caller.deadline).await;
         let origin = self.admit(&command, sender).await?;
         let request = Request { command, call: sender.call, origin };
-        self.coordinator.propose(request, sender.caller.deadline).await.map_err(|unanswered| {
+        let Caller { identity, deadline } = &sender.caller;
+        let committed = self.coordinator.propose_as(identity.flow(), request, *deadline).await;
+        committed.map_err(|unanswered| {
+            if matches!(unanswered, Unanswered::Overloaded { .. }) {
+                self.shedding.count(Resource::WriteQueue, identity);
+            }
             self.metrics.failed.with_label_values(&[status::reason(&unanswered)]).inc();
             status::write(&unanswered)
         })

@@ -6,6 +6,7 @@ mod clocks;
 mod ended;
 mod faults;
 mod health;
+mod overload;
 mod sessions;
 mod succession;
 mod three_nodes;

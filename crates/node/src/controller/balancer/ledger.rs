@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{Partition, PartitionId, PartitionState, Revision, State};
 use quorate_plan::cluster::{ClusterError, ClusterView};
 
-use crate::controller::changes;
+use crate::controller::{changes, timeline::Timeline};
 
 /// See the module.
 #[derive(Debug)]
@@ -75,21 +75,20 @@ impl Ledger {
     }
 
     /// Lets rest what was granted lately. Returns how many stay for no other reason.
-    pub(super) fn rest(&mut self, state: &State, now_ms: u64) -> u64 {
+    pub(super) fn rest(&mut self, state: &State, timeline: &Timeline, now_ms: u64) -> u64 {
         let cooldown_ms = state.settings().balance_cooldown_ms;
         let mut resting = 0;
         let Self { view, grants, granted_at, .. } = self;
         grants.retain(|revision, cohort| {
-            // A grant that the history does not hold any more counts as long ago, and so does one from
-            // far in the future: a clock was wrong then.
-            let granted_ms = state.history().get(*revision).map(|event| event.time_ms);
-            let rests = granted_ms.is_some_and(|at| now_ms.abs_diff(at) < cooldown_ms);
+            // A grant from far in the future counts as long ago: a clock was wrong then.
+            let granted_ms = timeline.time_ms(state, *revision);
+            let rests = now_ms.abs_diff(granted_ms) < cooldown_ms;
             if std::mem::replace(&mut cohort.rests, rests) != rests {
                 cohort.partitions.iter().for_each(|id| view.rest(id, rests));
             }
             resting += if rests { cohort.partitions.len() as u64 } else { 0 };
             // One from the future rests when its time has come.
-            let may_rest = granted_ms.is_some_and(|at| now_ms < at.saturating_add(cooldown_ms));
+            let may_rest = now_ms < granted_ms.saturating_add(cooldown_ms);
             if !may_rest {
                 cohort.partitions.iter().for_each(|id| _ = granted_at.remove(id));
             }

@@ -28,7 +28,10 @@ use quorate_plan::{Strategies, internal::Joiners};
 pub(super) use self::join::JoinBalancer;
 pub(crate) use self::moves::{MovePlan, PlannedMove, plan_now};
 use self::{joins::Joins, ledger::Ledger};
-use super::runner::{Act, Controller, Now, Outcome, Pace, Plan, Tally, held};
+use super::{
+    runner::{Act, Controller, Now, Outcome, Pace, Plan, Tally, held},
+    timeline::Timeline,
+};
 use crate::{
     activity::{ControllerName, HoldReason, MoveCause},
     planner::PLANS_MAX,
@@ -45,6 +48,7 @@ pub(super) struct Balancer {
     /// None: it has yet to look.
     ledger: Option<Ledger>,
     joins: Joins,
+    timeline: Timeline,
     /// What was planned last.
     planned: Vec<PlannedMove>,
 }
@@ -58,7 +62,13 @@ impl Controller for Balancer {
         held(settings, settings.balance_enabled)
     }
 
+    fn reset(mut self, state: &State) -> Self {
+        self.timeline.sample(state, state.settings().balance_cooldown_ms);
+        Self { timeline: self.timeline, ..Self::default() }
+    }
+
     fn follow(&mut self, state: &State, _: Now) -> bool {
+        self.timeline.sample(state, state.settings().balance_cooldown_ms);
         self.settled = self.settled.filter(|since| is_unchanged(state, *since));
         self.settled = self.settled.map(|_| state.revision());
         self.settled.is_none()
@@ -69,7 +79,7 @@ impl Controller for Balancer {
         let Joiners { mut expected, mut unstable, .. } = self.joins.joiners(state, now.unix_ms);
         unstable.append(&mut expected);
         let MovePlan { moves, why, basis, resting } =
-            moves::plan(&mut self.ledger, state, now.unix_ms, &unstable)?;
+            moves::plan(&mut self.ledger, state, &self.timeline, now.unix_ms, &unstable)?;
         let is_settled = moves.is_empty() && resting == 0 && unstable.is_empty();
         self.settled = is_settled.then(|| state.revision());
         let planned = (!moves.is_empty()).then(|| act(&moves, basis));

@@ -16,7 +16,10 @@ use quorate_plan::{
 };
 
 use super::ledger::Ledger;
-use crate::activity::{HoldReason, MoveCause};
+use crate::{
+    activity::{HoldReason, MoveCause},
+    controller::timeline::Timeline,
+};
 
 /// Parts per million.
 const WHOLE_PPM: u64 = 1_000_000;
@@ -85,6 +88,7 @@ fn cause(reason: &MoveReason) -> Option<MoveCause> {
 pub(super) fn plan(
     known: &mut Option<Ledger>,
     state: &State,
+    timeline: &Timeline,
     now_ms: u64,
     excluded: &BTreeSet<Name>,
 ) -> Result<MovePlan, HoldReason> {
@@ -101,7 +105,7 @@ pub(super) fn plan(
     // What must leave is moved all the same.
     let needed = || BalancePolicy { moves: MoveScope::Needed, ..BalancePolicy::of(settings) };
     let policy = left.unwrap_or_else(needed);
-    let resting = ledger.rest(state, now_ms);
+    let resting = ledger.rest(state, timeline, now_ms);
     let plan = rebalance_without(ledger.view(), &policy, excluded);
     let plan = MovePlan { resting, ..MovePlan::of(&plan) };
     if plan.moves.is_empty() && left.is_none() {

@@ -25,7 +25,7 @@ const NOW: u64 = 100_000_000;
 
 /// What is planned on a state of which nothing is known yet.
 fn plan(state: &State, now_ms: u64) -> Result<MovePlan, HoldReason> {
-    moves::plan(&mut None, state, now_ms, &Default::default())
+    moves::plan(&mut None, state, &Default::default(), now_ms, &Default::default())
 }
 
 fn id(index: u32) -> PartitionId {
@@ -148,6 +148,24 @@ fn what_was_granted_lately_stays() {
     let behind = NOW - state.settings().balance_cooldown_ms;
     assert_eq!(plan(&state, behind).unwrap().moves.len(), 1);
     assert_eq!(plan(&state, behind + 1).unwrap().moves.len(), 0);
+}
+
+#[test]
+fn key_traffic_does_not_change_the_cooldown() {
+    let (mut state, _) = lopsided(10);
+    set(&mut state, "history_bytes_max", 0);
+    let (then, mut follower) = (later(&state), Balancer::default());
+    for time_ms in (NOW..then).step_by(1_000) {
+        let key = quorate_core::Key::entry(time_ms.to_string());
+        run_at(&mut state, time_ms, &put(key, Record::Entry("v".into())));
+        follower = follower.reset(&state);
+    }
+    let moves = |balancer: &Balancer, now_ms| {
+        let plan = moves::plan(&mut None, &state, &balancer.timeline, now_ms, &Default::default());
+        plan.unwrap().moves.len()
+    };
+    assert_eq!((moves(&follower, then - 1), moves(&follower, then)), (0, 1));
+    assert_eq!(moves(&Balancer::default(), then - 1), 0, "nor after a restart");
 }
 
 #[test]

@@ -7,8 +7,7 @@
 //! What was split is merged again when two partitions have had together at most half of what would be split, for
 //! [`CALM_TIMES`] `split_cooldown_ms`: never to fewer than the network's author asked for.
 //! `merge_load_ppm_below` merges any two that have less load than that. What was split is not merged by the same load, nor the
-//! other way round. A network whose description or partitions changed within `split_cooldown_ms` is left alone, as far as the
-//! history goes back.
+//! other way round. A network whose description or partitions changed within `split_cooldown_ms` is left alone.
 
 mod sizes;
 #[cfg(test)]
@@ -23,7 +22,10 @@ use quorate_core::{DescribedPartitions, Key, Name, PartitionId, Settings, State}
 use quorate_plan::Strategies;
 
 use self::sizes::{Size, free_workers, sizes};
-use super::runner::{Act, Controller, Now, Pace, Plan, Tally, held};
+use super::{
+    runner::{Act, Controller, Now, Pace, Plan, Tally, held},
+    timeline::Timeline,
+};
 use crate::{
     activity::{ControllerName, HoldReason},
     network::{Reshape, plan_reshape_by_load},
@@ -44,6 +46,7 @@ pub(super) struct Partitioner {
     large: BTreeSet<PartitionId>,
     /// Since when a network has had partitions that could be merged again, in milliseconds of [`Now::elapsed_ms`].
     calm: BTreeMap<Name, u64>,
+    timeline: Timeline,
 }
 
 /// Something that could be done, and why.
@@ -57,8 +60,18 @@ impl Controller for Partitioner {
         held(settings, settings.split_enabled)
     }
 
+    fn reset(mut self, state: &State) -> Self {
+        self.timeline.sample(state, state.settings().split_cooldown_ms);
+        Self { timeline: self.timeline, ..Self::default() }
+    }
+
+    fn follow(&mut self, state: &State, _: Now) -> bool {
+        self.timeline.sample(state, state.settings().split_cooldown_ms);
+        true
+    }
+
     fn plan(&mut self, state: &State, strategies: &Strategies, now: Now) -> Plan {
-        let networks = sizes(state, |name| !rests(state, name, now.unix_ms));
+        let networks = sizes(state, |name| !rests(state, &self.timeline, name, now.unix_ms));
         let settings = state.settings();
         let splits = self.splits(state, &networks);
         let merges = networks
@@ -158,11 +171,11 @@ fn turned<T>(mut all: Vec<T>, in_vain: usize) -> impl Iterator<Item = T> {
     all.into_iter()
 }
 
-/// Whether a network changed within the cooldown. A change that the history does not hold any more counts as
-/// long ago, and so does one from far in the future: a clock was wrong then.
-fn rests(state: &State, name: &Name, unix_ms: u64) -> bool {
-    let changed = state.get(&Key::network(name)).and_then(|it| state.history().get(it.modified));
-    changed.is_some_and(|it| unix_ms.abs_diff(it.time_ms) < state.settings().split_cooldown_ms)
+/// Whether a network changed within the cooldown. A change from far in the future counts as long ago: a
+/// clock was wrong then.
+fn rests(state: &State, timeline: &Timeline, name: &Name, unix_ms: u64) -> bool {
+    let changed_ms = state.get(&Key::network(name)).map(|it| timeline.time_ms(state, it.modified));
+    changed_ms.is_some_and(|at| unix_ms.abs_diff(at) < state.settings().split_cooldown_ms)
 }
 
 /// By how much a partition is too large.

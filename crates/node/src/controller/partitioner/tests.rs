@@ -167,6 +167,25 @@ fn the_most_loaded_is_split_one_at_a_look_and_after_a_rest() {
 }
 
 #[test]
+fn the_cooldown_outlasts_the_history() {
+    let mut cluster = Cluster::new(3);
+    cluster.set("history_bytes_max", 0);
+    cluster.report(0, 81);
+    cluster.report(1, 95);
+    cluster.later();
+    assert_eq!(cluster.look().len(), 1);
+    let follower = Partitioner::default().reset(&cluster.state);
+    let rests =
+        |cluster: &Cluster| rests(&cluster.state, &follower.timeline, &name("net"), cluster.now_ms);
+    cluster.now_ms += COOLDOWN_MS - 1;
+    cluster.report(0, 82);
+    assert!(rests(&cluster));
+    assert_eq!(cluster.look().len(), 0, "also after a restart");
+    cluster.now_ms += 1;
+    assert!(!rests(&cluster));
+}
+
+#[test]
 fn many_processes_are_split_until_they_are_few() {
     let mut cluster = Cluster::new(2);
     cluster.set("split_processes_above", 1);

@@ -10,6 +10,7 @@
 //! Invariant: each request is a call of the gRPC services in this process, so identity, permissions, limits and errors
 //! are theirs. Must not know any service.
 
+mod body;
 mod events;
 mod failure;
 mod frames;
@@ -25,13 +26,20 @@ use http_body_util::BodyExt as _;
 use quorate_core::Level;
 use quorate_json::messages::{Method, Methods, Part, from_query};
 use quorate_proto::{ConvertError, ErrorDetails, Reason, level};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tonic::{Code, Status, service::Routes};
 use tower::ServiceExt as _;
 
 pub(super) use self::failure::refuse;
-use self::frames::{Frames, frame};
-use crate::{service::connection_limit::OtherSide, vitals::Vitals};
+use self::{
+    body::Bodies,
+    frames::{Frames, frame},
+};
+use crate::{
+    metrics::Shedding,
+    service::{connection_limit::OtherSide, request_memory::Pool},
+    vitals::Vitals,
+};
 
 /// What all calls begin with.
 const PREFIX: &str = "/v1/";
@@ -46,14 +54,20 @@ pub(crate) struct Gateway {
     services: Router,
     methods: Methods,
     vitals: Vitals,
-    bytes_max: usize,
+    bodies: Bodies,
 }
 
 impl Gateway {
     /// Calls these services, with requests of at most so many bytes.
-    pub(crate) fn new(services: Routes, vitals: Vitals, bytes_max: usize) -> Self {
+    pub(crate) fn new(
+        services: Routes,
+        vitals: Vitals,
+        bytes_max: usize,
+        shedding: &Shedding,
+    ) -> Self {
         let (services, methods) = (services.into_axum_router(), Methods::default());
-        Self { services, methods, vitals, bytes_max }
+        let bodies = Bodies { memory: Pool::new(bytes_max, shedding), bytes_max };
+        Self { services, methods, vitals, bodies }
     }
 
     /// Where the other coordinators have their pages.
@@ -83,16 +97,19 @@ impl Gateway {
             ErrorDetails::new(Reason::NotFound, message)
         })?;
         let headers = request.headers().clone();
-        let mut asked = match *request.method() {
-            Verb::POST => body(request, self.bytes_max).await?,
-            Verb::GET if method.only_reads() => query(request.uri())?,
+        // A token is not verified yet, so the body counts against its connection.
+        let sender = other.visitor.shown(None, None);
+        let (mut asked, _reservation) = match *request.method() {
+            Verb::POST => self.bodies.json(request, &sender).await?,
+            Verb::GET if method.only_reads() => (query(request.uri())?, None),
             _ => return Ok(not_allowed(method)),
         };
         if path == "watch" {
             go_on(&mut asked, &headers);
         }
-        let encoded = method.request(&asked).map_err(ErrorDetails::from)?;
-        let response = self.call(method, &encoded, &headers, other).await;
+        let framed = frame(&method.request(&asked).map_err(ErrorDetails::from)?);
+        drop(asked);
+        let response = self.call(method, framed, &headers, other).await;
         if let Some(status) = failure::of(response.headers()) {
             return Err(status);
         }
@@ -116,11 +133,11 @@ impl Gateway {
     async fn call(
         &self,
         method: &Method,
-        encoded: &[u8],
+        framed: Bytes,
         headers: &HeaderMap,
         other: OtherSide,
     ) -> Response {
-        let mut request = Request::new(Body::from(frame(encoded)));
+        let mut request = Request::new(Body::from(framed));
         *request.method_mut() = Verb::POST;
         *request.uri_mut() = Uri::try_from(method.grpc_path()).expect("names are letters and dots");
         let passed = [header::AUTHORIZATION, header::HeaderName::from_static("grpc-timeout")];
@@ -139,21 +156,6 @@ impl Gateway {
             Err(never) => match never {},
         }
     }
-}
-
-async fn body(request: Request, bytes_max: usize) -> Result<Value, Status> {
-    let bytes = axum::body::to_bytes(request.into_body(), bytes_max).await.map_err(|_| {
-        let message = format!("the request has more than {bytes_max} bytes, or was broken off");
-        ErrorDetails::new(Reason::LimitExceeded, message)
-    })?;
-    if bytes.iter().all(u8::is_ascii_whitespace) {
-        return Ok(Map::new().into());
-    }
-    let wrong = |error: serde_json::Error| {
-        let rule = format!("must be a JSON object: {error}");
-        ErrorDetails::from(ConvertError::new("body", rule))
-    };
-    Ok(serde_json::from_slice(&bytes).map_err(wrong)?)
 }
 
 fn query(uri: &Uri) -> Result<Value, Status> {

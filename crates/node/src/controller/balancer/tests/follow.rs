@@ -89,8 +89,8 @@ proptest! {
         for step in steps {
             take(&mut state, &mut sessions, &mut now, step);
             let mut fresh = None;
-            let planned = moves::plan(&mut known, &state, now, &Default::default());
-            prop_assert_eq!(planned, moves::plan(&mut fresh, &state, now, &Default::default()));
+            let planned = moves::plan(&mut known, &state, &Default::default(), now, &Default::default());
+            prop_assert_eq!(planned, moves::plan(&mut fresh, &state, &Default::default(), now, &Default::default()));
             let view = |ledger: Option<&mut Ledger>| format!("{:?}", ledger.map(Ledger::view));
             prop_assert_eq!(view(known.as_mut()), view(fresh.as_mut()));
         }

@@ -1,0 +1,256 @@
+//! Commands that wait for the log or for the link to the leader, in one lane per [`Class`].
+//!
+//! ```text
+//! control --> fair queue --> window --+
+//! light   --> fair queue --> window --+--> batches, each of one class
+//! heavy   --> fair queue --> window --+
+//! ```
+//!
+//! A window bounds the cost in flight, so the log never holds a long backlog: commands wait here, where
+//! another class or flow can overtake them. A full window holds up no other lane, and no lane starves.
+//! Takes the time as an argument and does no IO.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::overload::{
+    FairQueue, Flow,
+    cost::{Class, WORK_MAX, Weight},
+};
+
+/// From this number of commands in an entry on, callers are many: the next entry waits until that one
+/// is applied, but no longer than [`LINGER_MAX`]. Each entry costs every member an fsync and a message,
+/// so fewer and larger ones answer them all sooner.
+const CROWD_MIN: usize = 3;
+const LINGER_MAX: Duration = Duration::from_millis(3);
+
+/// The cost that may wait in one lane: about a second of work.
+const QUEUE_COST_MAX: u64 = 64 * WORK_MAX;
+/// The control lane takes this many commands, however low `limits.proposals_max` is.
+const CONTROL_QUEUE_MIN: usize = 1_024;
+/// The maximum number of batches of one lane that are forwarded and unanswered.
+pub(super) const FORWARDED_MAX: usize = 256;
+
+/// In the order in which they are served.
+const CLASSES: [Class; 3] = [Class::Control, Class::Light, Class::Heavy];
+
+/// Sizes of the lanes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    /// The maximum number of commands that wait in one lane.
+    pub(crate) queue: usize,
+    /// The maximum number of commands in one log entry.
+    pub(crate) batch: usize,
+    /// The cost at which a log entry is full; a single larger command goes alone.
+    pub(crate) batch_bytes: usize,
+    /// The maximum number of log entries of one lane that are proposed and not yet applied.
+    pub(crate) in_flight: usize,
+}
+
+/// Where a batch goes. Each route has its own windows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Route {
+    /// Into the log of this leader.
+    Log,
+    /// To the leader.
+    Link,
+}
+
+/// The part of a window that a batch occupies until [`Lanes::settle`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Slot {
+    pub(super) class: Class,
+    route: Route,
+    cost: u64,
+}
+
+/// What [`Lanes::next`] found.
+#[derive(Debug)]
+pub(super) enum Next<T> {
+    /// A batch, in the order of its turns.
+    Batch(Vec<T>, Slot),
+    /// Nothing may go before a command arrives, a batch is settled, or this time.
+    Blocked(Option<Instant>),
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Lanes<T> {
+    lanes: [Lane<T>; 3],
+    limits: Limits,
+}
+
+#[derive(Debug)]
+struct Lane<T> {
+    queue: FairQueue<T>,
+    /// By route.
+    in_flight: [InFlight; 2],
+    /// Whether the last batch had many commands, and room for more.
+    is_crowded: bool,
+    lingers_until: Option<Instant>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct InFlight {
+    batches: usize,
+    cost: u64,
+}
+
+impl<T> Lanes<T> {
+    /// Empty lanes.
+    pub(super) fn new(limits: Limits) -> Self {
+        let lane = |class| {
+            let len_min = if class == Class::Control { CONTROL_QUEUE_MIN } else { 0 };
+            let queue = FairQueue::new(limits.queue.max(len_min), QUEUE_COST_MAX);
+            Lane { queue, in_flight: Default::default(), is_crowded: false, lingers_until: None }
+        };
+        Self { lanes: CLASSES.map(lane), limits }
+    }
+
+    /// Adds a command. Returns the commands of its lane that were shed, which may include this one.
+    pub(super) fn push(&mut self, flow: Flow, weight: Weight, command: T) -> Vec<T> {
+        self.lanes[weight.class as usize].queue.push(flow, weight.cost, command)
+    }
+
+    /// The number of commands that wait in one lane.
+    pub(super) fn waiting_in(&self, class: Class) -> usize {
+        self.lanes[class as usize].queue.len()
+    }
+
+    /// The number of commands that wait.
+    pub(super) fn waiting(&self) -> usize {
+        self.lanes.iter().map(|lane| lane.queue.len()).sum()
+    }
+
+    /// Takes a batch from the first lane whose window has capacity.
+    pub(super) fn next(&mut self, route: Route, now: Instant) -> Next<T> {
+        let mut until: Option<Instant> = None;
+        for (class, lane) in CLASSES.into_iter().zip(&mut self.lanes) {
+            let in_flight = lane.in_flight[route as usize];
+            let capacity = self.limits.capacity(class, route, in_flight);
+            if lane.queue.is_empty() || capacity == 0 {
+                continue;
+            }
+            if route == Route::Log && lane.is_crowded && in_flight.batches > 0 {
+                let end = *lane.lingers_until.get_or_insert(now + LINGER_MAX);
+                if now < end {
+                    until = Some(until.map_or(end, |other| other.min(end)));
+                    continue;
+                }
+            }
+            let (commands, cost) = lane.take(self.limits.batch, capacity);
+            lane.in_flight[route as usize] =
+                InFlight { batches: in_flight.batches + 1, cost: in_flight.cost + cost };
+            return Next::Batch(commands, Slot { class, route, cost });
+        }
+        Next::Blocked(until)
+    }
+
+    /// Frees the slot of a batch that is no longer in flight.
+    pub(super) fn settle(&mut self, slot: Slot) {
+        let in_flight = &mut self.lanes[slot.class as usize].in_flight[slot.route as usize];
+        in_flight.batches -= 1;
+        in_flight.cost -= slot.cost;
+    }
+
+    /// Removes all commands that wait.
+    pub(super) fn drain(&mut self) -> Vec<T> {
+        let lanes = self.lanes.iter_mut();
+        lanes.flat_map(|lane| lane.take(usize::MAX, u64::MAX).0).collect()
+    }
+}
+
+impl<T> Lane<T> {
+    /// Takes commands until their number or their cost reaches its limit.
+    fn take(&mut self, len_max: usize, cost_max: u64) -> (Vec<T>, u64) {
+        let (mut commands, mut cost) = (Vec::with_capacity(self.queue.len().min(len_max)), 0);
+        let has_room = |commands: &[T], cost| commands.len() < len_max && cost < cost_max;
+        while has_room(&commands, cost)
+            && let Some((command, its_cost)) = self.queue.pop()
+        {
+            commands.push(command);
+            cost += its_cost;
+        }
+        self.is_crowded = has_room(&commands, cost) && commands.len() >= CROWD_MIN;
+        self.lingers_until = None;
+        (commands, cost)
+    }
+}
+
+impl Limits {
+    /// The cost at which the next batch is full. 0: the window is full.
+    fn capacity(&self, class: Class, route: Route, in_flight: InFlight) -> u64 {
+        let batches_max = match route {
+            Route::Log => self.in_flight,
+            Route::Link => FORWARDED_MAX,
+        };
+        if in_flight.batches >= batches_max {
+            return 0;
+        }
+        let batch = self.batch_bytes as u64;
+        let window = batch.max(WORK_MAX) * if class == Class::Heavy { 1 } else { 2 };
+        window.saturating_sub(in_flight.cost).min(batch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMITS: Limits = Limits { queue: 100, batch: 512, batch_bytes: 1 << 20, in_flight: 4 };
+    const SCAN: Weight = Weight { class: Class::Heavy, cost: WORK_MAX };
+    const PUT: Weight = Weight { class: Class::Light, cost: 800 };
+
+    fn batch(lanes: &mut Lanes<char>, route: Route, now: Instant) -> Option<(String, Slot)> {
+        match lanes.next(route, now) {
+            Next::Batch(commands, slot) => Some((commands.into_iter().collect(), slot)),
+            Next::Blocked(_) => None,
+        }
+    }
+
+    #[test]
+    fn a_full_lane_holds_up_no_other() {
+        for route in [Route::Log, Route::Link] {
+            let (mut lanes, now) = (Lanes::new(LIMITS), Instant::now());
+            let shed = (0..1_000).flat_map(|flow| lanes.push(Flow(flow), SCAN, 'h'));
+            assert_eq!(shed.count(), 1_000 - 64);
+            let (first, slot) = batch(&mut lanes, route, now).unwrap();
+            assert_eq!(first, "h");
+            assert!(batch(&mut lanes, route, now).is_none(), "one fills the window");
+
+            assert_eq!(lanes.push(Flow(1), PUT, 'l'), []);
+            assert_eq!(lanes.push(Flow(1), Weight::internal(20), 'c'), []);
+            lanes.settle(slot);
+            let order = std::iter::from_fn(|| batch(&mut lanes, route, now)).map(|it| it.0);
+            assert_eq!(order.collect::<Vec<_>>(), ["c", "l", "h"]);
+            assert_eq!((lanes.drain().len(), lanes.waiting()), (62, 0));
+        }
+    }
+
+    #[test]
+    fn entries_of_a_lost_term_do_not_block_forwarding() {
+        let (mut lanes, now) = (Lanes::new(LIMITS), Instant::now());
+        "ab".chars().for_each(|name| drop(lanes.push(Flow(1), SCAN, name)));
+        assert_eq!(batch(&mut lanes, Route::Log, now).unwrap().0, "a");
+        assert_eq!(batch(&mut lanes, Route::Link, now).unwrap().0, "b");
+    }
+
+    #[test]
+    fn after_a_crowd_the_next_entry_lingers_until_that_is_applied_or_time_is_up() {
+        let (mut lanes, now) = (Lanes::new(LIMITS), Instant::now());
+        let crowd = |lanes: &mut Lanes<char>| {
+            "abc".chars().for_each(|name| drop(lanes.push(Flow(1), PUT, name)));
+        };
+        crowd(&mut lanes);
+        let (_, slot) = batch(&mut lanes, Route::Log, now).unwrap();
+        crowd(&mut lanes);
+        let end = now + LINGER_MAX;
+        assert!(matches!(lanes.next(Route::Log, now), Next::Blocked(at) if at == Some(end)));
+        lanes.settle(slot);
+        assert_eq!(batch(&mut lanes, Route::Log, now).unwrap().0, "abc");
+        crowd(&mut lanes);
+        assert!(batch(&mut lanes, Route::Log, now).is_none());
+        assert_eq!(batch(&mut lanes, Route::Log, end).unwrap().0, "abc");
+    }
+}

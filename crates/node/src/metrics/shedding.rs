@@ -1,0 +1,97 @@
+//! Requests that were shed with `OVERLOADED`: counted by resource, and logged with their caller.
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use prometheus::{IntCounterVec, Opts, Registry};
+use quorate_proto::{ErrorDetails, Reason};
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::register;
+use crate::identity::Identity;
+
+/// The minimum time between two log lines about one resource.
+const LOG_EVERY: Duration = Duration::from_secs(10);
+
+/// What was exhausted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resource {
+    /// The memory for requests that are received or wait.
+    RequestMemory,
+    /// A queue of writes, here or on the leader.
+    WriteQueue,
+    /// The queue of heavy reads.
+    ReadQueue,
+}
+
+impl Resource {
+    const ALL: [Self; 3] = [Self::RequestMemory, Self::WriteQueue, Self::ReadQueue];
+
+    fn label(self) -> &'static str {
+        match self {
+            Self::RequestMemory => "request_memory",
+            Self::WriteQueue => "write_queue",
+            Self::ReadQueue => "read_queue",
+        }
+    }
+
+    fn cause(self) -> &'static str {
+        match self {
+            Self::RequestMemory => "too many large requests are in flight",
+            Self::WriteQueue => "too many writes, or too expensive ones, are waiting",
+            Self::ReadQueue => "too many expensive reads are waiting",
+        }
+    }
+}
+
+/// See the module. A clone is another handle.
+#[derive(Debug, Clone)]
+pub(crate) struct Shedding {
+    shed: IntCounterVec,
+    /// By resource: when it was last logged.
+    logged: Arc<Mutex<[Option<Instant>; 3]>>,
+}
+
+impl Shedding {
+    pub(super) fn new(registry: &Registry) -> Self {
+        let help =
+            "Requests that were refused with OVERLOADED, by the resource that was exhausted.";
+        let opts = Opts::new("quorate_requests_shed_total", help);
+        let shed: IntCounterVec = register(registry, IntCounterVec::new(opts, &["resource"]));
+        for resource in Resource::ALL {
+            shed.with_label_values(&[resource.label()]);
+        }
+        Self { shed, logged: Arc::default() }
+    }
+
+    /// Counts a request that was shed. The log names its caller: fair queueing sheds from the heaviest.
+    pub(crate) fn count(&self, resource: Resource, caller: &Identity) {
+        let counter = self.shed.with_label_values(&[resource.label()]);
+        counter.inc();
+        let logged = &mut self.logged.lock()[resource as usize];
+        if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+            *logged = Some(Instant::now());
+            tracing::warn!(
+                resource = resource.label(),
+                total = counter.get(),
+                account = caller.account().map(tracing::field::display),
+                from = caller.from().map(tracing::field::display),
+                "shedding requests with OVERLOADED: {}",
+                resource.cause()
+            );
+        }
+    }
+
+    /// Counts a request that is shed, and returns its error.
+    pub(crate) fn refuse(
+        &self,
+        resource: Resource,
+        caller: &Identity,
+        retry_after: Duration,
+    ) -> Status {
+        self.count(resource, caller);
+        let message = format!("{} on this coordinator: try again", resource.cause());
+        ErrorDetails::new(Reason::Overloaded, message).with_retry_after(retry_after).into()
+    }
+}
