@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! barrier:    frame of the journal: record after it, the log blocks since the last barrier
-//! settlement: databases synced, then the record into the older of two slots, journal empty
+//! settlement: log database sealed, then the record into the older of two slots, journal empty
 //! ```
 //!
 //! The record names the last vote, the last durable entry and a chained hash of the log up to it.
@@ -25,6 +25,7 @@
 use std::{
     hash::{BuildHasher, Hasher, RandomState},
     io,
+    ops::Range,
     sync::Arc,
 };
 
@@ -35,12 +36,42 @@ use serde::{Deserialize, Serialize};
 use crate::{
     disk::{Disk, SLOT_BYTES, Slot},
     error::OpenError,
-    format::{self, Position, VoteRecord, seal_as, unseal_as},
+    format::{self, FormatError, Position, VoteRecord, seal_as, unseal_as},
     journal::{self, Mark},
 };
 
-/// The version of the record's layout.
-const VERSION: u8 = 2;
+/// The journal grows to this multiple of its first size, and to [`GROWN_BYTES_MAX`] at most.
+const GROWTH_FACTOR: usize = 32;
+/// About the size of a sealed log database.
+const GROWN_BYTES_MAX: usize = 32 << 20;
+/// Bytes by which the journal grows at once, unless a frame needs more. Writes wait for that.
+const GROWTH_STEP_BYTES: usize = 2 << 20;
+
+/// How log and checkpoints are kept. The numbers are the versions of the record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Layout {
+    /// As the released versions keep them: two databases that are overwritten and deleted from.
+    InPlace = 2,
+    /// Sealed log databases and checkpoint files.
+    AppendOnly = 3,
+}
+
+impl Layout {
+    fn encode(self, record: &Record) -> Vec<u8> {
+        match self {
+            Self::InPlace => seal_as(self as u8, record),
+            Self::AppendOnly => seal_as(self as u8, &(record, record.committed)),
+        }
+    }
+
+    fn decode(self, bytes: &[u8]) -> Result<Record, FormatError> {
+        match self {
+            Self::InPlace => unseal_as(self as u8, bytes),
+            Self::AppendOnly => unseal_as(self as u8, bytes)
+                .map(|(record, committed)| Record { committed, ..record }),
+        }
+    }
+}
 
 /// What the log must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +94,16 @@ pub(crate) struct Record {
     pub(crate) checkpoint: Option<Pointer>,
     /// The journal.
     pub(crate) journal: Mark,
+    /// How far the log is committed. The in-place layout keeps that in its database.
+    #[serde(skip)]
+    pub(crate) committed: Option<Position>,
+}
+
+impl Record {
+    /// The indices that the blocks of the log cover.
+    pub(crate) fn entries(&self) -> Range<u64> {
+        self.base..self.last.map_or(0, |last| last.index.saturating_add(1))
+    }
 }
 
 /// Names a generation of the checkpoint. Ordered by age.
@@ -83,10 +124,14 @@ pub(crate) struct Keeper {
     next: Slot,
     /// Where the next frame goes.
     at: usize,
+    /// Bytes to which the journal may grow in the append-only layout.
+    grown_bytes: usize,
+    /// Changed only right before a settlement.
+    pub(crate) layout: Layout,
     /// The record as it is written next. Changed freely, durable after [`Keeper::settle`] or
     /// [`Keeper::journal`].
     pub(crate) record: Record,
-    /// At open: what the databases must hold.
+    /// The record of the last settlement: what the databases must hold.
     pub(crate) settled: Record,
     /// At open: the log blocks from there to the record, in order.
     pub(crate) blocks: Vec<Bytes>,
@@ -99,34 +144,45 @@ impl Keeper {
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, OpenError> {
         let newest = newest_slot(&*disk)?;
         let found = newest.is_some();
-        let (settled, slot) = newest.unwrap_or((Record::default(), Slot::B));
+        let (settled, layout, slot) =
+            newest.unwrap_or((Record::default(), Layout::InPlace, Slot::B));
         let (mut record, mut blocks) = (settled.clone(), Vec::new());
         let journal = disk.read_journal()?;
         if found {
             let mark = settled.journal;
-            let Some(journal) = journal.filter(|bytes| bytes.len() == mark.bytes()) else {
+            // It is longer after a crash while it grew.
+            let Some(journal) = journal.as_ref().and_then(|bytes| bytes.get(..mark.bytes())) else {
                 return Err(OpenError::Damaged("the journal is missing or cut off".into()));
             };
-            for frame in journal::scan(&journal, &mark, settled.sequence)? {
+            for frame in journal::scan(journal, &mark, settled.sequence)? {
                 let next = record.sequence + 1;
-                (record, blocks) = read_frame(frame.into(), blocks)?;
+                (record, blocks) = read_frame(layout, frame.into(), blocks)?;
                 if (record.sequence, record.journal.id) != (next, mark.id) {
                     return Err(unreadable());
                 }
             }
+            record.journal.bytes = mark.bytes;
         } else if journal.is_some_and(|bytes| journal::holds_frames(&bytes)) {
             let why = "the durability record is missing, the journal is there";
             return Err(OpenError::Damaged(why.into()));
         }
         // No room before a settlement.
         let at = record.journal.bytes();
-        Ok(Self { disk, next: other(slot), at, record, settled, blocks, found })
+        let next = other(slot);
+        Ok(Self { disk, next, at, grown_bytes: 0, layout, record, settled, blocks, found })
+    }
+
+    /// Lets the journal grow beyond this first size, once the layout is append-only.
+    pub(crate) fn allow_growth(&mut self, first_bytes: usize) {
+        let first = Mark::new(0, first_bytes).bytes();
+        self.grown_bytes = (first * GROWTH_FACTOR).min(GROWN_BYTES_MAX);
     }
 
     /// Creates the journal and writes the first record. Durable when it returns.
-    pub(crate) fn create(&mut self, journal_bytes: usize) -> io::Result<()> {
+    pub(crate) fn create(&mut self, layout: Layout, journal_bytes: usize) -> io::Result<()> {
+        self.layout = layout;
         self.record.journal = Mark::new(draw(), journal_bytes);
-        self.disk.create_journal(&self.record.journal.blank())?;
+        self.disk.create_journal(&self.record.journal.blank(0))?;
         self.settle()
     }
 
@@ -143,12 +199,33 @@ impl Keeper {
     /// Records a settlement: the databases hold all that the record says. Durable when it returns.
     pub(crate) fn settle(&mut self) -> io::Result<()> {
         self.record.sequence += 1;
-        let bytes = seal_as(VERSION, &self.record);
+        self.settled = self.record.clone();
+        self.at = 0;
+        self.write_slot()
+    }
+
+    fn write_slot(&mut self) -> io::Result<()> {
+        let bytes = self.layout.encode(&self.settled);
         debug_assert!(bytes.len() <= SLOT_BYTES);
         self.disk.write_slot(self.next, &bytes)?;
         self.next = other(self.next);
-        self.at = 0;
         Ok(())
+    }
+
+    /// Whether the journal reaches up to this byte, after it grew if it may.
+    fn make_room(&mut self, end: usize) -> io::Result<bool> {
+        let old = self.record.journal.bytes();
+        if end <= old || end > self.grown_bytes || self.layout == Layout::InPlace {
+            return Ok(end <= old);
+        }
+        let new = (old + old.min(GROWTH_STEP_BYTES)).clamp(end, self.grown_bytes);
+        self.record.journal.bytes = u32::try_from(new).map_err(io::Error::other)?;
+        self.disk.write_journal(old, &self.record.journal.blank(old))?;
+        // Both slots: if one were damaged later, the other would hide the frames in the new part.
+        self.settled.journal.bytes = self.record.journal.bytes;
+        self.write_slot()?;
+        self.write_slot()?;
+        Ok(true)
     }
 
     /// Writes a frame with the record and the log blocks since the last frame or settlement.
@@ -158,13 +235,14 @@ impl Keeper {
             return Ok(true);
         }
         let bytes: usize = blocks.iter().map(|block| LENGTH_BYTES + block.len()).sum();
-        if journal::frame_bytes(RECORD_BYTES_MAX + bytes) > self.record.journal.bytes() - self.at {
+        let frame_bytes = journal::frame_bytes(RECORD_BYTES_MAX + bytes);
+        if frame_bytes > journal::FRAME_BYTES_MAX || !self.make_room(self.at + frame_bytes)? {
             return Ok(false);
         }
         self.record.sequence += 1;
         self.record.journal.frame = self.record.sequence;
         let mut payload = Vec::with_capacity(RECORD_BYTES_MAX + bytes);
-        let record = seal_as(VERSION, &self.record);
+        let record = self.layout.encode(&self.record);
         debug_assert!(LENGTH_BYTES + record.len() <= RECORD_BYTES_MAX);
         for part in std::iter::once(&Bytes::from(record)).chain(blocks) {
             payload.put_u32_le(u32::try_from(part.len()).map_err(io::Error::other)?);
@@ -184,20 +262,26 @@ const LENGTH_BYTES: usize = 4;
 const RECORD_BYTES_MAX: usize = 512;
 
 /// The newest record in a slot; None: none was ever written.
-fn newest_slot(disk: &dyn Disk) -> Result<Option<(Record, Slot)>, OpenError> {
-    let mut newest: Option<(Record, Slot)> = None;
+fn newest_slot(disk: &dyn Disk) -> Result<Option<(Record, Layout, Slot)>, OpenError> {
+    let mut newest: Option<(Record, Layout, Slot)> = None;
     let mut damaged = Vec::new();
+    let age = |record: &Record| (record.sequence, record.journal.bytes);
     for slot in [Slot::A, Slot::B] {
         let Some(bytes) = disk.read_slot(slot)? else { continue };
-        if let Some(version) = format::version(&bytes).filter(|version| *version != VERSION) {
-            return Err(OpenError::Format(format!(
-                "the durability record is of version {version}, this build reads version {VERSION}"
-            )));
-        }
-        match unseal_as::<Record>(VERSION, &bytes) {
+        let layout = match format::version(&bytes) {
+            Some(2) => Layout::InPlace,
+            // Without a version it is damaged, which decoding tells.
+            Some(3) | None => Layout::AppendOnly,
+            Some(version) => {
+                return Err(OpenError::Format(format!(
+                    "the durability record is of version {version}, this build reads versions 2 and 3"
+                )));
+            }
+        };
+        match layout.decode(&bytes) {
             Ok(record) => {
-                if newest.as_ref().is_none_or(|(other, _)| other.sequence < record.sequence) {
-                    newest = Some((record, slot));
+                if newest.as_ref().is_none_or(|(other, ..)| age(other) < age(&record)) {
+                    newest = Some((record, layout, slot));
                 }
             }
             Err(error) => damaged.push(format!("slot {slot:?}: {error}")),
@@ -215,9 +299,12 @@ fn newest_slot(disk: &dyn Disk) -> Result<Option<(Record, Slot)>, OpenError> {
 }
 
 /// The record of a frame, and the blocks so far with those of the frame.
-fn read_frame(mut frame: Bytes, mut blocks: Vec<Bytes>) -> Result<(Record, Vec<Bytes>), OpenError> {
-    let record =
-        next_part(&mut frame).and_then(|record| unseal_as::<Record>(VERSION, &record).ok());
+fn read_frame(
+    layout: Layout,
+    mut frame: Bytes,
+    mut blocks: Vec<Bytes>,
+) -> Result<(Record, Vec<Bytes>), OpenError> {
+    let record = next_part(&mut frame).and_then(|record| layout.decode(&record).ok());
     let Some(record) = record else { return Err(unreadable()) };
     while !frame.is_empty() {
         blocks.push(next_part(&mut frame).ok_or_else(unreadable)?);
@@ -251,189 +338,4 @@ fn other(slot: Slot) -> Slot {
 mod fuzz;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{disk::MemoryDisk, journal::JOURNAL_BYTES};
-
-    fn record() -> Record {
-        Record {
-            sequence: 3,
-            vote: Some(VoteRecord { term: 4, committed: true, voted_for: 2 }),
-            last: Some(Position { term: 4, index: 1000 }),
-            chain: 0x0102_0304_0506_0708,
-            base: 900,
-            base_chain: 5,
-            purged: Some(Position { term: 3, index: 899 }),
-            checkpoint: Some(Pointer {
-                last: Some(Position { term: 3, index: 950 }),
-                generation: 6,
-                checksum: 0xdead_beef,
-            }),
-            journal: Mark { id: 0x1112_1314_1516_1718, bytes: 4096, frame: 2 },
-        }
-    }
-
-    /// A keeper of a new disk.
-    fn new(disk: &MemoryDisk) -> Keeper {
-        let mut keeper = Keeper::open(Arc::new(disk.clone())).unwrap();
-        assert!(!keeper.found);
-        keeper.create(JOURNAL_BYTES).unwrap();
-        keeper
-    }
-
-    fn write(keeper: &mut Keeper, index: u64) {
-        keeper.record.last = Some(Position { term: 1, index });
-        keeper.settle().unwrap();
-    }
-
-    #[test]
-    fn golden_bytes() {
-        assert_eq!(seal_as(VERSION, &record()), GOLDEN);
-        assert_eq!(unseal_as(VERSION, GOLDEN), Ok(record()));
-    }
-
-    #[test]
-    fn the_newest_slot_counts() {
-        let disk = MemoryDisk::new();
-        new(&disk);
-        let disk: Arc<dyn Disk> = Arc::new(disk);
-        for index in 1..6 {
-            let mut keeper = Keeper::open(disk.clone()).unwrap();
-            assert_eq!(keeper.record.last.map_or(0, |last| last.index), index - 1);
-            write(&mut keeper, index);
-        }
-    }
-
-    #[test]
-    fn a_torn_slot_leaves_the_one_before() {
-        let disk = MemoryDisk::new();
-        let mut keeper = new(&disk);
-        write(&mut keeper, 1);
-        write(&mut keeper, 2);
-        disk.fail_after(0);
-        keeper.record.last = Some(Position { term: 1, index: 3 });
-        assert!(keeper.settle().is_err());
-        disk.crash(0);
-        let mut keeper = Keeper::open(Arc::new(disk.clone())).unwrap();
-        assert_eq!(keeper.record.last, Some(Position { term: 1, index: 2 }));
-        // The damaged slot is the one that is written next.
-        write(&mut keeper, 4);
-        let keeper = Keeper::open(Arc::new(disk)).unwrap();
-        assert_eq!(keeper.record.last, Some(Position { term: 1, index: 4 }));
-    }
-
-    #[test]
-    fn an_older_version_is_named() {
-        let disk = MemoryDisk::new();
-        new(&disk);
-        disk.write_slot(Slot::B, &seal_as(1, &(7u64, None::<VoteRecord>))).unwrap();
-        let Err(OpenError::Format(why)) = Keeper::open(Arc::new(disk)) else { panic!("opened") };
-        assert!(why.contains("version 1, this build reads version 2"), "{why}");
-    }
-
-    /// The first frame of all is written before anything is acknowledged.
-    #[test]
-    fn from_the_first_open_on_a_frame_must_be_there() {
-        let disk = MemoryDisk::new();
-        let mut keeper = new(&disk);
-        let blank = keeper.record.journal.blank();
-        disk.write_journal(0, &blank).unwrap();
-        assert!(Keeper::open(Arc::new(disk.clone())).is_ok());
-        keeper.begin().unwrap();
-        assert!(Keeper::open(Arc::new(disk.clone())).is_ok());
-        disk.write_journal(0, &blank).unwrap();
-        let Err(OpenError::Damaged(why)) = Keeper::open(Arc::new(disk)) else { panic!("opened") };
-        assert!(why.contains("older than the durability record"), "{why}");
-    }
-
-    #[test]
-    fn two_damaged_slots_are_refused() {
-        let disk = MemoryDisk::new();
-        disk.write_slot(Slot::A, b"nonsense, twice over").unwrap();
-        disk.write_slot(Slot::B, b"nonsense, twice over").unwrap();
-        assert!(matches!(Keeper::open(Arc::new(disk)), Err(OpenError::Damaged(_))));
-    }
-
-    #[test]
-    fn the_very_first_slot_may_be_torn() {
-        let disk = MemoryDisk::new();
-        let mut keeper = Keeper::open(Arc::new(disk.clone())).unwrap();
-        disk.fail_after(1);
-        assert!(keeper.create(JOURNAL_BYTES).is_err());
-        disk.crash(0);
-        assert!(!Keeper::open(Arc::new(disk)).unwrap().found);
-    }
-
-    /// Writes a frame with one block of this content.
-    fn journal(keeper: &mut Keeper, index: u64, block: &'static [u8]) -> bool {
-        keeper.record.last = Some(Position { term: 1, index });
-        keeper.journal(&[Bytes::from_static(block)]).unwrap()
-    }
-
-    #[test]
-    fn frames_count_after_the_newest_slot() {
-        let disk = MemoryDisk::new();
-        let open = || Keeper::open(Arc::new(disk.clone())).unwrap();
-        let mut keeper = new(&disk);
-        write(&mut keeper, 1);
-        assert!(journal(&mut keeper, 2, b"two") && journal(&mut keeper, 3, b"three"));
-        let found = open();
-        assert_eq!(found.settled.last, Some(Position { term: 1, index: 1 }));
-        assert_eq!(found.record, keeper.record);
-        assert_eq!(found.blocks, [&b"two"[..], b"three"]);
-        write(&mut keeper, 4);
-        let found = open();
-        assert_eq!((&found.settled, &found.record), (&keeper.record, &keeper.record));
-        assert!(found.blocks.is_empty());
-    }
-
-    #[test]
-    fn a_full_journal_says_so() {
-        let mut keeper = new(&MemoryDisk::new());
-        write(&mut keeper, 1);
-        let mut frames = 0;
-        while journal(&mut keeper, 2 + frames, &[7; 100]) {
-            frames += 1;
-        }
-        assert_eq!(frames, 256);
-        write(&mut keeper, 300);
-        assert!(journal(&mut keeper, 301, b"again"));
-        assert!(!keeper.journal(&[vec![0; JOURNAL_BYTES].into()]).unwrap());
-    }
-
-    #[test]
-    fn a_damaged_newest_slot_is_noticed_by_the_frames_after_it() {
-        let disk = MemoryDisk::new();
-        let mut keeper = new(&disk);
-        write(&mut keeper, 1);
-        write(&mut keeper, 2);
-        assert!(journal(&mut keeper, 3, b"three"));
-        disk.write_slot(Slot::A, b"nonsense").unwrap();
-        let Err(OpenError::Damaged(why)) = Keeper::open(Arc::new(disk)) else { panic!("opened") };
-        assert!(why.contains("frame 3 is missing"), "{why}");
-    }
-
-    #[test]
-    fn a_record_fits_into_a_slot() {
-        let position = Some(Position { term: u64::MAX, index: u64::MAX });
-        let largest = Record {
-            sequence: u64::MAX,
-            vote: Some(VoteRecord { term: u64::MAX, committed: true, voted_for: u64::MAX }),
-            last: position,
-            chain: u64::MAX,
-            base: u64::MAX,
-            base_chain: u64::MAX,
-            purged: position,
-            checkpoint: Some(Pointer { last: position, generation: u64::MAX, checksum: u32::MAX }),
-            journal: Mark { id: u64::MAX, bytes: u32::MAX, frame: u64::MAX },
-        };
-        assert!(seal_as(VERSION, &largest).len() + LENGTH_BYTES <= RECORD_BYTES_MAX);
-        const { assert!(RECORD_BYTES_MAX <= SLOT_BYTES) };
-    }
-
-    const GOLDEN: &[u8] = &[
-        2, 94, 186, 20, 127, 53, 0, 0, 0, 3, 1, 4, 1, 2, 1, 4, 251, 232, 3, 253, 8, 7, 6, 5, 4, 3,
-        2, 1, 251, 132, 3, 5, 1, 3, 251, 131, 3, 1, 1, 3, 251, 182, 3, 6, 252, 239, 190, 173, 222,
-        253, 24, 23, 22, 21, 20, 19, 18, 17, 251, 0, 16, 2,
-    ];
-}
+mod tests;

@@ -31,6 +31,19 @@ pub enum OpenError {
     Io(#[from] io::Error),
 }
 
+impl OpenError {
+    /// What an I/O error stands for: a database that was opened by a read, or damage that sled found.
+    pub(crate) fn unwrapped(self) -> Self {
+        let Self::Io(error) = self else { return self };
+        error.downcast().unwrap_or_else(|error| match error.kind() {
+            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+                Self::Damaged(error.to_string())
+            }
+            _ => Self::Io(error),
+        })
+    }
+}
+
 /// Why this coordinator must stop: a barrier failed, what was read back is not what was written, or
 /// it was removed from its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

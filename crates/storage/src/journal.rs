@@ -1,8 +1,8 @@
-//! The journal: what was acknowledged since the databases were last synced, as bytes.
+//! The journal: what was acknowledged since the last settlement, as bytes.
 //!
-//! A file of fixed size, overwritten from its beginning after each settlement (see
-//! [`crate::durability`]). Since its blocks are allocated and written once at creation, a barrier
-//! of it is one write in place and one flush of the device; no metadata changes.
+//! A file that is overwritten from its beginning after each settlement (see [`crate::durability`]).
+//! Since its blocks are allocated and written before they are used, a barrier of it is one write in
+//! place and one flush of the device; no metadata changes.
 //!
 //! ```text
 //! file:   frame | frame | frame | what is left of older frames, or blank sectors
@@ -27,12 +27,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::OpenError;
 
-/// Bytes of the file, unless told otherwise: what the databases are given between two syncs, about
-/// (see `disk::sled`).
+/// Bytes of a new file, unless told otherwise.
 pub(crate) const JOURNAL_BYTES: usize = 1 << 20;
 
-/// Bytes of the largest file: its sectors are counted in 16 bits.
-const JOURNAL_BYTES_MAX: usize = 16 << 20;
+/// Bytes of the largest frame, and of the largest new file: a frame's sectors are counted in 16 bits.
+pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
 
 /// What a disk writes as a whole or not at all.
 pub(crate) const SECTOR_BYTES: usize = 512;
@@ -59,7 +58,7 @@ pub(crate) struct Mark {
 impl Mark {
     /// Of a new journal with so many bytes, rounded up to what is possible.
     pub(crate) fn new(id: u64, bytes: usize) -> Self {
-        let bytes = bytes.clamp(PAGE_BYTES, JOURNAL_BYTES_MAX).next_multiple_of(PAGE_BYTES);
+        let bytes = bytes.clamp(PAGE_BYTES, FRAME_BYTES_MAX).next_multiple_of(PAGE_BYTES);
         Self { id, bytes: u32::try_from(bytes).expect("clamped"), frame: 0 }
     }
 
@@ -68,13 +67,11 @@ impl Mark {
         self.bytes as usize
     }
 
-    /// The file without a frame.
-    pub(crate) fn blank(&self) -> Vec<u8> {
-        let mut file = Vec::with_capacity(self.bytes());
-        while file.len() < self.bytes() {
-            put_sector(&mut file, &Sector { journal: self.id, ..Sector::default() });
-        }
-        file
+    /// The file from this byte on, without a frame.
+    pub(crate) fn blank(&self, from: usize) -> Vec<u8> {
+        let mut sector = Vec::new();
+        put_sector(&mut sector, &Sector { journal: self.id, ..Sector::default() });
+        sector.repeat((self.bytes() - from) / SECTOR_BYTES)
     }
 
     /// Encodes a frame. The payload must fit into the file.
@@ -303,7 +300,7 @@ mod tests {
 
     #[test]
     fn frames_come_back_and_older_ones_do_not() {
-        let mut file = MARK.blank();
+        let mut file = MARK.blank(0);
         assert_eq!(file.len(), 1 << 16);
         assert_eq!(scanned(&file, 0), Ok(Vec::new()));
         let end = write(&mut file, 5, &payloads());
@@ -317,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_full_file_is_read_to_its_end() {
-        let mut file = MARK.blank();
+        let mut file = MARK.blank(0);
         let full = vec![vec![1; 20]; 16];
         assert_eq!(write(&mut file, 1, &full), file.len());
         assert_eq!(scanned(&file, 0), Ok(full));
@@ -329,8 +326,8 @@ mod tests {
     /// Any subset of the sectors of the last frame was written: it is whole, or it is not there.
     #[test]
     fn a_torn_frame_ends_the_journal() {
-        for older in [MARK.blank(), {
-            let mut file = MARK.blank();
+        for older in [MARK.blank(0), {
+            let mut file = MARK.blank(0);
             write(&mut file, 1, &vec![vec![9; 9000]; 4]);
             file
         }] {
@@ -359,7 +356,7 @@ mod tests {
     /// One flipped bit anywhere in a frame that counts is refused, wherever it is.
     #[test]
     fn damage_is_refused() {
-        let mut file = MARK.blank();
+        let mut file = MARK.blank(0);
         let end = write(&mut file, 3, &[vec![1; 700], vec![2; 10]]);
         for at in (0..end).step_by(3) {
             let mut flipped = file.clone();
@@ -375,19 +372,19 @@ mod tests {
 
     #[test]
     fn a_frame_that_is_missing_before_others_is_noticed() {
-        let mut file = MARK.blank();
+        let mut file = MARK.blank(0);
         write(&mut file, 3, &vec![vec![1; 20]; 4]);
         // The newest record was lost: an older one speaks.
         refused(&file, 1, "frame 2 is missing");
         // A write in the middle was lost.
-        file[PAGE_BYTES..2 * PAGE_BYTES].copy_from_slice(&MARK.blank()[..PAGE_BYTES]);
+        file[PAGE_BYTES..2 * PAGE_BYTES].copy_from_slice(&MARK.blank(0)[..PAGE_BYTES]);
         refused(&file, 2, "frame 4 is missing");
     }
 
     /// Frames in another order than they were written, the last one too.
     #[test]
     fn exchanged_pages_are_noticed() {
-        let mut file = MARK.blank();
+        let mut file = MARK.blank(0);
         write(&mut file, 1, &vec![vec![9; 20]; 9]);
         write(&mut file, 10, &[vec![1; 20], vec![1; 5000], vec![1; 20]]);
         for (a, b) in [(0, 1), (0, 2), (1, 2), (1, 3), (2, 3), (3, 4), (3, 8), (0, 9), (3, 9)] {
@@ -401,7 +398,7 @@ mod tests {
     /// The last frame before the settlement must be there, or one after it, be it a part of one.
     #[test]
     fn an_older_copy_is_noticed() {
-        let mut file = MARK.blank();
+        let mut file = MARK.blank(0);
         let scan = |file: &[u8], frame| {
             let found = scan(file, &Mark { frame, ..MARK }, 20);
             found.map(|frames| frames.len()).map_err(|error| error.to_string())
@@ -422,7 +419,7 @@ mod tests {
 
     #[test]
     fn other_journals_and_versions_are_named() {
-        let mut file = MARK.blank();
+        let mut file = MARK.blank(0);
         write(&mut file, 1, &payloads());
         for settled in [0, 3, 6, 99] {
             let other = scan(&file, &Mark { id: 1, ..MARK }, settled).unwrap_err();
@@ -439,7 +436,7 @@ mod tests {
     /// What a crash leaves of a file that was being created is nothing.
     #[test]
     fn a_file_that_was_being_created_holds_no_frames() {
-        let mut file = MARK.blank();
+        let mut file = MARK.blank(0);
         assert!(!holds_frames(&file) && !holds_frames(&file[..700]) && !holds_frames(&[0; 5000]));
         write(&mut file, 1, &[vec![1]]);
         assert!(holds_frames(&file));
@@ -458,7 +455,7 @@ mod tests {
         assert_eq!(frame[..32], *GOLDEN);
         assert!(frame[32..SECTOR_BYTES].iter().all(|&byte| byte == 0));
         assert_eq!(frame[SECTOR_BYTES..][..32], *GOLDEN_SECOND);
-        assert_eq!(MARK.blank()[SECTOR_BYTES..][..32], *GOLDEN_BLANK);
+        assert_eq!(MARK.blank(0)[SECTOR_BYTES..][..32], *GOLDEN_BLANK);
     }
 
     const GOLDEN: &[u8; 32] =

@@ -6,11 +6,11 @@
 //! machine.
 //!
 //! ```text
-//! append --> tail (memory, readable at once) --> flusher --> log database, not synced yet
+//! append --> tail (memory, readable at once) --> flusher --> open log database, not synced
 //!                                                  |
-//! apply --> State --> Published    callbacks <-- journal --(full)--> sync, durability record
+//! apply --> State --> Published    callbacks <-- journal --(full)--> seal, durability record
 //!             |
-//!             +--> checkpoint --> state database, synced --> journal
+//!             +--> checkpoint --> files, synced --> journal
 //! ```
 //!
 //! Invariants: nothing is reported durable before the disk said so; what was reported durable is
@@ -27,6 +27,7 @@ mod format;
 mod fragment;
 pub mod identity;
 mod journal;
+mod layout;
 pub mod log;
 pub mod machine;
 pub mod metrics;

@@ -21,24 +21,23 @@ use tokio::sync::watch;
 
 pub use crate::executor::Executor;
 use crate::{
-    checkpoint::{Checkpoints, Generations},
+    checkpoint::{Checkpoints, Generations, Home},
     confirmations::{self, Confirmations},
-    disk::{Database, Disk},
-    durability::Keeper,
+    disk::Disk,
+    durability::{Keeper, Layout},
     error::{CheckpointError, Fatal, OpenError},
     executor::{both, run},
     format::{seal, unseal},
     identity::{self, NodeIdentity},
     journal::JOURNAL_BYTES,
-    log::{Flusher, LogReader, LogStore, Recovery, Shared, holds_log},
+    layout::Parts,
+    log::{Flusher, InPlace, LogReader, LogStore, Recovery, Shared},
     machine::StateMachine,
     metrics::Metrics,
     raft_types::{LogId, SnapshotMeta},
     view::Published,
 };
 
-const LOG: &str = "log";
-const STATE: &str = "state";
 const REMOVAL: &str = "removal";
 
 /// Sizes. The defaults are what was measured with.
@@ -52,7 +51,8 @@ pub struct Options {
     /// Bytes of encoded records at which a checkpoint block is split. A quarter more should fit into
     /// one value of the database.
     pub checkpoint_block_bytes: usize,
-    /// Bytes of the journal of a new disk; an old one keeps its own. 4 KiB to 16 MiB.
+    /// Bytes of the journal of a new disk; an old one keeps its own. 4 KiB to 16 MiB. It grows to 32
+    /// times this, at most 32 MiB, which is about the size of one database of the log.
     pub journal_bytes: usize,
     /// How long a barrier takes with [`Executor::Tasks`].
     pub simulated_barrier: SimulatedBarrier,
@@ -99,8 +99,7 @@ pub struct Storage {
 
 struct Inner {
     disk: Arc<dyn Disk>,
-    log: Arc<dyn Database>,
-    state: Arc<dyn Database>,
+    parts: Parts,
     options: Options,
     executor: Executor,
     level: Level,
@@ -160,30 +159,15 @@ impl Storage {
         options: Options,
         executor: Executor,
     ) -> Result<Self, OpenError> {
-        check_parts(&disk)?;
-        // The lock first: whoever still holds it may write to everything that is read after.
-        let [log, state] = disk.open_both([LOG, STATE])?;
+        let (parts, keeper) = Parts::open(&disk, options.journal_bytes)?;
         let identity = identity::read(&*disk)?;
         let removal = read_removal(&*disk)?;
-        let mut keeper = Keeper::open(disk.clone())?;
-        if !keeper.found && identity.is_some() {
-            return Err(OpenError::Damaged("the durability record is missing".into()));
-        }
-        if !keeper.found {
-            if holds_log(&*log)? || !state.scan(b"a", b"z", 1)?.is_empty() {
-                return Err(OpenError::Damaged("the durability record is missing".into()));
-            }
-            log.sync()?;
-            state.sync()?;
-            keeper.create(options.journal_bytes)?;
-        }
         let record = &keeper.record;
         let has_data =
             record.vote.is_some() || record.last.is_some() || record.checkpoint.is_some();
         let inner = Inner {
             disk,
-            log,
-            state,
+            parts,
             options,
             executor,
             level,
@@ -285,28 +269,34 @@ impl Storage {
         let Phase::Open(mut keeper) = std::mem::replace(&mut *phase, Phase::Closed) else {
             return Err(OpenError::Io(io::Error::other("started before, or closed")));
         };
-        let Inner { log, state, options, executor, level, metrics, fatal, .. } = &*self.inner;
+        let Inner { parts, options, executor, level, metrics, fatal, .. } = &*self.inner;
+        let (databases, in_place) = (&parts.databases, parts.log.clone().map(InPlace::new));
+        let home = Home {
+            directory: parts.directory.clone(),
+            state: parts.state.clone(),
+            is_released: keeper.layout == Layout::InPlace,
+        };
         let pointer = keeper.record.checkpoint;
         let covered = pointer.and_then(|pointer| pointer.last);
+        let tail_bytes = options.tail_bytes_max;
         let (loaded, recovery) = both(
             *executor,
             || {
-                let generations =
-                    Generations::load(state.clone(), metrics.clone(), pointer, *level)?;
+                let generations = Generations::load(home, metrics.clone(), pointer, *level)?;
                 let initial = initial_state(&generations, identity)?;
                 Ok::<_, OpenError>((generations, initial))
             },
-            || Recovery::read(&**log, &mut keeper, covered, options.tail_bytes_max),
+            || Recovery::read(databases, in_place.as_ref(), &mut keeper, covered, tail_bytes),
         );
-        let (generations, (initial, meta)) = loaded?;
-        let recovery = recovery?;
+        let (generations, (initial, meta)) = loaded.map_err(OpenError::unwrapped)?;
+        let recovery = recovery.map_err(OpenError::unwrapped)?;
         // From here on nothing is refused.
         if let Some(identity) = &*self.inner.identity.lock() {
             identity::write(&*self.inner.disk, identity)?;
         }
-        let view = recovery.apply(&**log, &mut keeper)?;
-        let shared = Arc::new(Shared::new(view, log.clone(), metrics.clone(), fatal.clone()));
-        let flusher = Flusher::new(shared.clone(), *keeper, options.tail_bytes_max);
+        let view = recovery.apply(databases, in_place.as_ref(), &mut keeper)?;
+        let shared = Arc::new(Shared::new(view, databases.clone(), metrics.clone(), fatal.clone()));
+        let flusher = Flusher::new(shared.clone(), *keeper, in_place, *executor, tail_bytes);
         let flusher = match executor {
             Executor::Threads => {
                 let named = thread::Builder::new().name("quorate-log".into());
@@ -367,10 +357,7 @@ impl Storage {
             }
         }
         let inner = self.inner.clone();
-        let closed = run(self.inner.executor, move || {
-            inner.log.close();
-            inner.state.close();
-        });
+        let closed = run(self.inner.executor, move || inner.parts.close());
         if let Err(error) = closed.await {
             tracing::error!(%error, "closing the databases");
         }
@@ -382,30 +369,6 @@ impl Drop for Inner {
         if let Phase::Started { shared, .. } = self.phase.get_mut() {
             shared.close();
         }
-    }
-}
-
-/// Refuses a disk of which a database is gone, before opening creates it.
-fn check_parts(disk: &Arc<dyn Disk>) -> Result<(), OpenError> {
-    let missing = || -> io::Result<Option<&str>> {
-        for name in [LOG, STATE] {
-            if !disk.exists(name)? {
-                return Ok(Some(name));
-            }
-        }
-        Ok(None)
-    };
-    if missing()?.is_none() {
-        return Ok(());
-    }
-    let found = Keeper::open(disk.clone())?.found;
-    // Looked for again: another process may be creating all of it.
-    match missing()? {
-        Some(name) if found => Err(OpenError::Damaged(format!("the {name} database is missing"))),
-        Some(_) if identity::read(&**disk)?.is_some() => {
-            Err(OpenError::Damaged("the durability record is missing".into()))
-        }
-        _ => Ok(()),
     }
 }
 

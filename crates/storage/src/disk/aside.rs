@@ -9,15 +9,19 @@ use std::{
     time::Duration,
 };
 
-use quorate_platform::try_lock;
-
-use super::sled::{sync_dir, sync_with_parent};
+use super::{
+    CHECKPOINTS, STATE,
+    locked::{COPIES, lock_all},
+    log_first,
+    sled::{sync_dir, sync_with_parent},
+};
 use crate::error::OpenError;
 
-/// Everything that storage keeps in a data directory.
-const ENTRIES: [&str; 8] = [
-    "log",
-    "state",
+/// Everything that storage keeps in a data directory, besides the log databases and the lock.
+const ENTRIES: [&str; 9] = [
+    STATE,
+    CHECKPOINTS,
+    COPIES,
     "durability",
     "journal",
     "identity",
@@ -48,8 +52,10 @@ pub fn finish_archive(dir: &Path, other: &[&str]) -> Result<Option<PathBuf>, Ope
         return Ok(None);
     }
     let _locks = lock(dir)?;
-    for name in ENTRIES.iter().chain(other) {
-        if dir.join(name).try_exists()? {
+    for entry in fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()? {
+        let name = entry.file_name();
+        let Some(name) = name.to_str() else { continue };
+        if ENTRIES.contains(&name) || other.contains(&name) || log_first(name).is_some() {
             fs::rename(dir.join(name), partial.join(name))?;
         }
     }
@@ -94,7 +100,7 @@ pub fn check_unused(dir: &Path) -> Result<(), OpenError> {
     lock(dir).map(drop)
 }
 
-/// Takes the locks that an open database holds on its file. None: nothing is there.
+/// Takes the locks that a coordinator would hold. None: nothing is there.
 fn lock(dir: &Path) -> Result<Option<Vec<File>>, OpenError> {
     let mut entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
@@ -105,20 +111,8 @@ fn lock(dir: &Path) -> Result<Option<Vec<File>>, OpenError> {
         return Ok(None);
     }
     sync_dir(dir)?;
-    let mut locks = Vec::new();
-    for name in ["log", "state"] {
-        let path = dir.join(name);
-        let file = match File::open(path.join("db")) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(error.into()),
-        };
-        if !try_lock(&file)? {
-            return Err(OpenError::Locked { path, waited: Duration::ZERO });
-        }
-        locks.push(file);
-    }
-    Ok(Some(locks))
+    let locked = || OpenError::Locked { path: dir.to_owned(), waited: Duration::ZERO };
+    lock_all(dir)?.ok_or_else(locked).map(Some)
 }
 
 #[cfg(test)]
@@ -131,7 +125,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         for number in 1..=2 {
-            for name in ["identity", "journal", "founding", "host.db"] {
+            let log = crate::disk::log_name(7);
+            for name in ["identity", "journal", "founding", "host.db", "log.1", &log] {
                 fs::write(dir.join(name), name).unwrap();
             }
             assert_eq!(finish_archive(dir, &["founding"]).unwrap(), None, "nothing is marked");
@@ -139,7 +134,8 @@ mod tests {
             fs::rename(dir.join("journal"), dir.join(PARTIAL_ARCHIVE).join("journal")).unwrap();
             let archive = finish_archive(dir, &["founding"]).unwrap().unwrap();
             assert_eq!(archive, dir.join(format!("removed-{number}")));
-            assert_eq!(fs::read_dir(archive).unwrap().count(), 3);
+            assert_eq!(fs::read_dir(archive).unwrap().count(), 4);
+            assert!(dir.join("log.1").exists());
             assert!(dir.join("host.db").exists() && !dir.join("identity").exists());
         }
     }

@@ -2,14 +2,20 @@
 //!
 //! It keeps the promises of [`Disk`] and no more: a crash keeps of every database a prefix of the
 //! batches that were not synced, and may tear the slot or the part of the journal that was being
-//! written.
+//! written. Of a database that [`Directory::create`] gave, it keeps any subset of those batches.
+
+mod directory;
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Batch, Database, Disk, KeyValue, SLOT_BYTES, Slot};
+use self::directory::MemoryDirectory;
+use super::{
+    Batch, CHECKPOINTS, Database, Directory, Disk, KeyValue, LOG, SLOT_BYTES, STATE, Slot,
+    log_first,
+};
 use crate::{error::OpenError, journal::SECTOR_BYTES};
 
 type Map = BTreeMap<Vec<u8>, Bytes>;
@@ -56,6 +62,8 @@ struct Contents {
     durable: Map,
     current: Map,
     pending: Vec<Batch>,
+    /// Whether a crash may keep a batch and lose an earlier one.
+    is_unordered: bool,
 }
 
 impl MemoryDisk {
@@ -75,6 +83,7 @@ impl MemoryDisk {
         let mut draw = seed;
         if let (Some((offset, bytes)), Some(journal)) = (platter.torn.take(), &mut platter.journal)
         {
+            journal.resize(journal.len().max(offset + bytes.len()), 0);
             for (number, sector) in bytes.chunks(SECTOR_BYTES).enumerate() {
                 draw = mix(draw);
                 if draw.is_multiple_of(2) {
@@ -88,7 +97,10 @@ impl MemoryDisk {
             let pending = std::mem::take(&mut contents.pending);
             let kept = usize::try_from(draw % (pending.len() as u64 + 1)).unwrap_or(0);
             for batch in pending.into_iter().take(kept) {
-                write(&mut contents.durable, batch);
+                draw = if contents.is_unordered { mix(draw) } else { draw };
+                if !contents.is_unordered || !draw.is_multiple_of(4) {
+                    write(&mut contents.durable, batch);
+                }
             }
             contents.current = contents.durable.clone();
         }
@@ -137,23 +149,30 @@ impl MemoryDisk {
         true
     }
 
-    /// Damages one bit of what a database durably holds, for tests of damage. False: there is no
-    /// such byte.
+    /// Damages one bit of the log (`"log"`) or of the checkpoints (`"state"`), or of another database,
+    /// for tests of damage. False: there is no such byte.
     pub fn flip(&self, name: &str, byte: usize, bit: u8) -> bool {
-        let mut platter = self.platter.lock();
-        let Some(contents) = platter.databases.get_mut(name) else { return false };
+        let platter = &mut *self.platter.lock();
         let mut skip = byte;
-        for value in contents.current.values_mut() {
-            if skip < value.len() {
+        let mut flip = |value: &mut Bytes| {
+            let Some(rest) = skip.checked_sub(value.len()) else {
                 let mut bytes = value.to_vec();
                 bytes[skip] ^= 1 << (bit % 8);
                 *value = bytes.into();
+                return true;
+            };
+            skip = rest;
+            false
+        };
+        for (found, contents) in &mut platter.databases {
+            let is_meant = found == name || (name == LOG && log_first(found).is_some());
+            if is_meant && contents.current.values_mut().any(&mut flip) {
                 contents.durable = contents.current.clone();
                 return true;
             }
-            skip -= value.len();
         }
-        false
+        let mut files = platter.files.iter_mut().filter(|(path, _)| path.starts_with(CHECKPOINTS));
+        name == STATE && files.any(|(_, bytes)| flip(bytes))
     }
 }
 
@@ -212,6 +231,11 @@ impl Disk for MemoryDisk {
         Ok(Arc::new(MemoryDatabase { platter: self.platter.clone(), name, life }))
     }
 
+    fn directory(&self) -> Result<Option<Arc<dyn Directory>>, OpenError> {
+        let life = Some(self.live()?.life);
+        Ok(Some(Arc::new(MemoryDirectory::new(Self { platter: self.platter.clone(), life }))))
+    }
+
     fn exists(&self, name: &str) -> io::Result<bool> {
         Ok(self.live()?.databases.contains_key(name))
     }
@@ -266,11 +290,10 @@ impl Disk for MemoryDisk {
             }
             return spent;
         }
-        let place = platter.journal.as_mut().and_then(|all| all.get_mut(offset..));
-        match place.and_then(|place| place.get_mut(..bytes.len())) {
-            Some(place) => place.copy_from_slice(bytes),
-            None => return Err(io::Error::other("outside of the journal")),
-        }
+        let journal = platter.journal.as_mut().filter(|journal| offset <= journal.len());
+        let journal = journal.ok_or_else(|| io::Error::other("outside of the journal"))?;
+        journal.resize(journal.len().max(offset + bytes.len()), 0);
+        journal[offset..][..bytes.len()].copy_from_slice(bytes);
         Ok(())
     }
 

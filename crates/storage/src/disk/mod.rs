@@ -5,11 +5,15 @@
 //! a prefix of what was applied to it, and at least what was applied before its last `sync`.
 
 mod aside;
+mod directory;
+mod engine;
 mod fence;
+mod locked;
 mod memory;
 mod opener;
 mod sled;
 mod small_files;
+mod staged;
 
 use std::{io, sync::Arc};
 
@@ -21,7 +25,30 @@ pub use aside::{check_unused, set_aside};
 pub use memory::MemoryDisk;
 pub use sled::{SledDisk, SledOptions};
 
+pub(crate) use self::{directory::Directory, staged::Staged};
 use crate::error::OpenError;
+
+/// The log database of the in-place layout, and the one that begins at index 0 of the append-only layout.
+pub(crate) const LOG: &str = "log";
+/// The checkpoint database of the in-place layout.
+pub(crate) const STATE: &str = "state";
+/// The folder with the checkpoint files of the append-only layout.
+pub(crate) const CHECKPOINTS: &str = "checkpoints";
+
+/// The name of the log database that begins with this entry.
+pub(crate) fn log_name(first: u64) -> String {
+    if first == 0 { LOG.to_owned() } else { format!("{LOG}.{first:020}") }
+}
+
+/// The first entry of the log database with this name. None: it is something else.
+pub(crate) fn log_first(name: &str) -> Option<u64> {
+    let first = name.split_once('.').map_or(Some(0), |(_, number)| number.parse().ok())?;
+    (log_name(first) == name).then_some(first)
+}
+
+fn closed() -> io::Error {
+    io::Error::new(io::ErrorKind::NotConnected, "the database is closed")
+}
 
 /// Changes to a database, applied in order. Those to keys that begin with a capital letter come
 /// before the others; each of the two parts is applied all or nothing.
@@ -122,6 +149,12 @@ pub trait Disk: Send + Sync {
         Ok([self.open(one)?, self.open(other)?])
     }
 
+    /// Locks the disk for the append-only layout. None: it supports only the in-place layout.
+    #[doc(hidden)]
+    fn directory(&self) -> Result<Option<Arc<dyn Directory>>, OpenError> {
+        Ok(None)
+    }
+
     /// Whether a database is there.
     ///
     /// # Errors
@@ -147,7 +180,7 @@ pub trait Disk: Send + Sync {
     /// Of the disk.
     fn read_journal(&self) -> io::Result<Option<Bytes>>;
 
-    /// Creates the journal, or makes it new, with this content and for good with this size. Durable
+    /// Creates the journal, or makes it new, with this content. Durable
     /// when it returns; a crash may leave a part of it.
     ///
     /// # Errors
@@ -155,7 +188,7 @@ pub trait Disk: Send + Sync {
     fn create_journal(&self, content: &[u8]) -> io::Result<()>;
 
     /// Overwrites a part of the journal in place; durable when it returns. A crash may leave each
-    /// sector of 512 bytes of this part as it was before.
+    /// sector of 512 bytes of this part as it was before. The disks of this crate also extend it.
     ///
     /// # Errors
     /// Of the disk.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_fuzz::Target;
 
-use super::{Keeper, Record, VERSION};
+use super::{Keeper, Layout};
 use crate::{
     disk::{Disk, MemoryDisk, SLOT_BYTES, Slot},
     error::OpenError,
-    format::{Position, VoteRecord, seal_as},
+    format::{Position, VoteRecord},
     journal::SECTOR_BYTES,
 };
 
@@ -20,7 +20,7 @@ const JOURNAL_BYTES: usize = 16 << 10;
 fn written(frames: u64) -> Arc<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::new());
     let mut keeper = Keeper::open(disk.clone()).unwrap();
-    keeper.create(JOURNAL_BYTES).unwrap();
+    keeper.create(Layout::AppendOnly, JOURNAL_BYTES).unwrap();
     keeper.settle().unwrap();
     for number in 1..=frames {
         keeper.record.vote = Some(VoteRecord { term: number, committed: true, voted_for: 1 });
@@ -84,11 +84,11 @@ fn slots_of_the_record() {
     let disk = written(2);
     let journal = disk.read_journal().unwrap().unwrap();
     let [one, other] = slots(&disk);
-    let record = |bytes: &[u8]| super::unseal_as::<Record>(VERSION, bytes).unwrap();
+    let record = |bytes: &[u8]| Layout::AppendOnly.decode(bytes).unwrap();
     // The newer one is damaged; the older one is there to fall back on.
     let (older, newer) =
         if record(&one).sequence < record(&other).sequence { (one, other) } else { (other, one) };
-    let sealed = seal_as(VERSION, &record(&newer));
+    let sealed = Layout::AppendOnly.encode(&record(&newer));
     let repair = |bytes: &mut Vec<u8>| {
         bytes.truncate(SLOT_BYTES);
         crate::format::fuzz::repair(bytes);

@@ -3,116 +3,107 @@
 //!
 //! ```text
 //! queue: append, append, vote, append | taken together
-//!        blocks and vote to the database, which writes them when it likes
-//!        the same blocks and the record after them to the journal: the barrier
+//!        blocks and the record after them to the journal: the barrier
 //!        callbacks, in order
+//!        the same blocks to the open database, when enough have come together
 //! ```
 //!
-//! A barrier for which the journal has no room, or that has cut off the end of the log, is a settlement
-//! instead: the database is synced, then the record written to its slot.
-//!
-//! What was purged is recorded as gone at once and deleted by and by, between barriers, so that nobody waits
-//! for it.
+//! A barrier for which the journal has no room is a settlement instead: the database is sealed, then
+//! the record written to its slot. So is a truncation and a purge, which are recorded before anything
+//! is removed.
 //!
 //! Invariant: `chain` and `last` describe what was given to the database; the record describes
 //! what is durable. A failure is final: nothing is retried.
 
 use std::{
-    collections::VecDeque,
     io, panic,
     panic::AssertUnwindSafe,
     sync::{Arc, atomic::Ordering},
+    thread::{self, JoinHandle},
     time::Instant,
 };
 
 use bytes::Bytes;
-use quorate_core::mutation::{Mutation, planted};
+use quorate_core::{
+    Level,
+    mutation::{Mutation, planted},
+};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    BLOCK_BYTES, COMMITTED_KEY, VOTE_KEY,
+    BLOCK_BYTES, InPlace,
     block::{self, BlockBuilder, ENTRY_BYTES, entry_bytes},
-    block_key,
-    shared::{BlockInfo, Op, Shared, complete},
+    shared::{BlockInfo, LogView, Op, Shared, complete},
 };
 use crate::{
-    disk::Batch,
-    durability::{Keeper, Pointer},
+    durability::{Keeper, Layout, Pointer},
     error::Fatal,
-    format::{FormatError, Position, VoteRecord, seal},
+    executor::Executor,
+    format::{FormatError, Position, VoteRecord},
     fragment,
+    layout::APPEND_ONLY_LEVEL,
     raft_types::{Entry, LogId},
     storage::SimulatedBarrier,
 };
-
-/// How many barriers share one write of the commit position. One that is old costs a restart that
-/// it applies a little less until a leader says what is committed; writing it costs every barrier.
-const BARRIERS_PER_COMMITTED: u32 = 32;
-
-/// Blocks that are deleted in one batch.
-pub(super) const DELETES_PER_BATCH: usize = 64;
-
-/// Purged blocks that are deleted between two barriers: what costs about as much as one.
-const DELETES_PER_BARRIER: usize = 8;
 
 /// Writes what was submitted.
 pub(crate) struct Flusher {
     shared: Arc<Shared>,
     keeper: Keeper,
+    executor: Executor,
     tail_bytes_max: usize,
+    /// Some while the log has that layout.
+    in_place: Option<InPlace>,
     /// The last entry given to the database, or what was purged when there is none after it.
     last: Option<Position>,
     /// The chain after it.
     chain: u64,
-    /// The vote given to the database.
     vote: Option<VoteRecord>,
     /// The checkpoint that is to be current.
     checkpoint: Option<Pointer>,
-    /// How far the log is committed, when that is not given to the database yet.
-    committed: Option<Option<Position>>,
-    /// Barriers since it was given to the database.
-    barriers: u32,
+    /// How far the log is committed.
+    committed: Option<Position>,
     /// Entries that are not given to the database yet.
     open: Option<BlockBuilder>,
     /// The blocks given to the database since the last barrier.
     fresh: Vec<Bytes>,
-    /// Set when the end of the log was cut off since the last settlement: what the journal adds to the
-    /// database at open must meet it as it was.
-    removed: bool,
-    /// Blocks before the beginning of the log that are still in the database. A crash leaves them to the
-    /// next open.
-    purged: VecDeque<(u64, BlockInfo)>,
+    /// Removes the databases of the last purge, so that no write waits for that.
+    remover: Option<JoinHandle<()>>,
     /// Set when a write failed: nothing is written any more.
     failed: bool,
 }
 
 impl Flusher {
     /// Goes on after what the keeper's record describes.
-    pub(crate) fn new(shared: Arc<Shared>, keeper: Keeper, tail_bytes_max: usize) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        keeper: Keeper,
+        in_place: Option<InPlace>,
+        executor: Executor,
+        tail_bytes_max: usize,
+    ) -> Self {
         let record = &keeper.record;
-        let (last, chain) = (record.last, record.chain);
-        let (vote, checkpoint) = (record.vote, record.checkpoint);
         Self {
             shared,
-            keeper,
+            executor,
             tail_bytes_max,
-            last,
-            chain,
-            vote,
-            checkpoint,
-            committed: None,
-            barriers: 0,
+            in_place,
+            last: record.last,
+            chain: record.chain,
+            vote: record.vote,
+            checkpoint: record.checkpoint,
+            committed: record.committed,
+            keeper,
             open: None,
             fresh: Vec::new(),
-            removed: false,
-            purged: VecDeque::new(),
+            remover: None,
             failed: false,
         }
     }
 
     /// Runs on the current thread until the log is closed.
     pub(crate) fn run(mut self) {
-        while let Some(ops) = self.shared.take_blocking(self.purged.is_empty()) {
+        while let Some(ops) = self.shared.take_blocking(self.is_tidy()) {
             self.flush(ops);
         }
         self.end();
@@ -120,7 +111,7 @@ impl Flusher {
 
     /// Runs as a task until the log is closed; each barrier takes so long.
     pub(crate) async fn run_task(mut self, barrier: SimulatedBarrier) {
-        while let Some(ops) = self.shared.take(self.purged.is_empty()).await {
+        while let Some(ops) = self.shared.take(self.is_tidy()).await {
             let barrier = barrier.get();
             if barrier.is_zero() {
                 tokio::task::yield_now().await;
@@ -132,27 +123,41 @@ impl Flusher {
         self.end();
     }
 
-    /// Leaves nothing to the journal, so that the next open is quick.
-    fn end(&mut self) {
-        if self.failed {
-            return;
-        }
-        while !self.purged.is_empty() && !self.failed {
-            self.tidy();
-        }
-        let settled = self.write_open().and_then(|()| self.save_committed());
-        if let Err(error) = settled.and_then(|()| self.settle()) {
-            tracing::warn!(%error, "settling the log at its end; the journal has it");
-        }
+    fn is_tidy(&self) -> bool {
+        self.failed || self.in_place.as_ref().is_none_or(|log| log.purged.is_empty())
     }
 
-    /// Writes and syncs, and tells everybody. Then deletes some of what was purged.
+    /// Leaves nothing to the journal, so that the next open is quick.
+    fn end(&mut self) {
+        while !self.is_tidy() {
+            self.tidy();
+        }
+        if !self.failed
+            && let Err(error) = self.save_committed(true).and_then(|()| self.settle())
+        {
+            tracing::warn!(%error, "settling the log at its end; the journal has it");
+        }
+        self.join_remover();
+    }
+
+    /// Writes and syncs, and tells everybody. Then does what nobody waits for.
     fn flush(&mut self, ops: Vec<Op>) {
         if !ops.is_empty() {
             self.barrier(ops);
         }
         if !self.failed {
             self.tidy();
+        }
+    }
+
+    fn tidy(&mut self) {
+        let tidied = match &mut self.in_place {
+            Some(log) => log.tidy(),
+            None => self.shared.databases.write_if_due(),
+        };
+        if let Err(error) = tidied {
+            self.failed = true;
+            self.shared.fail(&Fatal(format!("storage failed: writing the log: {error}")));
         }
     }
 
@@ -174,6 +179,7 @@ impl Flusher {
     }
 
     fn write_all(&mut self, ops: &[Op]) -> io::Result<()> {
+        self.migrate()?;
         for op in ops {
             match op {
                 Op::Append(entries, _) => self.append(entries)?,
@@ -181,21 +187,15 @@ impl Flusher {
                 Op::Vote(vote, _) => self.save_vote(VoteRecord::from(vote))?,
                 Op::Truncate(from) => self.truncate(*from)?,
                 Op::Purge(upto) => self.purge(*upto)?,
-                Op::Committed(committed) => self.committed = Some(committed.map(Position::from)),
+                Op::Committed(committed) => self.committed = committed.map(Position::from),
                 // An older build never replaces a newer install.
                 Op::Checkpoint(pointer, _) => self.checkpoint = self.checkpoint.max(Some(*pointer)),
             }
         }
-        self.barriers += 1;
-        // At close it is all that is left to do.
-        let nothing_else = ops.iter().all(|op| matches!(op, Op::Committed(_)));
-        if nothing_else || self.barriers >= BARRIERS_PER_COMMITTED {
-            self.write_open()?;
-            self.save_committed()?;
-        }
         self.write_open()?;
+        self.save_committed(false)?;
         self.describe();
-        if !self.removed {
+        if self.in_place.as_ref().is_none_or(|log| !log.is_cut) {
             if self.keeper.journal(&self.fresh)? {
                 self.fresh.clear();
                 return Ok(());
@@ -207,45 +207,51 @@ impl Flusher {
         self.keeper.journal(&[]).map(drop)
     }
 
-    /// Makes the database durable with everything so far, and records it.
-    fn settle(&mut self) -> io::Result<()> {
-        self.sync()?;
-        self.keeper.settle()?;
-        self.removed = false;
+    /// Leaves the in-place layout once no member can go back to a release that needs it. Its database
+    /// becomes the first sealed one, so one write of a slot changes the layout.
+    fn migrate(&mut self) -> io::Result<()> {
+        if self.in_place.is_some()
+            && self.shared.level() >= APPEND_ONLY_LEVEL
+            && self.shared.databases.directory().is_ok()
+        {
+            (self.in_place, self.keeper.layout) = (None, Layout::AppendOnly);
+            self.settle()?;
+            self.remove_purged()?;
+            tracing::info!("the log has the append-only layout now");
+        }
         Ok(())
     }
 
-    /// Makes the database durable with everything so far. To be recorded: see [`Keeper::settle`].
-    fn sync(&mut self) -> io::Result<()> {
+    /// Makes the databases durable with everything so far, and records it.
+    fn settle(&mut self) -> io::Result<()> {
         self.write_open()?;
-        self.shared.db.sync()?;
+        match &mut self.in_place {
+            Some(log) => {
+                log.db.sync()?;
+                log.is_cut = false;
+            }
+            None => self.shared.databases.seal()?,
+        }
         self.describe();
         self.fresh.clear();
-        Ok(())
+        self.keeper.settle()
     }
 
     /// Brings the record up to what was given to the database.
     fn describe(&mut self) {
         let record = &mut self.keeper.record;
-        (record.last, record.chain) = (self.last, self.chain);
+        (record.last, record.chain, record.committed) = (self.last, self.chain, self.committed);
         (record.vote, record.checkpoint) = (self.vote, self.checkpoint);
     }
 
     fn save_vote(&mut self, vote: VoteRecord) -> io::Result<()> {
         self.write_open()?;
-        let mut batch = Batch::default();
-        batch.put(VOTE_KEY, seal(&vote));
         self.vote = Some(vote);
-        self.shared.db.apply(batch)
+        self.in_place.as_ref().map_or(Ok(()), |log| log.save_vote(vote))
     }
 
-    /// After the entries that it speaks of: what a crash leaves of the database is a beginning.
-    fn save_committed(&mut self) -> io::Result<()> {
-        let Some(committed) = self.committed.take() else { return Ok(()) };
-        self.barriers = 0;
-        let mut batch = Batch::default();
-        batch.put(COMMITTED_KEY, seal(&committed));
-        self.shared.db.apply(batch)
+    fn save_committed(&mut self, now: bool) -> io::Result<()> {
+        self.in_place.as_mut().map_or(Ok(()), |log| log.save_committed(self.committed, now))
     }
 
     fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
@@ -274,17 +280,29 @@ impl Flusher {
     fn write_open(&mut self) -> io::Result<()> {
         let Some(open) = self.open.take().filter(|open| !open.is_empty()) else { return Ok(()) };
         let block = open.finish();
-        let mut batch = Batch::default();
-        let pieces = self.shared.put_block(&mut batch, &block)?;
-        // A crash may leave a part of it, which the next open drops.
-        batch.apply_singly(&*self.shared.db)?;
+        let pieces = match &self.in_place {
+            // The first release finds no values in small pieces.
+            Some(log) if self.shared.level() == Level::RELEASED => {
+                log.put(&block, fragment::PIECE_BYTES)?
+            }
+            Some(log) => log.put(&block, fragment::SMALL_PIECE_BYTES)?,
+            None => {
+                self.shared.databases.push(block.first, block.bytes.clone());
+                0
+            }
+        };
+        let info = BlockInfo { last: block.last, chain_before: self.chain, pieces };
+        self.change_view(|view| view.blocks.insert(block.first, info));
         self.chain = block.chain;
         self.fresh.push(block.bytes);
-        let info = BlockInfo { last: block.last, pieces };
-        let mut view = self.shared.view();
-        view.blocks.insert(block.first, info);
-        self.shared.metrics.log_blocks.store(view.blocks.len() as u64, Ordering::Relaxed);
         Ok(())
+    }
+
+    fn change_view<T>(&self, change: impl FnOnce(&mut LogView) -> T) -> T {
+        let mut view = self.shared.view();
+        let changed = change(&mut view);
+        self.shared.metrics.log_blocks.store(view.blocks.len() as u64, Ordering::Relaxed);
+        changed
     }
 
     /// Removes the entries from `from` on.
@@ -293,136 +311,100 @@ impl Flusher {
         if self.last.is_none_or(|last| last.index < from) {
             return Ok(());
         }
-        let (empty, cut, gone): (bool, Option<u64>, Vec<(u64, BlockInfo)>) = {
-            let view = self.shared.view();
-            let before = view.blocks.range(..from).next_back();
-            let cut = before.filter(|(_, info)| info.last >= from).map(|(&first, _)| first);
-            let gone = view.blocks.range(from..).map(|(&first, &info)| (first, info)).collect();
-            (before.is_none(), cut, gone)
-        };
-        let (last, chain) = self.end_before(from)?;
-        // What goes is recorded as gone before it goes.
-        (self.last, self.chain) = (last, chain);
-        self.sync()?;
-        if empty {
-            (self.keeper.record.base, self.keeper.record.base_chain) = (from, chain);
+        let before = self.shared.view().blocks.range(..from).next_back().map(|(&at, &it)| (at, it));
+        let mut shortened = None;
+        if let Some((first, info)) = before {
+            let kept = self.beginning(first, from)?;
+            self.last = Some(Position { term: kept.last_term, index: kept.last });
+            self.chain = kept.chain;
+            shortened = (info.last >= from).then_some((kept, info));
+        } else {
+            let record = &mut self.keeper.record;
+            (self.last, self.chain, record.base) = (record.purged, record.base_chain, from);
         }
-        self.keeper.settle()?;
-        self.removed = true;
-        self.delete(gone.into_iter().rev().collect())?;
-        match cut {
-            Some(first) => self.cut(first, from),
-            None => Ok(()),
+        self.settle()?;
+        let gone = self.change_view(|view| view.blocks.split_off(&from));
+        if let Some(log) = &mut self.in_place {
+            log.is_cut = true;
+            log.delete(gone.into_iter().rev().map(|(first, info)| (first, info.pieces)))?;
+            if let Some((kept, info)) = &mut shortened {
+                info.pieces = log.replace(info.pieces, kept)?;
+            }
+        } else {
+            // At once: the next database may get the name of one of these.
+            let databases = &self.shared.databases;
+            databases.directory()?.remove(&databases.retain(self.keeper.record.entries()))?;
         }
+        if let Some((kept, info)) = shortened {
+            self.shared.view().blocks.insert(kept.first, BlockInfo { last: kept.last, ..info });
+        }
+        Ok(())
     }
 
-    /// The last entry before `from`, and the chain after it.
-    fn end_before(&self, from: u64) -> io::Result<(Option<Position>, u64)> {
-        let record = &self.keeper.record;
-        let before = {
-            let view = self.shared.view();
-            view.blocks.range(..from).next_back().map(|(&first, _)| first)
-        };
-        let Some(first) = before else { return Ok((record.purged, record.base_chain)) };
-        let decoded = self.read(first)?;
-        let kept = decoded.entries.iter().take_while(|(entry, _)| entry.log_id.index() < from);
-        match kept.last() {
-            Some((entry, chain)) => Ok((Some(entry.log_id.into()), *chain)),
-            None => Err(missing(first)),
-        }
-    }
-
-    /// Rewrites a block with its entries before `from` only.
-    fn cut(&mut self, first: u64, from: u64) -> io::Result<()> {
-        let decoded = self.read(first)?;
+    /// A block with its entries before `end` only.
+    fn beginning(&self, first: u64, end: u64) -> io::Result<block::Block> {
+        let bytes = self.shared.databases.get(first)?.ok_or_else(|| missing(first))?;
+        let decoded = block::decode(bytes).map_err(damaged)?;
         let mut builder = BlockBuilder::new(first, decoded.chain_before);
-        for (entry, _) in decoded.entries.iter().take_while(|(e, _)| e.log_id.index() < from) {
+        for (entry, _) in decoded.entries.iter().take_while(|(it, _)| it.log_id.index() < end) {
             builder.push(entry);
         }
-        let block = builder.finish();
-        let old = self.shared.view().blocks.get(&first).map_or(0, |info| info.pieces);
-        let mut batch = Batch::default();
-        fragment::delete(&mut batch, &block_key(first), old);
-        let pieces = self.shared.put_block(&mut batch, &block)?;
-        self.shared.db.apply(batch)?;
-        let info = BlockInfo { last: block.last, pieces };
-        self.shared.view().blocks.insert(first, info);
-        Ok(())
+        Ok(builder.finish())
     }
 
     /// Removes the entries up to `upto`: whole blocks only, the rest is skipped by readers.
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
         self.write_open()?;
         let upto = Position::from(upto);
-        if self.keeper.record.purged.is_some_and(|purged| purged.index >= upto.index) {
+        let record = &mut self.keeper.record;
+        if record.purged.is_some_and(|purged| purged.index >= upto.index) {
             return Ok(());
         }
-        let all = self.last.is_none_or(|last| last.index <= upto.index);
-        let gone: Vec<(u64, BlockInfo)> = {
+        let kept = {
             let view = self.shared.view();
-            let blocks = view.blocks.iter().map(|(&first, &info)| (first, info));
-            blocks.take_while(|(_, info)| all || info.last <= upto.index).collect()
+            let kept = view.blocks.iter().find(|(_, info)| info.last > upto.index);
+            kept.map(|(&first, info)| (first, info.chain_before))
         };
-        let (base, base_chain) = match (all, gone.last()) {
-            (true, _) => (upto.index + 1, restart(upto)),
-            (false, Some((_, info))) => {
-                let first = info.last + 1;
-                (first, self.read(first)?.chain_before)
-            }
-            (false, None) => (self.keeper.record.base, self.keeper.record.base_chain),
-        };
-        if all {
-            (self.last, self.chain) = (Some(upto), base_chain);
-        }
-        self.sync()?;
-        let record = &mut self.keeper.record;
-        (record.base, record.base_chain) = (base, base_chain);
+        (record.base, record.base_chain) = kept.unwrap_or((upto.index + 1, restart(upto)));
         record.purged = Some(upto);
-        self.keeper.settle()?;
-        let mut view = self.shared.view();
-        for (first, _) in &gone {
-            view.blocks.remove(first);
+        if kept.is_none() {
+            (self.last, self.chain) = (Some(upto), record.base_chain);
         }
-        self.shared.metrics.log_blocks.store(view.blocks.len() as u64, Ordering::Relaxed);
-        drop(view);
-        self.purged.extend(gone);
-        Ok(())
-    }
-
-    /// Deletes some of the blocks that were purged, in order.
-    fn tidy(&mut self) {
-        let some = self.purged.len().min(DELETES_PER_BARRIER);
-        let mut batch = Batch::default();
-        for (first, info) in self.purged.drain(..some) {
-            fragment::delete(&mut batch, &block_key(first), info.pieces);
-        }
-        if let Err(error) = batch.apply_singly(&*self.shared.db) {
-            self.failed = true;
-            self.shared.fail(&Fatal(format!("storage failed: purging the log: {error}")));
-        }
-    }
-
-    /// Deletes blocks, in this order and in small batches.
-    fn delete(&mut self, gone: Vec<(u64, BlockInfo)>) -> io::Result<()> {
-        for some in gone.chunks(DELETES_PER_BATCH) {
-            let mut batch = Batch::default();
-            for (first, info) in some {
-                fragment::delete(&mut batch, &block_key(*first), info.pieces);
-            }
-            self.shared.db.apply(batch)?;
-            let mut view = self.shared.view();
-            for (first, _) in some {
-                view.blocks.remove(first);
-            }
-            self.shared.metrics.log_blocks.store(view.blocks.len() as u64, Ordering::Relaxed);
+        let base = record.base;
+        self.settle()?;
+        let gone = self.change_view(|view| {
+            let kept = view.blocks.split_off(&base);
+            std::mem::replace(&mut view.blocks, kept)
+        });
+        match &mut self.in_place {
+            Some(log) => log.purged.extend(gone),
+            None => self.remove_purged()?,
         }
         Ok(())
     }
 
-    fn read(&self, first: u64) -> io::Result<block::Decoded> {
-        let bytes = fragment::get(&*self.shared.db, &block_key(first))?;
-        let bytes = bytes.ok_or_else(|| missing(first))?;
-        block::decode(bytes).map_err(damaged)
+    /// A crash leaves what is not removed yet to the next open.
+    fn remove_purged(&mut self) -> io::Result<()> {
+        let gone = self.shared.databases.retain(self.keeper.record.entries());
+        let directory = self.shared.databases.directory()?.clone();
+        if self.executor == Executor::Tasks || gone.is_empty() {
+            return directory.remove(&gone);
+        }
+        self.join_remover();
+        let shared = self.shared.clone();
+        self.remover =
+            Some(thread::Builder::new().name("quorate-purge".into()).spawn(move || {
+                if let Err(error) = directory.remove(&gone) {
+                    shared.fail_unless_closing("purging the log", &error);
+                }
+            })?);
+        Ok(())
+    }
+
+    fn join_remover(&mut self) {
+        if self.remover.take().is_some_and(|remover| remover.join().is_err()) {
+            tracing::error!("the thread that purges the log panicked");
+        }
     }
 
     /// Forgets old entries that are durable.

@@ -10,6 +10,8 @@
 //! - `block`: runs of entries as they are on disk
 //! - `tail`: the newest entries in memory
 //! - `shared`: the log as readers see it, and the queue to the flusher
+//! - `databases`: where the blocks are
+//! - `in_place`: how the released versions keep them
 //! - `flush`: writes the queue, one barrier for all that waits
 //! - `reader`: what apply and replication read
 //! - `recover`: what is on disk at open, checked against the durability record
@@ -19,7 +21,9 @@
 //! means.
 
 mod block;
+mod databases;
 mod flush;
+mod in_place;
 mod reader;
 mod recover;
 mod shared;
@@ -37,7 +41,9 @@ pub use reader::LogReader;
 
 use self::shared::{Op, wait};
 pub(crate) use self::{
+    databases::Databases,
     flush::Flusher,
+    in_place::InPlace,
     recover::{Recovery, holds_log},
     shared::Shared,
 };
@@ -52,9 +58,9 @@ const ENTRY_BYTES_MAX: usize = 64 << 20;
 /// Bytes of entries that wait for the disk at most; `append` waits while there are more.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// Where the vote is.
+/// Where the vote is, in the in-place layout.
 const VOTE_KEY: &[u8] = b"V";
-/// Where the committed position is.
+/// Where the committed position is, in the in-place layout.
 const COMMITTED_KEY: &[u8] = b"C";
 /// What the keys of blocks begin with.
 const BLOCK_PREFIX: u8 = b'b';

@@ -12,13 +12,11 @@ use openraft::{OptionalSend, storage::RaftLogReader};
 
 use super::{
     block::{self, entry_bytes},
-    block_key,
     flush::damaged,
     shared::Shared,
 };
 use crate::{
     executor::Executor,
-    fragment,
     raft_types::{Entry, TypeConfig, Vote},
 };
 
@@ -36,8 +34,8 @@ pub struct LogReader {
 
 /// What a read takes from where.
 struct Plan {
-    /// First indices of the blocks to read.
-    blocks: Vec<u64>,
+    /// First and last indices of the blocks to read.
+    blocks: Vec<(u64, u64)>,
     /// The entries wanted.
     from: u64,
     to: u64,
@@ -84,7 +82,7 @@ impl LogReader {
         let mut blocks = Vec::new();
         if from < disk_to {
             let start = view.blocks.range(..=from).next_back().map_or(from, |(&first, _)| first);
-            blocks.extend(view.blocks.range(start..disk_to).map(|(&first, _)| first));
+            blocks.extend(view.blocks.range(start..disk_to).map(|(&first, it)| (first, it.last)));
         }
         let tail = if from < to { view.tail.range(from, to, bytes_max) } else { Vec::new() };
         Plan { blocks, from, to, tail }
@@ -96,12 +94,12 @@ fn read_blocks(shared: &Shared, plan: Plan, bytes_max: usize) -> io::Result<Opti
     let disk_to = plan.tail.first().map_or(plan.to, |entry| entry.log_id.index());
     let mut entries: Vec<Entry> = Vec::new();
     let mut bytes = 0;
-    for first in plan.blocks {
-        let Some(block) = fragment::get(&*shared.db, &block_key(first))? else { return Ok(None) };
+    for (first, last) in plan.blocks {
+        let Some(block) = shared.databases.get(first)? else { return Ok(None) };
         for (entry, _) in block::decode(block).map_err(damaged)?.entries {
             let index = entry.log_id.index();
             let next = entries.last().map_or(plan.from, |last| last.log_id.index() + 1);
-            if index < plan.from || index >= disk_to {
+            if index < plan.from || index >= disk_to || index > last {
                 continue;
             }
             if index != next {

@@ -1,9 +1,10 @@
 //! Reads the log at open, checks it against the durability record and the checkpoint, and adds what
 //! only the journal has.
 //!
-//! What the record of the last settlement covers must be in the database, to the bit. What comes
-//! after it is taken when it is whole, and dropped when its end was cut off; then the blocks of the
-//! journal that are missing are added. What the newest record does not cover was told to nobody.
+//! What the record of the last settlement covers must be in the databases, to the bit. The blocks after
+//! it come from the journal. In the in-place layout the database may have them too: they are taken when
+//! they are whole, and dropped when their end was cut off. What the newest record does not cover was
+//! told to nobody.
 //!
 //! A log that ends before the checkpoint begins anew after it: a crash came between the install of
 //! the checkpoint and the purge, and what the log holds was replaced, or is in the checkpoint. Its last
@@ -16,18 +17,18 @@ use std::io;
 use bytes::Bytes;
 
 use super::{
-    BLOCK_PREFIX, COMMITTED_KEY, VOTE_KEY,
+    BLOCK_PREFIX, COMMITTED_KEY, Databases, InPlace, VOTE_KEY,
     block::{self, Decoded},
     block_key,
-    flush::{DELETES_PER_BATCH, restart},
+    flush::restart,
     shared::{BlockInfo, LogView},
     tail::Tail,
 };
 use crate::{
-    disk::{Batch, Database},
+    disk::{Batch, Database, log_name},
     durability::{Keeper, Record},
     error::OpenError,
-    format::{Position, VoteRecord, seal, unseal},
+    format::{Position, VoteRecord, unseal},
     fragment::{self, Found},
     raft_types::{LogId, Vote},
 };
@@ -37,14 +38,14 @@ pub(crate) struct Recovery {
     view: LogView,
     /// What is to be recorded.
     record: Record,
-    /// What a purge or a crash left behind: keys and pieces.
-    stale: Vec<(Vec<u8>, u16)>,
+    /// What a purge or a crash left behind: first entries and pieces.
+    stale: Vec<(u64, u16)>,
     /// The blocks that only the journal has.
     missing: Vec<(u64, Bytes)>,
     /// The vote, when only the journal has it.
     vote: Option<VoteRecord>,
     /// Blocks that go once the record says so.
-    gone: Vec<(Vec<u8>, u16)>,
+    gone: Vec<(u64, u16)>,
 }
 
 impl Recovery {
@@ -54,26 +55,37 @@ impl Recovery {
     /// # Errors
     /// [`OpenError`].
     pub(crate) fn read(
-        db: &dyn Database,
+        databases: &Databases,
+        in_place: Option<&InPlace>,
         keeper: &mut Keeper,
         covered: Option<Position>,
         tail_bytes_max: usize,
     ) -> Result<Self, OpenError> {
         let (settled, newest) = (keeper.settled.clone(), keeper.record.clone());
         let mut log = Log::new(&settled, &newest, covered, tail_bytes_max);
-        fragment::scan(db, BLOCK_PREFIX, |found| log.take(found))?;
+        let (found, committed) = match in_place {
+            Some(InPlace { db, .. }) => {
+                log.scan(&**db, u64::MAX)?;
+                (read_vote(&**db)?, read_committed(&**db)?)
+            }
+            None => {
+                for held in databases.holding(settled.entries()) {
+                    let copy = databases.directory()?.open_copy(&log_name(held.start))?;
+                    log.scan(&*copy, held.end)?;
+                }
+                (newest.vote, newest.committed)
+            }
+        };
         log.check_end(&settled)?;
-        let found = read_vote(db)?;
         check_vote(found, &settled)?;
         let vote = found.max(newest.vote);
-        let committed = read_committed(db)?;
-        log.cut = false;
+        (log.cut, log.end) = (false, u64::MAX);
         for block in std::mem::take(&mut keeper.blocks) {
             log.replay(block)?;
         }
         log.check_end(&newest)?;
 
-        let mut record = newest.clone();
+        let mut record = Record { committed, ..newest.clone() };
         (record.vote, record.last, record.chain) = (vote, log.last, log.chain);
         (record.base, record.base_chain) =
             if log.view.blocks.is_empty() { (log.next, log.chain) } else { log.base };
@@ -84,7 +96,7 @@ impl Recovery {
         if let (Some(covered), false) = (covered, joined) {
             this.begin_after(covered);
         }
-        this.finish_view(committed);
+        this.finish_view();
         Ok(this)
     }
 
@@ -92,10 +104,7 @@ impl Recovery {
     fn begin_after(&mut self, covered: Position) {
         let blocks = std::mem::take(&mut self.view.blocks);
         self.missing.clear();
-        self.gone = blocks
-            .into_iter()
-            .map(|(first, info)| (block_key(first).to_vec(), info.pieces))
-            .collect();
+        self.gone = blocks.into_iter().map(|(first, info)| (first, info.pieces)).collect();
         let record = &mut self.record;
         record.chain = restart(covered);
         (record.base, record.base_chain) = (covered.index + 1, record.chain);
@@ -103,11 +112,11 @@ impl Recovery {
         self.view.tail = Tail::new(covered.index + 1);
     }
 
-    fn finish_view(&mut self, committed: Option<Position>) {
+    fn finish_view(&mut self) {
         self.view.vote = self.record.vote.map(Vote::from);
         self.view.purged = self.record.purged.map(LogId::from);
         self.view.last = self.record.last.map(LogId::from);
-        self.view.committed = committed.map(LogId::from);
+        self.view.committed = self.record.committed.map(LogId::from);
         if let Some(purged) = self.view.purged {
             self.view.tail.purge(purged.index() + 1);
         }
@@ -118,34 +127,39 @@ impl Recovery {
     ///
     /// # Errors
     /// Of the disk.
-    pub(crate) fn apply(self, db: &dyn Database, keeper: &mut Keeper) -> io::Result<LogView> {
-        delete(db, &self.stale)?;
-        for (first, block) in &self.missing {
-            let mut batch = Batch::default();
-            fragment::put(&mut batch, &block_key(*first), block)?;
-            db.apply(batch)?;
+    pub(crate) fn apply(
+        self,
+        databases: &Databases,
+        in_place: Option<&InPlace>,
+        keeper: &mut Keeper,
+    ) -> io::Result<LogView> {
+        let Self { view, record, stale, missing, vote, gone } = self;
+        let remove_all_but = |entries| databases.directory()?.remove(&databases.retain(entries));
+        if let Some(log) = in_place {
+            log.delete(stale)?;
+            for (first, block) in &missing {
+                let mut batch = Batch::default();
+                fragment::put(&mut batch, &block_key(*first), block)?;
+                log.db.apply(batch)?;
+            }
+            vote.map_or(Ok(()), |vote| log.save_vote(vote))?;
+            log.db.sync()?;
+        } else {
+            remove_all_but(keeper.settled.entries())?;
+            for (first, block) in missing {
+                databases.push(first, block);
+                databases.write_if_due()?;
+            }
+            databases.seal()?;
         }
-        if let Some(vote) = self.vote {
-            let mut batch = Batch::default();
-            batch.put(VOTE_KEY, seal(&vote));
-            db.apply(batch)?;
-        }
-        db.sync()?;
-        let (sequence, journal) = (keeper.record.sequence, keeper.record.journal);
-        keeper.record = Record { sequence, journal, ..self.record };
+        keeper.record = record;
         keeper.begin()?;
-        delete(db, &self.gone)?;
-        Ok(self.view)
+        match in_place {
+            Some(log) => log.delete(gone)?,
+            None => remove_all_but(keeper.record.entries())?,
+        }
+        Ok(view)
     }
-}
-
-fn delete(db: &dyn Database, blocks: &[(Vec<u8>, u16)]) -> io::Result<()> {
-    for some in blocks.chunks(DELETES_PER_BATCH) {
-        let mut batch = Batch::default();
-        some.iter().for_each(|(key, pieces)| fragment::delete(&mut batch, key, *pieces));
-        db.apply(batch)?;
-    }
-    Ok(())
 }
 
 fn read_committed(db: &dyn Database) -> Result<Option<Position>, OpenError> {
@@ -198,8 +212,10 @@ struct Log<'a> {
     tail_bytes_max: usize,
     /// Set when the end of the log was cut off: nothing may follow.
     cut: bool,
+    /// From this index on, what the database being read holds was truncated.
+    end: u64,
     /// See [`Recovery`].
-    stale: Vec<(Vec<u8>, u16)>,
+    stale: Vec<(u64, u16)>,
     missing: Vec<(u64, Bytes)>,
 }
 
@@ -225,9 +241,15 @@ impl<'a> Log<'a> {
             begun: first.last.is_some(),
             tail_bytes_max,
             cut: false,
+            end: u64::MAX,
             stale: Vec::new(),
             missing: Vec::new(),
         }
+    }
+
+    fn scan(&mut self, db: &dyn Database, end: u64) -> Result<(), OpenError> {
+        self.end = end;
+        fragment::scan(db, BLOCK_PREFIX, |found| self.take(found))
     }
 
     fn take(&mut self, found: Found) -> Result<(), OpenError> {
@@ -235,9 +257,12 @@ impl<'a> Log<'a> {
             return Err(damaged("a log block has a key that is none".into()));
         };
         let first = u64::from_be_bytes(first);
+        if first >= self.end {
+            return Ok(());
+        }
         if self.settled.last.is_some() && first < self.settled.base {
             // Purged before the crash: recorded as gone, not deleted yet.
-            self.stale.push((found.key.to_vec(), found.pieces));
+            self.stale.push((first, found.pieces));
             return Ok(());
         }
         let Some(bytes) = found.value else {
@@ -245,7 +270,7 @@ impl<'a> Log<'a> {
                 return Err(damaged(format!("the log block of entry {first} is incomplete")));
             }
             self.cut = true;
-            self.stale.push((found.key.to_vec(), found.pieces));
+            self.stale.push((first, found.pieces));
             return Ok(());
         };
         let decoded = block::decode(bytes)
@@ -278,7 +303,10 @@ impl<'a> Log<'a> {
         if self.cut || first != self.next || decoded.chain_before != self.chain {
             return Err(self.gap(first));
         }
-        for (entry, chain) in decoded.entries {
+        let (chain_before, end) = (decoded.chain_before, self.end);
+        for (entry, chain) in
+            decoded.entries.into_iter().take_while(|(it, _)| it.log_id.index() < end)
+        {
             let position = Position::from(entry.log_id);
             for record in [self.settled, self.newest] {
                 if let Some(last) = record.last
@@ -301,7 +329,7 @@ impl<'a> Log<'a> {
             }
             self.view.tail.push(entry);
         }
-        self.view.blocks.insert(first, BlockInfo { last: self.next - 1, pieces });
+        self.view.blocks.insert(first, BlockInfo { last: self.next - 1, chain_before, pieces });
         self.view.tail.evict(self.next, self.tail_bytes_max);
         Ok(())
     }

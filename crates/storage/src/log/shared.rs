@@ -9,7 +9,7 @@ use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicU8, Ordering},
     },
 };
 
@@ -18,16 +18,10 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use quorate_core::Level;
 use tokio::sync::{Notify, oneshot, watch};
 
-use super::{
-    block::{Block, entry_bytes},
-    block_key,
-    tail::Tail,
-};
+use super::{Databases, block::entry_bytes, tail::Tail};
 use crate::{
-    disk::{Batch, Database},
     durability::Pointer,
     error::Fatal,
-    fragment,
     metrics::Metrics,
     raft_types::{Entry, LogId, TypeConfig, Vote},
 };
@@ -56,9 +50,11 @@ pub(crate) enum Op {
 /// A block on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BlockInfo {
-    /// The index of its last entry.
+    /// The index of its last entry that was not truncated.
     pub(crate) last: u64,
-    /// The pieces that it is kept in.
+    /// The chain before its first entry.
+    pub(crate) chain_before: u64,
+    /// The pieces that it is kept in. Only the in-place layout needs them, to delete it.
     pub(crate) pieces: u16,
 }
 
@@ -135,9 +131,9 @@ pub(crate) struct Shared {
     wake_task: Notify,
     /// Tells that the queue was taken.
     taken: Notify,
-    /// Bytes of the pieces that blocks are kept in.
-    piece_bytes: AtomicUsize,
-    pub(crate) db: Arc<dyn Database>,
+    /// The level in force.
+    level: AtomicU8,
+    pub(super) databases: Arc<Databases>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) fatal: watch::Sender<Option<Fatal>>,
 }
@@ -145,7 +141,7 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(
         view: LogView,
-        db: Arc<dyn Database>,
+        databases: Arc<Databases>,
         metrics: Arc<Metrics>,
         fatal: watch::Sender<Option<Fatal>>,
     ) -> Self {
@@ -154,8 +150,8 @@ impl Shared {
             wake_thread: Condvar::new(),
             wake_task: Notify::new(),
             taken: Notify::new(),
-            piece_bytes: AtomicUsize::new(fragment::PIECE_BYTES),
-            db,
+            level: AtomicU8::new(Level::RELEASED.get()),
+            databases,
             metrics,
             fatal,
         }
@@ -165,17 +161,18 @@ impl Shared {
         self.view.lock()
     }
 
-    /// Tells the level in force. Until it is raised, the first release must be able to read the log.
+    /// Tells the level in force. The log stays readable for the releases that know this level.
     pub(crate) fn know_level(&self, level: Level) {
-        if level > Level::RELEASED {
-            self.piece_bytes.store(fragment::SMALL_PIECE_BYTES, Ordering::Relaxed);
-        }
+        self.level.fetch_max(level.get(), Ordering::Relaxed);
     }
 
-    /// Adds a block to a batch. Gives the number of its pieces.
-    pub(super) fn put_block(&self, batch: &mut Batch, block: &Block) -> io::Result<u16> {
-        let piece_bytes = self.piece_bytes.load(Ordering::Relaxed);
-        fragment::put_in(batch, &block_key(block.first), &block.bytes, piece_bytes)
+    pub(super) fn level(&self) -> Level {
+        Level::new(self.level.load(Ordering::Relaxed))
+    }
+
+    /// How many sealed databases hold entries after this one.
+    pub(crate) fn databases_after(&self, index: u64) -> usize {
+        self.databases.holding(index.saturating_add(1)..u64::MAX).len()
     }
 
     /// Changes the view and queues what is to be done on disk, in one step.

@@ -1,0 +1,186 @@
+//! The [`Directory`] of a real disk.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    io::{self, BufWriter, Write},
+    ops::Range,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use parking_lot::{RwLock, RwLockReadGuard};
+use quorate_platform::try_lock;
+
+use super::{
+    Database, Directory, LOG, STATE,
+    engine::{Engine, LOCK_RETRY, Role},
+    sled::sync_dir,
+};
+use crate::error::OpenError;
+
+/// The file whose lock a coordinator holds.
+const LOCK: &str = "lock";
+/// The folder with the copies that sled recovers.
+pub(super) const COPIES: &str = "recovery.tmp";
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
+
+pub(super) struct LockedDirectory {
+    dir: PathBuf,
+    engine: Arc<Engine>,
+    /// None: closed. Every operation holds the read lock, so none outlasts the file lock.
+    lock: RwLock<Option<File>>,
+    copies: AtomicU64,
+}
+
+impl LockedDirectory {
+    /// Waits for the lock, and removes the copies that a crash left.
+    pub(super) fn open(dir: &Path, engine: Arc<Engine>, wait: Duration) -> Result<Self, OpenError> {
+        let mut options = OpenOptions::new();
+        let file = options.write(true).create(true).truncate(false).open(dir.join(LOCK))?;
+        let began = Instant::now();
+        while !try_lock(&file)? || lock_files(dir, &[LOG, STATE].map(sled_file))?.is_none() {
+            if began.elapsed() >= wait {
+                return Err(OpenError::Locked { path: dir.to_owned(), waited: wait });
+            }
+            thread::sleep(LOCK_RETRY);
+        }
+        remove(&dir.join(COPIES))?;
+        Ok(Self { dir: dir.to_owned(), engine, lock: RwLock::new(Some(file)), copies: 0.into() })
+    }
+
+    fn held(&self) -> io::Result<RwLockReadGuard<'_, Option<File>>> {
+        let lock = self.lock.read();
+        if lock.is_some() { Ok(lock) } else { Err(super::closed()) }
+    }
+}
+
+impl Directory for LockedDirectory {
+    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        let _held = self.held()?;
+        let mut names = Vec::new();
+        for entry in if_found(fs::read_dir(self.dir.join(folder)))?.into_iter().flatten() {
+            names.extend(entry?.file_name().into_string());
+        }
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    fn write(&self, path: &str, parts: &[Bytes]) -> io::Result<()> {
+        let _held = self.held()?;
+        let (new, path) = (self.dir.join(format!("{path}.new")), self.dir.join(path));
+        let folder = path.parent().unwrap_or(&self.dir);
+        fs::create_dir_all(folder)?;
+        let written = File::create(&new).and_then(|file| {
+            let mut buffered = BufWriter::with_capacity(WRITE_BUFFER_BYTES, file);
+            parts.iter().try_for_each(|part| buffered.write_all(part))?;
+            buffered.into_inner()?.sync_all()
+        });
+        if let Err(error) = written {
+            return remove(&new).and(Err(error));
+        }
+        fs::rename(&new, &path)?;
+        sync_dir(folder)?;
+        sync_dir(&self.dir)
+    }
+
+    fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Option<Bytes>> {
+        let _held = self.held()?;
+        let Some(file) = if_found(File::open(self.dir.join(path)))? else { return Ok(None) };
+        let range = range.unwrap_or(0..u64::MAX);
+        let length = range.end.min(file.metadata()?.len()).saturating_sub(range.start);
+        let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
+        file.read_exact_at(&mut bytes, range.start)?;
+        Ok(Some(bytes.into()))
+    }
+
+    fn remove(&self, paths: &[String]) -> io::Result<()> {
+        let _held = self.held()?;
+        let paths: Vec<PathBuf> = paths.iter().map(|path| self.dir.join(path)).collect();
+        paths.iter().try_for_each(|path| remove(path))?;
+        let mut folders: Vec<&Path> = paths.iter().filter_map(|path| path.parent()).collect();
+        folders.dedup();
+        folders.into_iter().try_for_each(|folder| if_found(sync_dir(folder)).map(drop))
+    }
+
+    fn create(&self, name: &str) -> io::Result<Arc<dyn Database>> {
+        let _held = self.held()?;
+        let path = self.dir.join(name);
+        fs::create_dir(&path)?;
+        Ok(Arc::new(self.engine.open(&path, Role::AppendOnly).map_err(io::Error::other)?))
+    }
+
+    fn open_copy(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
+        let _held = self.held()?;
+        let original = self.dir.join(name);
+        if !original.join("db").try_exists()? {
+            return Err(OpenError::Damaged(format!("the {name} database is missing")));
+        }
+        let number = self.copies.fetch_add(1, Ordering::Relaxed);
+        let path = self.dir.join(COPIES).join(format!("{name}-{number}"));
+        let opened = copy(&original, &path)
+            .map_err(|error| {
+                let message = format!("copying {} to recover it: {error}", original.display());
+                OpenError::Io(io::Error::new(error.kind(), message))
+            })
+            .and_then(|()| self.engine.open(&path, Role::Copy { original }));
+        match opened {
+            Ok(database) => Ok(Arc::new(database)),
+            Err(error) => remove(&path).map_err(OpenError::Io).and(Err(error)),
+        }
+    }
+
+    fn close(&self) {
+        self.lock.write().take();
+    }
+}
+
+/// Takes every lock that a coordinator of any release would hold. None: one of them is held.
+pub(super) fn lock_all(dir: &Path) -> io::Result<Option<Vec<File>>> {
+    lock_files(dir, &[LOCK.to_owned(), sled_file(LOG), sled_file(STATE)])
+}
+
+/// The file that sled locks. These are the only locks of released coordinators.
+fn sled_file(database: &str) -> String {
+    format!("{database}/db")
+}
+
+fn lock_files(dir: &Path, names: &[String]) -> io::Result<Option<Vec<File>>> {
+    let mut locks = Vec::new();
+    for name in names {
+        let Some(file) = if_found(File::open(dir.join(name)))? else { continue };
+        if !try_lock(&file)? {
+            return Ok(None);
+        }
+        locks.push(file);
+    }
+    Ok(Some(locks))
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if from.is_dir() { copy(&from, &to) } else { fs::copy(from, to).map(drop) }?;
+    }
+    Ok(())
+}
+
+/// Removes a file or a folder, if it exists.
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    if_found(if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }).map(drop)
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}

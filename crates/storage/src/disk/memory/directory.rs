@@ -1,0 +1,103 @@
+//! The [`Directory`] of a disk in memory.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use bytes::Bytes;
+use parking_lot::MutexGuard;
+
+use super::{Contents, MemoryDisk, Platter};
+use crate::{
+    disk::{Database, Directory, Disk, closed},
+    error::OpenError,
+};
+
+pub(super) struct MemoryDirectory {
+    disk: MemoryDisk,
+    is_closed: AtomicBool,
+}
+
+impl MemoryDirectory {
+    pub(super) fn new(disk: MemoryDisk) -> Self {
+        Self { disk, is_closed: AtomicBool::new(false) }
+    }
+
+    fn platter(&self) -> io::Result<MutexGuard<'_, Platter>> {
+        let platter = self.disk.live()?;
+        platter.powered()?;
+        if self.is_closed.load(Ordering::Relaxed) { Err(closed()) } else { Ok(platter) }
+    }
+}
+
+impl Directory for MemoryDirectory {
+    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        let platter = self.platter()?;
+        let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
+        let paths = platter.databases.keys().chain(platter.files.keys());
+        let names = paths.filter_map(|path| path.strip_prefix(&prefix)?.split('/').next());
+        Ok(names.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect())
+    }
+
+    fn write(&self, path: &str, parts: &[Bytes]) -> io::Result<()> {
+        let mut platter = self.platter()?;
+        let (new, bytes) = (format!("{path}.new"), Bytes::from(parts.concat()));
+        platter.files.insert(new.clone(), bytes.slice(..bytes.len() / 2));
+        platter.spend()?;
+        platter.files.remove(&new);
+        platter.files.insert(path.to_owned(), bytes);
+        Ok(())
+    }
+
+    fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Option<Bytes>> {
+        let range = range.unwrap_or(0..u64::MAX);
+        Ok(self.platter()?.files.get(path).map(|bytes| {
+            let within = |at| usize::try_from(at).map_or(bytes.len(), |at| at.min(bytes.len()));
+            bytes.slice(within(range.start.min(range.end))..within(range.end))
+        }))
+    }
+
+    fn remove(&self, paths: &[String]) -> io::Result<()> {
+        let mut platter = self.platter()?;
+        for path in paths {
+            // What a power cut leaves of a database that is being removed.
+            if let Some(contents) = platter.databases.get_mut(path) {
+                contents.durable.pop_first();
+            }
+            platter.spend()?;
+            platter.databases.remove(path);
+            platter.files.remove(path);
+        }
+        Ok(())
+    }
+
+    fn create(&self, name: &str) -> io::Result<Arc<dyn Database>> {
+        let mut platter = self.platter()?;
+        platter.spend()?;
+        if platter.databases.contains_key(name) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        let contents = Contents { is_unordered: true, ..Contents::default() };
+        platter.databases.insert(name.to_owned(), contents);
+        drop(platter);
+        self.disk.open(name).map_err(io::Error::other)
+    }
+
+    /// The database itself: opening it changes nothing here.
+    fn open_copy(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
+        if !self.platter()?.databases.contains_key(name) {
+            return Err(OpenError::Damaged(format!("the {name} database is missing")));
+        }
+        self.disk.open(name)
+    }
+
+    fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+    }
+}

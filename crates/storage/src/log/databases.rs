@@ -1,0 +1,198 @@
+//! The sled databases of the log, each named after its first entry.
+//!
+//! Blocks are appended to the open database. A settlement seals it: it is synced, closed and never
+//! written again. Until then the journal holds all of its acknowledged blocks, so a start discards
+//! it. A sealed database is read from a copy, and removed as a whole. Entries that were truncated
+//! stay in it: it counts only up to where the next one begins.
+//!
+//! The in-place layout has one open database, which `in_place` writes. Sealing it is the migration.
+//!
+//! Invariant: sled's recovery runs only on a copy of a database that was synced as a whole.
+
+use std::{collections::BTreeMap, io, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::block_key;
+use crate::{
+    disk::{Batch, Database, Directory, log_first, log_name},
+    fragment,
+};
+
+/// Blocks wait until they are so many, or have so many bytes, and go to sled together.
+const PENDING_BLOCKS_MAX: usize = 64;
+const PENDING_BYTES_MAX: usize = 512 << 10;
+
+pub(crate) struct Databases {
+    /// None: the disk supports only the in-place layout.
+    directory: Option<Arc<dyn Directory>>,
+    open: Mutex<Option<Open>>,
+    sealed: Mutex<BTreeMap<u64, Sealed>>,
+}
+
+struct Open {
+    first: u64,
+    /// Created for the first blocks that go to sled.
+    database: Option<Arc<dyn Database>>,
+    /// Blocks by their first entry.
+    pending: Vec<(u64, Bytes)>,
+}
+
+/// The copy of a sealed database, while somebody reads it.
+type Sealed = Arc<Mutex<Option<Arc<dyn Database>>>>;
+
+impl Databases {
+    /// The one database of the in-place layout.
+    pub(crate) fn in_place(directory: Option<Arc<dyn Directory>>, log: Arc<dyn Database>) -> Self {
+        let open = Open { first: 0, database: Some(log), pending: Vec::new() };
+        Self { directory, open: Mutex::new(Some(open)), sealed: Mutex::default() }
+    }
+
+    /// The databases in a directory. Which of them count is up to the durability record.
+    pub(crate) fn list(directory: Arc<dyn Directory>) -> io::Result<Self> {
+        let firsts = directory.list("")?.into_iter().filter_map(|name| log_first(&name));
+        let sealed = Mutex::new(firsts.map(|first| (first, Sealed::default())).collect());
+        Ok(Self { directory: Some(directory), open: Mutex::default(), sealed })
+    }
+
+    pub(super) fn directory(&self) -> io::Result<&Arc<dyn Directory>> {
+        self.directory.as_ref().ok_or_else(|| io::Error::other("the disk has no directory"))
+    }
+
+    /// The sealed databases that hold entries of this range. Each is given from its first entry up to
+    /// where it counts.
+    pub(super) fn holding(&self, entries: Range<u64>) -> Vec<Range<u64>> {
+        holding(&self.sealed.lock().keys().copied().collect::<Vec<_>>(), entries)
+    }
+
+    /// Forgets the sealed databases without an entry of this range, and gives their names.
+    pub(super) fn retain(&self, entries: Range<u64>) -> Vec<String> {
+        let (kept, mut gone) = (self.holding(entries), Vec::new());
+        self.sealed.lock().retain(|first, _| {
+            let stays = kept.iter().any(|kept| kept.start == *first);
+            gone.extend((!stays).then(|| log_name(*first)));
+            stays
+        });
+        gone
+    }
+
+    /// Appends a block, which is readable at once.
+    pub(super) fn push(&self, first: u64, block: Bytes) {
+        let new = || Open { first, database: None, pending: Vec::new() };
+        self.open.lock().get_or_insert_with(new).pending.push((first, block));
+    }
+
+    /// Gives the pending blocks to sled, if there are enough.
+    pub(super) fn write_if_due(&self) -> io::Result<()> {
+        let mut open = self.open.lock();
+        let Some(open) = &mut *open else { return Ok(()) };
+        let bytes: usize = open.pending.iter().map(|(_, block)| block.len()).sum();
+        if open.pending.len() >= PENDING_BLOCKS_MAX || bytes >= PENDING_BYTES_MAX {
+            self.write(open)?;
+        }
+        Ok(())
+    }
+
+    /// sled rewrites a node with all its values when it splits. So the keys are created empty first.
+    fn write(&self, open: &mut Open) -> io::Result<Arc<dyn Database>> {
+        let database = match &open.database {
+            Some(database) => database.clone(),
+            None => open.database.insert(self.directory()?.create(&log_name(open.first))?).clone(),
+        };
+        let (mut keys, mut values) = (Batch::default(), Batch::default());
+        for (first, block) in &open.pending {
+            fragment::put_in(&mut values, &block_key(*first), block, fragment::SMALL_PIECE_BYTES)?;
+        }
+        values.changes.iter().for_each(|(key, _)| keys.put(key.clone(), Bytes::new()));
+        keys.apply_singly(&*database)?;
+        values.apply_singly(&*database)?;
+        open.pending.clear();
+        Ok(database)
+    }
+
+    /// Makes all blocks so far durable. The next one begins a new database.
+    pub(super) fn seal(&self) -> io::Result<()> {
+        let mut guard = self.open.lock();
+        let Some(open) = &mut *guard else { return Ok(()) };
+        let database = self.write(open)?;
+        database.sync()?;
+        database.close();
+        self.sealed.lock().insert(open.first, Sealed::default());
+        *guard = None;
+        Ok(())
+    }
+
+    /// The block that begins with this entry. None: it is gone.
+    pub(super) fn get(&self, first: u64) -> io::Result<Option<Bytes>> {
+        let key = block_key(first);
+        if let Some(open) = self.open.lock().as_ref().filter(|open| open.first <= first) {
+            let pending = open.pending.iter().find(|(pending, _)| *pending == first);
+            return match (pending, &open.database) {
+                (Some((_, block)), _) => Ok(Some(block.clone())),
+                (None, Some(database)) => fragment::get(&**database, &key),
+                (None, None) => Ok(None),
+            };
+        }
+        let found = {
+            let sealed = self.sealed.lock();
+            let mut earlier = sealed.range(..=first).rev();
+            let found = earlier.next().map(|(&start, copy)| (start, copy.clone()));
+            found.map(|found| (found, earlier.next().map(|(_, copy)| copy.clone())))
+        };
+        let Some(((start, copy), previous)) = found else { return Ok(None) };
+        let read = self.copy(start, &copy, previous).and_then(|copy| fragment::get(&*copy, &key));
+        // It may have been removed meanwhile.
+        if self.sealed.lock().contains_key(&start) { read } else { Ok(None) }
+    }
+
+    /// Readers go forward: one that needs a new copy is done with the previous one.
+    fn copy(
+        &self,
+        first: u64,
+        copy: &Sealed,
+        previous: Option<Sealed>,
+    ) -> io::Result<Arc<dyn Database>> {
+        if let Some(copy) = &*copy.lock() {
+            return Ok(copy.clone());
+        }
+        drop(previous.and_then(|previous| previous.lock().take()));
+        let mut copy = copy.lock();
+        match &*copy {
+            Some(copy) => Ok(copy.clone()),
+            None => {
+                let opened = self.directory()?.open_copy(&log_name(first));
+                Ok(copy.insert(opened.map_err(io::Error::other)?).clone())
+            }
+        }
+    }
+
+    /// Closes every database. Idempotent.
+    pub(crate) fn close(&self) {
+        let open = self.open.lock().as_ref().and_then(|open| open.database.clone());
+        let sealed: Vec<Sealed> = self.sealed.lock().values().cloned().collect();
+        let copies = sealed.iter().filter_map(|copy| copy.lock().take());
+        copies.chain(open).for_each(|database| database.close());
+    }
+}
+
+/// See [`Databases::holding`].
+fn holding(firsts: &[u64], entries: Range<u64>) -> Vec<Range<u64>> {
+    let ends = firsts.iter().skip(1).chain([&u64::MAX]);
+    let all = firsts.iter().zip(ends).map(|(&first, &end)| first..end.min(entries.end));
+    all.filter(|held| held.start.max(entries.start) < held.end).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_database_counts_up_to_the_next_one_and_within_the_log() {
+        let firsts = [0, 10, 20, 30];
+        assert_eq!(holding(&firsts, 0..35), [0..10, 10..20, 20..30, 30..35]);
+        assert_eq!(holding(&firsts, 10..30), [10..20, 20..30]);
+        assert_eq!(holding(&firsts, 19..21), [10..20, 20..21]);
+        assert_eq!(holding(&firsts, 15..15), []);
+    }
+}
