@@ -3,7 +3,7 @@
 use std::{io, sync::atomic::Ordering, thread, time::Duration};
 
 use quorate_platform::{set_thread_niceness, thread_time};
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, task::JoinHandle};
 
 use crate::metrics::Metrics;
 
@@ -22,9 +22,28 @@ pub(crate) async fn run<T: Send + 'static>(
     executor: Executor,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    match executor {
-        Executor::Tasks => Ok(work()),
-        Executor::Threads => tokio::task::spawn_blocking(work).await.map_err(io::Error::other),
+    Job::start(executor, work).result().await
+}
+
+/// Blocking work that goes on while its owner does something else.
+pub(crate) enum Job<T> {
+    Done(T),
+    Running(JoinHandle<T>),
+}
+
+impl<T: Send + 'static> Job<T> {
+    pub(crate) fn start(executor: Executor, work: impl FnOnce() -> T + Send + 'static) -> Self {
+        match executor {
+            Executor::Tasks => Self::Done(work()),
+            Executor::Threads => Self::Running(tokio::task::spawn_blocking(work)),
+        }
+    }
+
+    pub(crate) async fn result(self) -> io::Result<T> {
+        match self {
+            Self::Done(result) => Ok(result),
+            Self::Running(task) => task.await.map_err(io::Error::other),
+        }
     }
 }
 

@@ -24,7 +24,7 @@ use crate::{
     checkpoint::{Checkpoint, CheckpointBuilder, Checkpoints},
     error::Fatal,
     executor::{Executor, run},
-    log::Shared,
+    log::{Shared, entry_bytes},
     metrics::Metrics,
     raft_types::{Entry, LogId, Outcomes, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
     view::{Published, View},
@@ -188,9 +188,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 commands = 0;
                 tokio::task::yield_now().await;
             }
-            let id = entry.log_id;
+            let (id, bytes) = (entry.log_id, entry_bytes(&entry));
             let outcomes = self.apply_entry(entry).await?;
             self.last = Some(id);
+            self.checkpoints.backlog().add(id.index(), bytes);
             commands += outcomes.outcomes.len();
             if let Some(responder) = responder {
                 responder.send(outcomes);
@@ -230,6 +231,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.metrics.installs.fetch_add(1, Ordering::Relaxed);
         let installs = self.published.load().installs + 1;
         self.published.publish(view(state, meta, installs));
+        self.checkpoints.backlog().add(self.published.load().index.get(), 0);
         Ok(())
     }
 

@@ -48,8 +48,8 @@ pub struct Options {
     pub tail_bytes_max: usize,
     /// Bytes of entries in one replication payload, unless a single entry is larger.
     pub payload_bytes_max: usize,
-    /// Bytes of encoded records at which a checkpoint block is split. A quarter more should fit into
-    /// one value of the database.
+    /// Bytes of encoded records at which a checkpoint block is split. A checkpoint file holds
+    /// 64 times this.
     pub checkpoint_block_bytes: usize,
     /// Bytes of the journal of a new disk; an old one keeps its own. 4 KiB to 16 MiB. It grows to 32
     /// times this, at most 32 MiB, which is about the size of one database of the log.
@@ -84,7 +84,7 @@ impl Default for Options {
         Self {
             tail_bytes_max: 64 << 20,
             payload_bytes_max: 1 << 20,
-            checkpoint_block_bytes: 8 << 10,
+            checkpoint_block_bytes: 32 << 10,
             journal_bytes: JOURNAL_BYTES,
             simulated_barrier: SimulatedBarrier::default(),
         }
@@ -295,6 +295,7 @@ impl Storage {
             identity::write(&*self.inner.disk, identity)?;
         }
         let view = recovery.apply(databases, in_place.as_ref(), &mut keeper)?;
+        generations.remove_leftovers()?;
         let shared = Arc::new(Shared::new(view, databases.clone(), metrics.clone(), fatal.clone()));
         let flusher = Flusher::new(shared.clone(), *keeper, in_place, *executor, tail_bytes);
         let flusher = match executor {
@@ -393,7 +394,7 @@ fn initial_state(
             found.cluster_id, found.restore_epoch, identity.cluster_id, identity.restore_epoch
         )));
     }
-    Ok((generations.take(&current)?, current.manifest.meta()?))
+    Ok((current.take()?, current.manifest.meta()?))
 }
 
 impl From<CheckpointError> for OpenError {

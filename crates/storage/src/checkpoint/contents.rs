@@ -14,7 +14,7 @@ use super::{
 };
 use crate::error::CheckpointError;
 
-/// The items of a block.
+/// The items of consecutive blocks.
 #[derive(Default)]
 pub(super) struct Contents {
     records: Vec<Item>,
@@ -22,18 +22,23 @@ pub(super) struct Contents {
 }
 
 impl Contents {
-    pub(super) fn decode(described: &BlockRef, block: &Bytes) -> Result<Self, CheckpointError> {
+    pub(super) fn decode(
+        described: &[BlockRef],
+        blocks: &[Bytes],
+    ) -> Result<Self, CheckpointError> {
         let mut contents = Self::default();
-        match described.span {
-            Span::Records { .. } => block::records(block, |record| {
-                contents.records.push(record);
-                Ok(())
-            })?,
-            Span::Events { .. } => block::events(block, |event| {
-                contents.events.push(event);
-                Ok(())
-            })?,
-        };
+        for (described, block) in described.iter().zip(blocks) {
+            match described.span {
+                Span::Records { .. } => block::records(block, |record| {
+                    contents.records.push(record);
+                    Ok(())
+                })?,
+                Span::Events { .. } => block::events(block, |event| {
+                    contents.events.push(event);
+                    Ok(())
+                })?,
+            };
+        }
         Ok(contents)
     }
 

@@ -8,8 +8,10 @@
 //! - `contents`: the items of a block, decoded
 //! - `manifest`: the form of block 0
 //! - `build`: which blocks a state needs, and which of an older checkpoint it can keep
-//! - `bulk`: how blocks are put into the database and deleted
-//! - `generation`: the checkpoints on disk, what is current and what can go
+//! - `store`: objects on disk and their removal; `files` and `released` are the two media
+//! - `draft`: writing blocks; `packing`: which files are rewritten
+//! - `generation`: one checkpoint on disk; `generations`: which is current, and the migration
+//! - `backlog`: how much log was applied
 //! - `transfer`: collecting blocks from a peer
 //!
 //! ```text
@@ -19,12 +21,18 @@
 //! Invariants: the durability record points to a complete, synced checkpoint; an older one never
 //! replaces a newer one; what is read is checked first. Must not know who sends or asks for it.
 
+mod backlog;
 pub(crate) mod block;
 mod build;
-mod bulk;
 mod contents;
+mod draft;
+mod files;
 mod generation;
+mod generations;
 mod manifest;
+mod packing;
+mod released;
+mod store;
 mod transfer;
 
 use std::{io, sync::Arc, time::Instant};
@@ -35,8 +43,8 @@ use quorate_core::{Level, State};
 
 pub use transfer::CheckpointWriter;
 
-pub(crate) use self::generation::{Generation, Generations};
-use self::{build::Piece, manifest::Manifest};
+pub(crate) use self::generations::{Generations, Home};
+use self::{backlog::Backlog, draft::Draft, generation::Generation};
 use crate::{
     error::CheckpointError,
     executor::{Executor, Throttle, run, run_aside},
@@ -44,12 +52,15 @@ use crate::{
     log::Shared,
     metrics::Metrics,
     raft_types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
+    view::View,
 };
 
 /// Bytes of blocks that are read and sent together. Each alone would cost a change of threads on both sides.
-const SENT_TOGETHER: usize = 256 << 10;
-/// Bytes of new blocks that are written in one step.
-const WRITTEN_TOGETHER: usize = 512 << 10;
+const SENT_TOGETHER: usize = 512 << 10;
+/// Blocks of the usual size in a file. The fsync of a larger file would delay the log's for longer.
+const FILE_BLOCKS: usize = 64;
+/// Maximum number of log databases after the checkpoint. Each restart and truncation adds one.
+const LOG_DATABASES_MAX: usize = 32;
 
 /// A complete checkpoint on disk, built here or received. As long as a handle lives, its blocks
 /// stay, whatever newer checkpoints come. A clone is another handle.
@@ -99,7 +110,7 @@ impl Checkpoint {
     /// How many blocks there are, the manifest included.
     #[must_use]
     pub fn blocks(&self) -> usize {
-        self.generation.ids.len() + 1
+        self.generation.locations.len() + 1
     }
 
     /// Bytes of all blocks.
@@ -113,8 +124,12 @@ impl Checkpoint {
     /// # Errors
     /// [`CheckpointError`].
     pub async fn block(&self, number: usize) -> Result<Bytes, CheckpointError> {
-        let this = self.clone();
-        run(self.executor, move || this.generations.block(&this.generation, number)).await?
+        let generation = self.generation.clone();
+        let Some(at) = number.checked_sub(1) else { return Ok(generation.encoded.clone()) };
+        if number >= self.blocks() {
+            return Err(block::damaged(format!("there is no block {number}")));
+        }
+        Ok(run(self.executor, move || generation.read(at..number)).await??.remove(0))
     }
 
     /// The blocks from this one on, checked: some hundred KiB, and at least one.
@@ -122,20 +137,17 @@ impl Checkpoint {
     /// # Errors
     /// [`CheckpointError`].
     pub async fn blocks_from(&self, first: usize) -> Result<Vec<Bytes>, CheckpointError> {
-        let this = self.clone();
-        run(self.executor, move || {
-            let (mut blocks, mut bytes) = (Vec::new(), 0);
-            for number in first..this.blocks() {
-                let block = this.generations.block(&this.generation, number)?;
-                bytes += block.len();
-                blocks.push(block);
-                if bytes >= SENT_TOGETHER {
-                    break;
-                }
-            }
-            Ok(blocks)
-        })
-        .await?
+        let generation = self.generation.clone();
+        let Some(at) = first.checked_sub(1) else { return Ok(vec![generation.encoded.clone()]) };
+        let mut bytes = 0;
+        let described = generation.manifest.blocks.iter().skip(at);
+        let sent = described.take_while(|block| {
+            let has_room = bytes < SENT_TOGETHER;
+            bytes += block.bytes as usize;
+            has_room
+        });
+        let end = at + sent.count();
+        run(self.executor, move || generation.read(at..end)).await?
     }
 
     /// The whole, as a snapshot of openraft.
@@ -151,6 +163,7 @@ pub struct Checkpoints {
     generations: Arc<Generations>,
     log: Arc<Shared>,
     metrics: Arc<Metrics>,
+    backlog: Arc<Backlog>,
     executor: Executor,
     block_bytes: usize,
 }
@@ -163,7 +176,7 @@ impl Checkpoints {
         executor: Executor,
         block_bytes: usize,
     ) -> Self {
-        Self { generations, log, metrics, executor, block_bytes }
+        Self { generations, log, metrics, backlog: Arc::default(), executor, block_bytes }
     }
 
     /// The current one.
@@ -185,75 +198,77 @@ impl Checkpoints {
         CheckpointWriter::new(self.clone())
     }
 
+    /// How much log was applied.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn backlog(&self) -> &Backlog {
+        &self.backlog
+    }
+
+    /// Whether the disk needs a checkpoint of this view, however short the log is: to migrate to files, or
+    /// because the log consists of too many databases.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_wanted(&self, view: &View) -> bool {
+        let last = self.generations.current().and_then(|current| current.manifest.last);
+        let covered = last.map_or(0, |last| last.index);
+        self.generations.can_migrate(view.state.level())
+            || view.index.get() > covered && self.log.databases_after(covered) > LOG_DATABASES_MAX
+    }
+
+    /// Waits until a transfer or a build has left garbage, and removes it. A failure stops the coordinator.
+    #[doc(hidden)]
+    pub async fn remove_garbage(&self) {
+        self.generations.has_garbage.notified().await;
+        if let Err(error) = self.collect().await {
+            self.log.fail_unless_closing("removing an old checkpoint", &error);
+        }
+    }
+
+    /// Bytes of blocks at which a file is full.
+    fn file_bytes(&self) -> usize {
+        self.block_bytes.saturating_mul(FILE_BLOCKS)
+    }
+
     /// Builds a checkpoint of a frozen state and makes it the current one, unless that is newer by
     /// now. Returns the current one.
     pub(crate) async fn build(&self, frozen: Frozen) -> Result<Checkpoint, CheckpointError> {
         let began = Instant::now();
+        let store = self.generations.store_for(frozen.state.level())?;
         if let Some(base) = &frozen.base
             && base.manifest.last == frozen.last.map(Position::from)
+            && Arc::ptr_eq(&base.store, &store)
         {
             return Checkpoint::new(self, base.clone());
         }
-        let this = self.clone();
-        let generation = run_aside(self.executor, move || this.write(frozen)).await??;
-        self.adopt(generation).await?;
+        let draft = Draft::new(self.clone(), store);
+        let adopted = match run_aside(self.executor, move || draft.build(frozen)).await? {
+            Ok(generation) => self.adopt(generation).await.map_err(CheckpointError::from),
+            Err(error) => Err(error),
+        };
+        // Also after a failure: a full disk gets its space back.
+        let collected = self.collect().await;
+        adopted?;
+        collected?;
+        self.metrics.checkpoint.observe(began.elapsed());
+        self.current()?.ok_or_else(|| block::damaged("there is no current checkpoint".into()))
+    }
+
+    /// Removes the garbage, giving way to writes.
+    async fn collect(&self) -> io::Result<()> {
         let this = self.clone();
         let collect = move || {
             let mut throttle = Throttle::new(this.executor, &this.metrics);
             this.generations.collect(|| throttle.step())
         };
-        run_aside(self.executor, collect).await??;
-        self.metrics.checkpoint.observe(began.elapsed());
-        self.current()?.ok_or_else(|| block::damaged("there is no current checkpoint".into()))
-    }
-
-    /// Writes the blocks that are new, and the manifest. A failure stops the coordinator, which removes
-    /// what was written after its next start.
-    fn write(&self, frozen: Frozen) -> io::Result<Arc<Generation>> {
-        let mut throttle = Throttle::new(self.executor, &self.metrics);
-        self.generations.collect(|| throttle.step())?;
-        let last = frozen.last.map(Position::from);
-        // A state that did not come from the base shares nothing with it.
-        let base = frozen.base.as_deref().filter(|base| base.manifest.last <= last);
-        let (mut blocks, mut kept_ids, mut new_ids) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut unwritten, mut unwritten_bytes) = (Vec::new(), 0);
-        let older = base.map(|base| &base.manifest);
-        build::take_apart(&frozen.state, older, self.block_bytes, &mut |piece| {
-            let (described, id) = match piece {
-                Piece::Kept(at) => {
-                    let base = base.expect("only blocks of a base are kept");
-                    (base.manifest.blocks[at].clone(), Some(base.ids[at]))
-                }
-                Piece::New(described, block) => {
-                    unwritten_bytes += block.len();
-                    unwritten.push(block);
-                    (described, None)
-                }
-            };
-            blocks.push(described);
-            kept_ids.push(id);
-            if unwritten_bytes >= WRITTEN_TOGETHER {
-                new_ids.extend(self.generations.write_blocks(&std::mem::take(&mut unwritten))?);
-                unwritten_bytes = 0;
-                throttle.step();
-            }
-            Ok::<_, io::Error>(())
-        })?;
-        let mut new_ids = new_ids.into_iter().chain(self.generations.write_blocks(&unwritten)?);
-        let ids = kept_ids.into_iter().filter_map(|id| id.or_else(|| new_ids.next())).collect();
-        let manifest = Manifest {
-            level: frozen.state.level(),
-            summary: frozen.state.summary(),
-            last,
-            membership: (&frozen.membership).into(),
-            blocks,
-        };
-        let encoded = manifest.encode();
-        self.generations.seal(manifest, encoded, ids)
+        run_aside(self.executor, collect).await?
     }
 
     /// Makes a generation the current one, durably, unless the current one is as new.
     async fn adopt(&self, generation: Arc<Generation>) -> io::Result<()> {
+        // A record in the released layout must not point to files.
+        self.log.know_level(generation.manifest.level);
+        self.generations.propose(generation.clone());
         self.log.flip(generation.pointer()).await?;
         self.generations.promote(generation);
         Ok(())
@@ -267,8 +282,8 @@ impl Checkpoints {
             self.copy(&received).await?
         };
         let generation = received.generation;
-        let (this, whole) = (self.clone(), generation.clone());
-        let state = run(self.executor, move || this.generations.take(&whole)).await??;
+        let whole = generation.clone();
+        let state = run(self.executor, move || whole.take()).await??;
         self.adopt(generation).await?;
         // Without pauses: nothing is applied meanwhile.
         let this = self.clone();

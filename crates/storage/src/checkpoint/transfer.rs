@@ -3,7 +3,7 @@
 //! Invariant: a disk that fails meanwhile stops this coordinator. What was written before may be
 //! lost without a further word, so another try of the peer must not find a disk that seems well.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use quorate_core::checkpoint::Builder;
@@ -12,23 +12,35 @@ use super::{
     Checkpoint, Checkpoints,
     block::damaged,
     contents::{Contents, mismatch},
+    draft::{Draft, Unwritten},
     manifest::Manifest,
 };
-use crate::{error::CheckpointError, executor::run, fragment, raft_types::Snapshot};
+use crate::{
+    error::CheckpointError,
+    executor::{Job, run},
+    raft_types::Snapshot,
+};
+
+const RECEIVING: &str = "receiving a checkpoint";
 
 /// Collects the blocks of a checkpoint from a peer, in order, on disk, and puts its state together
-/// meanwhile. Holds no block in memory but the manifest.
+/// meanwhile. Holds the manifest and the blocks of two files in memory.
 pub struct CheckpointWriter {
     home: Checkpoints,
     head: Option<(Arc<Manifest>, Bytes)>,
-    ids: Vec<u64>,
+    /// Blocks so far, without the manifest.
+    received: usize,
+    unwritten: Unwritten,
+    /// The write in progress. None before the manifest, and after a failure.
+    writing: Option<Job<io::Result<Draft>>>,
     /// None before the manifest, and after blocks that could not be taken in.
     builder: Option<Builder>,
 }
 
 impl CheckpointWriter {
     pub(super) fn new(home: Checkpoints) -> Self {
-        Self { home, head: None, ids: Vec::new(), builder: None }
+        let unwritten = Unwritten::default();
+        Self { home, head: None, received: 0, unwritten, writing: None, builder: None }
     }
 
     /// Takes the next block; the first is the manifest.
@@ -39,7 +51,7 @@ impl CheckpointWriter {
         self.push_all(vec![block]).await
     }
 
-    /// Takes the next blocks, which are written together: less than a MiB.
+    /// Takes the next blocks.
     ///
     /// # Errors
     /// [`CheckpointError::Damaged`] when one is not the block that the manifest describes,
@@ -54,32 +66,48 @@ impl CheckpointWriter {
         if self.head.is_none() && !blocks.is_empty() {
             let block = blocks.remove(0);
             let manifest = Manifest::decode(&block, self.home.generations.known)?;
+            let store = self.home.generations.store_for(manifest.level)?;
+            self.writing = Some(Job::Done(Ok(Draft::new(self.home.clone(), store))));
             self.builder = Some(manifest.builder());
             self.head = Some((Arc::new(manifest), block));
         }
         let Some((manifest, _)) = self.head.clone().filter(|_| !blocks.is_empty()) else {
             return Ok(());
         };
-        let at = self.ids.len();
+        let at = self.received;
         let described = manifest.blocks.get(at..at + blocks.len());
         let described = described.ok_or_else(|| damaged("there are too many blocks".into()))?;
         described.iter().zip(&blocks).try_for_each(|(known, block)| known.check(block))?;
-        let (mut builder, home, written) =
-            (self.take_builder()?, self.home.clone(), blocks.clone());
-        let write = run(home.executor, move || home.generations.write_blocks(&written));
+        let mut builder = self.builder.take().ok_or_else(interrupted)?;
+        for block in &blocks {
+            self.unwritten.push(self.received, block.clone());
+            self.received += 1;
+            if self.unwritten.bytes >= self.home.file_bytes() {
+                self.begin_write().await?;
+            }
+        }
         let add = run(self.home.executor, move || {
-            let mut all = manifest.blocks[at..].iter().zip(&blocks);
-            all.try_for_each(|(it, block)| Contents::decode(it, block)?.add_to(&mut builder))?;
+            Contents::decode(&manifest.blocks[at..], &blocks)?.add_to(&mut builder)?;
             Ok::<_, CheckpointError>(builder)
         });
-        let (ids, builder) = futures::future::join(write, add).await;
-        self.ids.extend(ids??);
-        self.builder = Some(builder??);
+        self.builder = Some(add.await??);
         Ok(())
     }
 
-    fn take_builder(&mut self) -> Result<Builder, CheckpointError> {
-        self.builder.take().ok_or_else(|| damaged("earlier blocks were not taken in".into()))
+    /// Waits for the write in progress and begins the next.
+    async fn begin_write(&mut self) -> Result<(), CheckpointError> {
+        let mut draft = self.written().await?;
+        let (unwritten, log) = (std::mem::take(&mut self.unwritten), self.home.log.clone());
+        self.writing = Some(Job::start(self.home.executor, move || {
+            // Reported here, since the transfer may break off before anybody waits for the result.
+            let written = draft.write(unwritten);
+            written.inspect_err(|error| log.fail_unless_closing(RECEIVING, error)).map(|()| draft)
+        }));
+        Ok(())
+    }
+
+    async fn written(&mut self) -> Result<Draft, CheckpointError> {
+        Ok(self.writing.take().ok_or_else(interrupted)?.result().await??)
     }
 
     /// Ends: all blocks are there. Checks the state, so that nothing is handed to openraft
@@ -98,7 +126,7 @@ impl CheckpointWriter {
     fn stop_if_useless(&self, error: &CheckpointError) {
         match error {
             CheckpointError::Io(_) | CheckpointError::Newer(_) => {
-                self.home.log.fail_unless_closing("receiving a checkpoint", error);
+                self.home.log.fail_unless_closing(RECEIVING, error);
             }
             CheckpointError::Damaged(_) => {}
         }
@@ -108,29 +136,21 @@ impl CheckpointWriter {
         let Some((manifest, encoded)) = self.head.clone() else {
             return Err(damaged("there is no manifest".into()));
         };
-        if manifest.blocks.len() != self.ids.len() {
-            let (is, should) = (self.ids.len(), manifest.blocks.len());
+        if manifest.blocks.len() != self.received {
+            let (is, should) = (self.received, manifest.blocks.len());
             return Err(damaged(format!("{is} of {should} blocks came")));
         }
-        let builder = self.take_builder()?;
-        // They belong to the generation from now on, also when it turns out to be damaged.
-        let (home, ids) = (self.home.clone(), std::mem::take(&mut self.ids));
-        let sealed = run(self.home.executor, move || {
-            let manifest = Manifest::clone(&manifest);
-            let generation = home.generations.seal(manifest, encoded, ids)?;
-            generation.hold(builder.finish().map_err(mismatch)?);
-            Ok::<_, CheckpointError>(generation)
-        });
-        let generation = sealed.await??;
+        let builder = self.builder.take().ok_or_else(interrupted)?;
+        self.begin_write().await?;
+        let state = run(self.home.executor, || builder.finish()).await?.map_err(mismatch)?;
+        let draft = self.written().await?;
+        let seal = move || draft.seal(Manifest::clone(&manifest), encoded);
+        let generation = run(self.home.executor, seal).await??;
+        generation.hold(state);
         Ok(Checkpoint::new(&self.home, generation)?.into_snapshot())
     }
 }
 
-impl Drop for CheckpointWriter {
-    fn drop(&mut self) {
-        if let Some((manifest, _)) = &self.head {
-            let pieces = manifest.blocks.iter().map(|block| fragment::pieces(block.bytes as usize));
-            self.home.generations.abandon(self.ids.drain(..).zip(pieces));
-        }
-    }
+fn interrupted() -> CheckpointError {
+    damaged("earlier blocks were not taken in".into())
 }

@@ -41,6 +41,7 @@ pub use reader::LogReader;
 
 use self::shared::{Op, wait};
 pub(crate) use self::{
+    block::entry_bytes,
     databases::Databases,
     flush::Flusher,
     in_place::InPlace,

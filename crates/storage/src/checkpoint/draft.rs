@@ -1,0 +1,139 @@
+//! Writes the blocks of a generation that has no manifest yet. Dropped, they are garbage.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, atomic::Ordering},
+};
+
+use bytes::Bytes;
+
+use super::{
+    Checkpoints, Frozen,
+    build::{Piece, take_apart},
+    generation::{Generation, Location},
+    manifest::Manifest,
+    packing::{self, Usage},
+    store::{Name, Store},
+};
+use crate::{error::CheckpointError, executor::Throttle, format::Position};
+
+/// Bytes of blocks that are encoded between two pauses.
+const STEP_BYTES: usize = 256 << 10;
+
+/// Blocks in memory that are written together, each with its position in the manifest.
+#[derive(Default)]
+pub(super) struct Unwritten {
+    positions: Vec<usize>,
+    blocks: Vec<Bytes>,
+    pub(super) bytes: usize,
+}
+
+impl Unwritten {
+    pub(super) fn push(&mut self, position: usize, block: Bytes) {
+        self.bytes += block.len();
+        self.positions.push(position);
+        self.blocks.push(block);
+    }
+}
+
+/// The blocks that are on disk, by their positions in the manifest.
+pub(super) struct Draft {
+    home: Checkpoints,
+    store: Arc<Store>,
+    locations: BTreeMap<usize, Location>,
+}
+
+impl Draft {
+    pub(super) fn new(home: Checkpoints, store: Arc<Store>) -> Self {
+        Self { home, store, locations: BTreeMap::new() }
+    }
+
+    /// Writes blocks, as one file where there are files.
+    pub(super) fn write(&mut self, unwritten: Unwritten) -> io::Result<()> {
+        let per_object = if self.store.medium.packs_blocks() { usize::MAX } else { 1 };
+        let mut positions = unwritten.positions.into_iter();
+        for blocks in unwritten.blocks.chunks(per_object) {
+            let object = Arc::new(self.store.write(Name::Blocks, blocks)?);
+            let mut offset = 0;
+            for (block, position) in blocks.iter().zip(&mut positions) {
+                self.locations.insert(position, Location { object: object.clone(), offset });
+                offset += block.len() as u64;
+            }
+            self.home.metrics.checkpoint_bytes_written.fetch_add(offset, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Writes the manifest, whose blocks are all written. Durable then, but not current.
+    pub(super) fn seal(self, manifest: Manifest, encoded: Bytes) -> io::Result<Arc<Generation>> {
+        assert_eq!(self.locations.len(), manifest.blocks.len(), "every block is written");
+        Generation::seal(self.store, manifest, encoded, self.locations.into_values().collect())
+    }
+
+    /// Writes a frozen state: the blocks that changed since its base, and those of files that are repacked.
+    pub(super) fn build(mut self, frozen: Frozen) -> Result<Arc<Generation>, CheckpointError> {
+        let Frozen { state, last, membership, base } = frozen;
+        let (home, last) = (self.home.clone(), last.map(Position::from));
+        // A state that did not come from the base shares nothing with it.
+        let base =
+            base.filter(|base| base.manifest.last <= last && Arc::ptr_eq(&base.store, &self.store));
+        let (level, summary) = (state.level(), state.summary());
+        let mut throttle = Throttle::new(home.executor, &home.metrics);
+        let mut unwritten = Unwritten::default();
+        let mut add = |draft: &mut Self, position, block| {
+            let steps = unwritten.bytes / STEP_BYTES;
+            unwritten.push(position, block);
+            if unwritten.bytes / STEP_BYTES > steps {
+                throttle.step();
+            }
+            let is_full = unwritten.bytes >= home.file_bytes();
+            if is_full { draft.write(std::mem::take(&mut unwritten)) } else { Ok(()) }
+        };
+        let (mut blocks, mut shared) = (Vec::new(), Vec::new());
+        let older = base.as_ref().map(|base| &base.manifest);
+        take_apart(&state, older, home.block_bytes, &mut |piece| {
+            match piece {
+                Piece::Kept(at) => {
+                    shared.push((blocks.len(), at));
+                    blocks.push(older.expect("only blocks of a base are kept").blocks[at].clone());
+                }
+                Piece::New(described, block) => {
+                    add(&mut self, blocks.len(), block)?;
+                    blocks.push(described);
+                }
+            }
+            Ok::<_, io::Error>(())
+        })?;
+        // It keeps overwritten records in memory.
+        drop(state);
+        if let Some(base) = base {
+            let bytes = blocks.iter().map(|block| u64::from(block.bytes)).sum();
+            let repacked =
+                packing::repacked(&usage(&base, &shared), bytes, home.file_bytes() as u64);
+            for (position, at) in shared {
+                let location = &base.locations[at];
+                if repacked.contains(&location.object.name) {
+                    add(&mut self, position, base.read(at..at + 1)?.remove(0))?;
+                } else {
+                    self.locations.insert(position, location.clone());
+                }
+            }
+        }
+        self.write(unwritten)?;
+        let manifest = Manifest { level, summary, last, membership: (&membership).into(), blocks };
+        let encoded = manifest.encode();
+        Ok(self.seal(manifest, encoded)?)
+    }
+}
+
+/// How much of each file of the base the shared blocks use.
+fn usage(base: &Generation, shared: &[(usize, usize)]) -> BTreeMap<Name, Usage> {
+    let mut files = BTreeMap::new();
+    for &(_, at) in shared.iter().filter(|_| base.store.medium.packs_blocks()) {
+        let object = &base.locations[at].object;
+        let usage = files.entry(object.name).or_insert(Usage { used: 0, size: object.bytes });
+        usage.used += u64::from(base.manifest.blocks[at].bytes);
+    }
+    files
+}

@@ -1,0 +1,175 @@
+//! Which generation is current, where new ones are written, and the migration from the `state` database
+//! to files.
+//!
+//! ```text
+//! level 8 -> checkpoint in files -> pointer durable -> last reader of the database ends -> it is removed
+//! ```
+//!
+//! Invariants: the generation that the durability record may point to is held here, so it is never
+//! garbage; no generation follows one in files into the database; loading changes nothing.
+
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+};
+
+use parking_lot::Mutex;
+use quorate_core::Level;
+use tokio::sync::Notify;
+
+use super::{
+    files::{FIRST_NUMBER, Files},
+    generation::Generation,
+    released::StateDatabase,
+    store::Store,
+};
+use crate::{
+    disk::{Database, Directory, STATE},
+    durability::Pointer,
+    error::CheckpointError,
+    layout::APPEND_ONLY_LEVEL,
+    metrics::Metrics,
+};
+
+/// Where a disk keeps its checkpoints.
+pub(crate) struct Home {
+    /// None: a disk that has only databases.
+    pub(crate) directory: Option<Arc<dyn Directory>>,
+    /// The `state` database, if there is one.
+    pub(crate) state: Option<Arc<dyn Database>>,
+    /// Whether the durability record still has the released layout.
+    pub(crate) is_released: bool,
+}
+
+/// All generations of a disk.
+pub(crate) struct Generations {
+    home: Home,
+    files: Option<Arc<Store>>,
+    /// None: there is none, or no longer. Locked while it is removed.
+    database: Mutex<Option<Arc<Store>>>,
+    held: Mutex<Held>,
+    metrics: Arc<Metrics>,
+    /// The level that this coordinator knows.
+    pub(super) known: Level,
+    /// Notified when an object becomes garbage.
+    pub(super) has_garbage: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct Held {
+    current: Option<Arc<Generation>>,
+    /// Their pointers are on the way to the disk.
+    proposed: Vec<Arc<Generation>>,
+}
+
+impl Generations {
+    /// Loads the generation that the durability record points to, with its state, and checks it.
+    pub(crate) fn load(
+        home: Home,
+        metrics: Arc<Metrics>,
+        pointer: Option<Pointer>,
+        known: Level,
+    ) -> Result<Self, CheckpointError> {
+        let has_garbage = Arc::<Notify>::default();
+        let files = (home.directory.clone())
+            .map(|directory| Store::new(Files(directory), FIRST_NUMBER, has_garbage.clone()));
+        let database =
+            home.state.clone().map(|db| Store::new(StateDatabase(db), 1, has_garbage.clone()));
+        let load = |pointer: Pointer| {
+            let store = if pointer.generation < FIRST_NUMBER { &database } else { &files };
+            Generation::load(store.clone(), pointer, known)
+        };
+        let held = Held { current: pointer.map(load).transpose()?, proposed: Vec::new() };
+        let (database, held) = (Mutex::new(database), Mutex::new(held));
+        let this = Self { home, files, database, held, metrics, known, has_garbage };
+        this.report();
+        Ok(this)
+    }
+
+    /// Removes what a crash left behind, once the start is accepted. Leftovers in the database go with the
+    /// next write, since finding them reads all of it.
+    pub(crate) fn remove_leftovers(&self) -> io::Result<()> {
+        self.files.iter().try_for_each(|files| files.remove_leftovers())?;
+        self.collect(|| {})
+    }
+
+    /// The current generation.
+    pub(crate) fn current(&self) -> Option<Arc<Generation>> {
+        self.held.lock().current.clone()
+    }
+
+    /// Where a checkpoint of a state at this level is written.
+    pub(super) fn store_for(&self, level: Level) -> io::Result<Arc<Store>> {
+        let is_migrated = level >= APPEND_ONLY_LEVEL || self.has_left_database();
+        let files = || self.files.clone();
+        let store = files().filter(|_| is_migrated).or_else(|| self.database.lock().clone());
+        store.or_else(files).ok_or_else(|| io::Error::other("the state database is missing"))
+    }
+
+    /// Whether a checkpoint of a state at this level would end the use of the database.
+    pub(super) fn can_migrate(&self, level: Level) -> bool {
+        let has_both = self.files.is_some() && self.home.state.is_some();
+        let is_needed = self.current().map_or(self.home.is_released, |it| !is_in_files(&it));
+        has_both && is_needed && level >= APPEND_ONLY_LEVEL
+    }
+
+    fn has_left_database(&self) -> bool {
+        let is_current_in_files = self.current().is_some_and(|current| is_in_files(&current));
+        self.files.is_some() && (!self.home.is_released || is_current_in_files)
+    }
+
+    /// Keeps a generation whose pointer is about to be written, even if its writer is cancelled.
+    pub(super) fn propose(&self, generation: Arc<Generation>) {
+        self.held.lock().proposed.push(generation);
+    }
+
+    /// Makes a generation the current one, after the durability record points to it. One that is
+    /// not newer than the current one is dropped.
+    pub(super) fn promote(&self, generation: Arc<Generation>) {
+        {
+            let mut held = self.held.lock();
+            let pointer = generation.pointer();
+            held.proposed.retain(|other| other.pointer() > pointer);
+            if held.current.as_ref().is_none_or(|current| current.pointer() < pointer) {
+                held.current = Some(generation);
+            }
+        }
+        self.report();
+    }
+
+    fn report(&self) {
+        if let Some(current) = self.current() {
+            let blocks = current.locations.len() as u64 + 1;
+            self.metrics.checkpoint_blocks.store(blocks, Ordering::Relaxed);
+            self.metrics.checkpoint_bytes.store(current.bytes(), Ordering::Relaxed);
+        }
+    }
+
+    /// Removes what nothing refers to any more. Calls `step` after each part of that.
+    pub(super) fn collect(&self, mut step: impl FnMut()) -> io::Result<()> {
+        self.files.iter().try_for_each(|files| files.collect(&mut step))?;
+        if self.has_left_database() {
+            return self.remove_database();
+        }
+        let database = self.database.lock().clone();
+        database.map_or(Ok(()), |database| database.collect(step))
+    }
+
+    /// Removes the database, unless a generation, a build or a transfer still uses it.
+    fn remove_database(&self) -> io::Result<()> {
+        let mut store = self.database.lock();
+        let unused = store.take_if(|store| Arc::strong_count(store) == 1);
+        if let (Some(_), Some(directory), Some(database)) =
+            (unused, &self.home.directory, &self.home.state)
+        {
+            database.close();
+            directory.remove(&[STATE.to_owned()])?;
+            tracing::info!("checkpoints are in files now: removed the state database");
+        }
+        Ok(())
+    }
+}
+
+fn is_in_files(generation: &Generation) -> bool {
+    generation.pointer().generation >= FIRST_NUMBER
+}

@@ -1,0 +1,167 @@
+//! Immutable objects on disk, and the removal of those that nothing refers to.
+//!
+//! An object stays as long as its [`Object`] handle lives; then it is garbage until the next
+//! [`Store::collect`]. Invariant: a name is not used again while its object exists. Must not know which
+//! checkpoint is current.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use crate::format::FormatError;
+
+/// Objects that are removed in one step.
+const REMOVED_TOGETHER: usize = 16;
+
+/// Names an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Name {
+    /// Blocks, one after the other.
+    Blocks(u64),
+    /// The [`Index`] of this generation.
+    Manifest(u64),
+}
+
+impl Name {
+    pub(super) fn number(self) -> u64 {
+        let (Self::Blocks(number) | Self::Manifest(number)) = self;
+        number
+    }
+}
+
+/// The manifest of a generation, and where its blocks are.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Index {
+    /// Of each block: the number of its object, and its offset there.
+    pub(super) blocks: Vec<(u64, u64)>,
+    /// Number and size of each object, with the blocks that are no longer used.
+    pub(super) sizes: Vec<(u64, u64)>,
+    /// The manifest as it is sent.
+    pub(super) manifest: Bytes,
+}
+
+/// Where objects are kept: in files, or in the database of the released layout.
+pub(super) trait Medium: Send + Sync {
+    /// Whether an object can hold several blocks.
+    fn packs_blocks(&self) -> bool;
+
+    /// Writes an object. Once a manifest is written, it and all earlier objects are durable.
+    fn write(&self, name: Name, parts: &[Bytes]) -> io::Result<()>;
+
+    /// Reads an object or a part of it. None: it is missing.
+    fn read(&self, name: Name, range: Option<Range<u64>>) -> io::Result<Option<Bytes>>;
+
+    /// Removes objects, also those that were written in part or not at all.
+    fn remove(&self, names: &[Name]) -> io::Result<()>;
+
+    /// Removes all objects but these.
+    fn retain(&self, names: &BTreeSet<Name>) -> io::Result<()>;
+
+    fn encode(&self, index: Index) -> Vec<u8>;
+
+    fn decode(&self, bytes: &[u8]) -> Result<Index, FormatError>;
+}
+
+/// The objects of one medium.
+pub(super) struct Store {
+    pub(super) medium: Box<dyn Medium>,
+    next: AtomicU64,
+    /// The objects that were loaded, until all others are removed: a crash left those behind.
+    loaded: Mutex<Option<BTreeSet<Name>>>,
+    garbage: Mutex<Vec<Name>>,
+    /// Locked during a removal, so that nobody takes garbage for gone before it is.
+    removing: Mutex<()>,
+    has_garbage: Arc<Notify>,
+}
+
+/// Keeps an object on disk.
+pub(super) struct Object {
+    store: Arc<Store>,
+    pub(super) name: Name,
+    pub(super) bytes: u64,
+}
+
+impl Store {
+    /// A store that numbers its objects from `first` on.
+    pub(super) fn new(
+        medium: impl Medium + 'static,
+        first: u64,
+        has_garbage: Arc<Notify>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            medium: Box::new(medium),
+            next: first.into(),
+            loaded: Mutex::new(Some(BTreeSet::new())),
+            removing: Mutex::default(),
+            garbage: Mutex::default(),
+            has_garbage,
+        })
+    }
+
+    /// The handle of an object that an earlier run wrote. Only before the first change.
+    pub(super) fn existing(self: &Arc<Self>, name: Name, bytes: u64) -> Object {
+        self.next.fetch_max(name.number().saturating_add(1), Ordering::Relaxed);
+        if let Some(names) = &mut *self.loaded.lock() {
+            names.insert(name);
+        }
+        Object { store: self.clone(), name, bytes }
+    }
+
+    /// Writes a new object. What a failure leaves of it is garbage.
+    pub(super) fn write(
+        self: &Arc<Self>,
+        name: fn(u64) -> Name,
+        parts: &[Bytes],
+    ) -> io::Result<Object> {
+        self.remove_leftovers()?;
+        let name = name(self.next.fetch_add(1, Ordering::Relaxed));
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        let object = Object { store: self.clone(), name, bytes };
+        self.medium.write(name, parts)?;
+        Ok(object)
+    }
+
+    /// Removes what a crash left behind. The first write does so too.
+    pub(super) fn remove_leftovers(&self) -> io::Result<()> {
+        let mut loaded = self.loaded.lock();
+        loaded.iter().try_for_each(|names| self.medium.retain(names))?;
+        *loaded = None;
+        Ok(())
+    }
+
+    /// Removes the garbage. Calls `step` after each part of it.
+    pub(super) fn collect(&self, mut step: impl FnMut()) -> io::Result<()> {
+        loop {
+            let removing = self.removing.lock();
+            let names = {
+                let mut garbage = self.garbage.lock();
+                let rest = garbage.len().saturating_sub(REMOVED_TOGETHER);
+                garbage.split_off(rest)
+            };
+            if names.is_empty() {
+                return Ok(());
+            }
+            self.medium.remove(&names)?;
+            drop(removing);
+            step();
+        }
+    }
+}
+
+impl Drop for Object {
+    fn drop(&mut self) {
+        self.store.garbage.lock().push(self.name);
+        self.store.has_garbage.notify_one();
+    }
+}
