@@ -65,7 +65,8 @@ def test_a_handoff_waits_for_a_request(client):
             eventually("new requests are not routed here", lambda: not shards.owned())
             time.sleep(0.3)
             route.shard.put("key", "still ours")
-        assert list(shards) == [] and not route.shard.is_owned
+        eventually("the handoff follows the request", lambda: not route.shard.is_owned)
+        assert list(shards) == [], "a shard that is gone before its gain was read has no events"
 
 
 def test_a_cancelled_wait_loses_no_event(run):
