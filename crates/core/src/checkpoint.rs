@@ -3,8 +3,9 @@
 //! Invariant: [`Builder::finish`] gives a state only if it is the one that was taken apart: counts,
 //! revisions, hash and invariants are checked. Must not know how pieces are stored or sent.
 
-use std::{borrow::Cow, ops::Bound, sync::Arc};
+use std::{iter, mem, sync::Arc};
 
+use bytes::Bytes;
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
@@ -39,9 +40,6 @@ pub struct Summary {
     pub hash: StateHash,
 }
 
-/// A record of a state, with its key.
-pub type RecordRef<'a> = (Cow<'a, Key>, Cow<'a, Arc<Versioned<Record>>>);
-
 /// The pieces do not make the state that the summary describes.
 #[derive(Debug, thiserror::Error)]
 #[error("checkpoint does not match its summary: {0}")]
@@ -52,6 +50,7 @@ pub struct Mismatch(pub String);
 pub struct Builder {
     summary: Summary,
     state: State,
+    /// The last record of an internal kind. These come after all others.
     last: Option<Key>,
 }
 
@@ -80,7 +79,9 @@ impl Builder {
     /// # Errors
     /// [`Mismatch`] when the order is broken or there are too many.
     pub fn record(&mut self, key: Key, record: Arc<Versioned<Record>>) -> Result<(), Mismatch> {
-        if let Some(last) = self.last.as_ref().filter(|last| **last >= key) {
+        // No key is cloned: the first clone of `Bytes` allocates.
+        let last = self.last.as_ref().or_else(|| self.state.records.get_max().map(|(key, _)| key));
+        if let Some(last) = last.filter(|last| **last >= key) {
             return Err(Mismatch(format!("record {key} comes after {last}")));
         }
         if self.state.count() >= self.summary.records {
@@ -97,8 +98,7 @@ impl Builder {
         if key.kind == Kind::Setting {
             Arc::make_mut(&mut self.state.settings).set(&key.bytes, Some(&record.value));
         }
-        self.state.records.insert(key.clone(), record);
-        self.last = Some(key);
+        self.state.records.insert(key, record);
         Ok(())
     }
 
@@ -130,7 +130,8 @@ impl Builder {
         if found != self.summary {
             return Err(Mismatch(format!("found {found:?} instead of {:?}", self.summary)));
         }
-        match self.state.check() {
+        // The totals were computed from the pieces just now.
+        match self.state.check_rules() {
             Ok(()) => Ok(self.state),
             Err(violations) => {
                 let rules: Vec<_> = violations.iter().take(3).map(ToString::to_string).collect();
@@ -155,21 +156,17 @@ impl State {
         }
     }
 
-    /// The records from one key on and before another, in key order, of internal kinds too. Internal records
-    /// are built on demand; the others are borrowed.
-    pub fn records_between<'a>(
-        &'a self,
-        from: &'a Key,
-        to: Option<&'a Key>,
-    ) -> impl Iterator<Item = RecordRef<'a>> {
-        let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
-        let records = self.records.range::<_, Key>(bounds);
-        let internal = self
-            .requests
-            .records_from(from)
-            .take_while(move |(key, _)| to.is_none_or(|to| key < to));
-        let internal = internal.map(|(key, record)| (Cow::Owned(key), Cow::Owned(record)));
-        records.map(|(key, record)| (Cow::Borrowed(key), Cow::Borrowed(record))).chain(internal)
+    /// All records in key order, of internal kinds too. Lets go of each as it is taken, so a copy that is read
+    /// slowly keeps fewer overwritten records in memory.
+    #[doc(hidden)]
+    pub fn into_records(mut self) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
+        self.history = History::starting_at(self.revision);
+        let records = mem::take(&mut self.records);
+        let internal = iter::once(self).flat_map(|rest| {
+            let lowest = Key { kind: Kind::ALL[0], bytes: Bytes::new() };
+            rest.records_from(&lowest).collect::<Vec<_>>()
+        });
+        records.into_iter().chain(internal)
     }
 
     /// The keys whose records differ between `older` and this state, in key order. Costs what

@@ -59,6 +59,16 @@ impl State {
     /// The rules that are broken, the first 100 of them.
     pub fn check(&self) -> Result<(), Vec<Violation>> {
         let mut report = Report::default();
+        check_totals(self, &mut report);
+        self.check_into(report)
+    }
+
+    /// As [`State::check`], without hashing everything again.
+    pub(crate) fn check_rules(&self) -> Result<(), Vec<Violation>> {
+        self.check_into(Report::default())
+    }
+
+    fn check_into(&self, mut report: Report) -> Result<(), Vec<Violation>> {
         check_records(self, &mut report);
         check_history(self, &mut report);
         network::check(self, &mut report);
@@ -93,12 +103,18 @@ fn beside_entries(state: &State) -> impl Iterator<Item = (&Key, &Arc<Versioned<R
         .flat_map(|kind| state.records_of(kind))
 }
 
+fn check_totals(state: &State, report: &mut Report) {
+    let hashes = state.records().map(|(key, record)| hash::record(key, record));
+    let sum = hashes.fold(0, u64::wrapping_add);
+    report.require(sum == state.sum, &"state", format_args!("the records' sum is recomputed"));
+    let same = state.history.recomputed_totals() == state.history.totals();
+    report.require(same, &"history", format_args!("bytes and hash are recomputed"));
+}
+
 fn check_records(state: &State, report: &mut Report) {
-    let mut sum = 0_u64;
     let mut settings = Settings::default();
     for (key, versioned) in &state.records {
         let Versioned { created, modified, version, value } = versioned.as_ref();
-        sum = sum.wrapping_add(hash::record(key, versioned));
         report.require(
             Revision(1) <= *created && created <= modified && *modified <= state.revision,
             key,
@@ -122,7 +138,6 @@ fn check_records(state: &State, report: &mut Report) {
             settings.set(&key.bytes, Some(value));
         }
     }
-    report.require(sum == state.sum, &"state", format_args!("the records' sum is recomputed"));
     let in_force = *state.settings == settings;
     report.require(in_force, &"state", format_args!("the settings are those of the records"));
 }
@@ -142,8 +157,6 @@ fn check_history(state: &State, report: &mut Report) {
     };
     let last = oldest.0.saturating_add(history.len() as u64).saturating_sub(1);
     require(last == state.revision.0, format_args!("ends at the revision, not at {last}"));
-    let totals = history.recomputed_totals();
-    require(totals == history.totals(), format_args!("bytes and hash are recomputed"));
     let limit = state.settings().history_bytes_max;
     require(
         history.len() <= 1 || history.bytes() <= limit,

@@ -136,11 +136,11 @@ pub struct Raft {
     pub batch_commands_max: usize,
     /// Most bytes of commands that one log entry carries; a single larger command goes alone.
     pub batch_bytes_max: usize,
-    /// Number of log entries after which a checkpoint is made.
+    /// Number of log entries after which a checkpoint is made. Grows in proportion to a state above 64 MiB.
     pub checkpoint_entries: u64,
-    /// Bytes of log after which a checkpoint is made.
+    /// Bytes of log after which a checkpoint is made. Grows in proportion to a state above 64 MiB.
     pub checkpoint_bytes: u64,
-    /// Number of log entries kept behind a checkpoint, for members that lag a little.
+    /// Maximum number of log entries kept behind a checkpoint for a member that still needs them.
     pub kept_entries: u64,
     /// Number of log entries purged at a time.
     pub purge_entries: u64,

@@ -1,121 +1,296 @@
-//! Bounds the bytes of the log: asks for a checkpoint when it has grown enough, and for a purge when too
-//! much is kept behind the checkpoint. openraft itself counts entries.
+//! Decides when to make a checkpoint and how far to purge the log. openraft's own policies are off.
+//!
+//! ```text
+//! purged | kept for a member that lags | in the checkpoint | backlog: replayed by a restart
+//! ```
+//!
+//! A checkpoint is due when the backlog reaches a limit, which grows with the state so that checkpoints cost
+//! the same per write at any size; or when writes have stopped and it would save much. Log that every member
+//! has confirmed is purged with the checkpoint. A member with nothing to do here does not wake.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver;
-use quorate_storage::{LogId, Metrics};
+use quorate_core::MemberId;
+use quorate_storage::{Checkpoints, LogId, Published};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, ticker::Ticker};
+use super::{Raft, confirmed::Confirmed};
+use crate::config;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How many times the bytes between two checkpoints are kept for members that lag.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// While a checkpoint is built, so that the purge follows it soon.
+const BUILD_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Up to this size of a checkpoint the configured limits apply; above it they grow in proportion.
+const SCALED_ABOVE_BYTES: u64 = 64 << 20;
+/// Writes have stopped when less than [`IDLE_BYTES_MAX`] were applied in this time.
+const IDLE_AFTER: Duration = Duration::from_secs(3);
+const IDLE_BYTES_MAX: u64 = 64 << 10;
+/// An idle member makes a checkpoint that saves this many bytes, and this fraction of the current one.
+const IDLE_SAVING_BYTES_MIN: u64 = 4 << 20;
+const IDLE_SAVING_DIVISOR: u64 = 16;
+/// How many times `raft.checkpoint_bytes` are kept for a member that lags.
 const KEPT_FACTOR: u64 = 4;
 
-/// Runs until `stop`.
-pub(crate) async fn run(
-    raft: Raft,
-    metrics: Arc<Metrics>,
-    bytes_max: u64,
-    ticker: Ticker,
-    stop: CancellationToken,
-) {
-    let written = || metrics.entry_bytes.load(Ordering::Relaxed);
-    let mut due = Due { at_bytes: written(), upto: 0 };
-    let mut seen = Seen::default();
-    loop {
+/// The task that bounds the log and removes unused checkpoint files.
+pub(crate) struct Compaction {
+    pub(crate) raft: Raft,
+    pub(crate) checkpoints: Checkpoints,
+    pub(crate) published: Arc<Published>,
+    pub(crate) confirmed: Arc<Confirmed>,
+    pub(crate) config: config::Raft,
+}
+
+impl Compaction {
+    /// Runs until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let remove_garbage = async {
+            loop {
+                self.checkpoints.remove_garbage().await;
+            }
+        };
         tokio::select! {
             biased;
-            () = stop.cancelled() => return,
-            () = ticker.every(LOOK_EVERY) => {}
+            () = stop.cancelled() => {}
+            _ = self.compact() => {}
+            _ = remove_garbage => {}
         }
-        let now = written();
-        let (last_index, applied, covered) = {
-            let metrics = raft.metrics();
-            let log = metrics.borrow_watched();
-            let index = |id: Option<LogId>| id.map_or(0, |id| id.index());
-            (log.last_log_index.unwrap_or(0), index(log.last_applied), index(log.snapshot))
-        };
-        if let Some(upto) = seen.add(now, last_index, bytes_max.saturating_mul(KEPT_FACTOR)) {
-            tracing::debug!(upto, "asking to purge the log by bytes");
-            if raft.trigger().purge_log(upto).await.is_err() {
-                return;
+    }
+
+    /// Returns when Raft has stopped.
+    async fn compact(&self) -> Option<()> {
+        // Raft's metrics are empty at first, which would look like a long backlog.
+        let loaded = self.checkpoints.current().ok().flatten().and_then(|it| it.meta().last_log_id);
+        let mut metrics = self.raft.metrics();
+        while metrics.borrow_and_update().snapshot < loaded {
+            metrics.changed().await.ok()?;
+        }
+        let mut policy = Policy::new(self.config.clone(), Instant::now());
+        let backlog = self.checkpoints.backlog();
+        loop {
+            let sample = self.sample();
+            let plan = policy.plan(&sample, Instant::now());
+            if let Some(upto) = plan.purge {
+                self.raft.trigger().purge_log(upto).await.ok()?;
             }
+            if plan.checkpoint {
+                self.raft.trigger().snapshot().await.ok()?;
+            }
+            if plan.is_settled {
+                backlog.applied(sample.applied + 1).await;
+            }
+            let interval = if plan.checkpoint { BUILD_POLL_INTERVAL } else { POLL_INTERVAL };
+            _ = timeout(interval, backlog.applied(plan.due_at)).await;
         }
-        if due.look(now, bytes_max, applied) > covered && raft.trigger().snapshot().await.is_err() {
-            return;
+    }
+
+    fn sample(&self) -> Sample {
+        let view = self.published.load();
+        let current = self.checkpoints.current().ok().flatten();
+        let metrics = self.raft.metrics();
+        let log = metrics.borrow_watched();
+        let index = |id: Option<LogId>| id.map_or(0, |id| id.index());
+        let others = log.membership_config.nodes().filter(|(id, _)| **id != log.id);
+        let confirmed = |id: u64| self.confirmed.of(MemberId(id)).map_or(0, |last| last.index);
+        Sample {
+            applied: view.index.get(),
+            applied_bytes: self.checkpoints.backlog().bytes(),
+            records: view.state.summary().records,
+            covered: index(log.snapshot),
+            checkpoint_bytes: current.as_ref().map_or(0, |current| current.bytes()),
+            checkpoint_records: current.as_ref().map_or(0, |current| current.summary().records),
+            purged: index(log.purged),
+            confirmed: others.map(|(id, _)| confirmed(*id)).min().unwrap_or(u64::MAX),
+            is_wanted: self.checkpoints.is_wanted(&view),
         }
     }
 }
 
-/// The checkpoint that became due last. It is asked for until it is there: openraft drops a request
-/// that comes while it builds an earlier one.
-struct Due {
-    at_bytes: u64,
-    upto: u64,
+/// Log and checkpoint at one moment.
+#[derive(Debug, Clone, Copy, Default)]
+struct Sample {
+    applied: u64,
+    /// Since the start.
+    applied_bytes: u64,
+    records: u64,
+    /// The last entry in the checkpoint.
+    covered: u64,
+    checkpoint_bytes: u64,
+    checkpoint_records: u64,
+    purged: u64,
+    /// The last entry that all other members have confirmed.
+    confirmed: u64,
+    /// Whether storage asks for a checkpoint.
+    is_wanted: bool,
 }
 
-impl Due {
-    /// The log entry that a checkpoint must cover by now.
-    fn look(&mut self, written: u64, bytes_max: u64, applied: u64) -> u64 {
-        let bytes = written.saturating_sub(self.at_bytes);
-        if bytes >= bytes_max {
-            tracing::info!(bytes, "the log has grown: making a checkpoint");
-            *self = Self { at_bytes: written, upto: applied };
-        }
-        self.upto
+#[derive(Debug)]
+struct Plan {
+    checkpoint: bool,
+    purge: Option<u64>,
+    /// The entry at which the next checkpoint is due.
+    due_at: u64,
+    /// Whether there is nothing to do until another entry is applied.
+    is_settled: bool,
+}
+
+struct Policy {
+    config: config::Raft,
+    /// The entry that a checkpoint must cover. It is requested until it does: openraft drops a request that
+    /// comes while it builds an earlier one.
+    requested: u64,
+    /// Applied bytes where the backlog begins.
+    backlog_from: u64,
+    /// Since when little was applied, and the applied bytes then.
+    idle_since: (Instant, u64),
+    /// Applied bytes and entry of the samples that are within the bytes kept for a member that lags.
+    positions: VecDeque<(u64, u64)>,
+    /// The last entry beyond those bytes.
+    expired: u64,
+}
+
+impl Policy {
+    fn new(config: config::Raft, now: Instant) -> Self {
+        let (idle_since, positions) = ((now, 0), VecDeque::new());
+        Self { config, requested: 0, backlog_from: 0, idle_since, positions, expired: 0 }
     }
-}
 
-/// How many bytes had been written when the log ended where.
-#[derive(Default)]
-struct Seen(VecDeque<(u64, u64)>);
-
-impl Seen {
-    /// Notes where the log ends now. Gives the index up to which it may be purged so that about
-    /// `kept` bytes stay, when there is more. openraft never purges beyond the checkpoint.
-    fn add(&mut self, written: u64, last_index: u64, kept: u64) -> Option<u64> {
-        if self.0.back().is_none_or(|(_, index)| *index < last_index) {
-            self.0.push_back((written, last_index));
+    fn plan(&mut self, sample: &Sample, now: Instant) -> Plan {
+        let Sample { applied, applied_bytes, covered, .. } = *sample;
+        if covered >= applied {
+            self.backlog_from = applied_bytes;
         }
-        let mut upto = None;
-        while let Some((at, index)) = self.0.front().copied()
-            && written.saturating_sub(at) > kept
+        if applied_bytes - self.idle_since.1 >= IDLE_BYTES_MAX {
+            self.idle_since = (now, applied_bytes);
+        }
+        let entries_max = scaled(self.config.checkpoint_entries, sample);
+        let bytes_max = scaled(self.config.checkpoint_bytes, sample);
+        let entries = applied.saturating_sub(self.requested.max(covered));
+        let bytes = applied_bytes - self.backlog_from;
+        let saves_much =
+            applied > covered && self.requested <= covered && saves_much(sample, bytes);
+        let is_idle = now.duration_since(self.idle_since.0) >= IDLE_AFTER;
+        if entries >= entries_max || bytes >= bytes_max || saves_much && is_idle {
+            tracing::info!(entries, bytes, "making a checkpoint");
+            (self.requested, self.backlog_from) = (applied, applied_bytes);
+        }
+        let checkpoint = self.requested > covered || sample.is_wanted;
+        Plan {
+            checkpoint,
+            purge: self.purge(sample, bytes_max),
+            due_at: self.requested.max(covered).saturating_add(entries_max),
+            is_settled: !checkpoint && !saves_much && sample.purged >= covered,
+        }
+    }
+
+    /// The entry up to which the log is purged now.
+    fn purge(&mut self, sample: &Sample, bytes_max: u64) -> Option<u64> {
+        let Sample { applied, applied_bytes, covered, purged, confirmed, .. } = *sample;
+        if self.positions.back().is_none_or(|(_, index)| *index < applied) {
+            self.positions.push_back((applied_bytes, applied));
+        }
+        // A member that receives a large checkpoint needs the log that is written meanwhile.
+        let kept_bytes = self.config.checkpoint_bytes.saturating_mul(KEPT_FACTOR);
+        let kept_bytes = kept_bytes.max(bytes_max.saturating_mul(2));
+        while let Some(&(at, index)) = self.positions.front()
+            && (applied_bytes - at > kept_bytes || index <= purged)
         {
-            upto = Some(index);
-            self.0.pop_front();
+            self.expired = index;
+            self.positions.pop_front();
         }
-        upto
+        let beyond_kept = covered.saturating_sub(self.config.kept_entries);
+        let upto = confirmed.max(beyond_kept).max(self.expired).min(covered);
+        let is_batch = upto.saturating_sub(purged) >= self.config.purge_entries;
+        (upto > purged && (is_batch || upto == covered || self.expired > purged)).then_some(upto)
     }
+}
+
+/// A configured limit, for the size of the checkpoint.
+fn scaled(limit: u64, sample: &Sample) -> u64 {
+    let size = u128::from(sample.checkpoint_bytes.max(SCALED_ABOVE_BYTES));
+    u64::try_from(u128::from(limit) * size / u128::from(SCALED_ABOVE_BYTES)).unwrap_or(u64::MAX)
+}
+
+/// Whether a checkpoint would free much disk: the backlog, and the records that were deleted.
+fn saves_much(sample: &Sample, backlog_bytes: u64) -> bool {
+    let deleted = sample.checkpoint_records.saturating_sub(sample.records);
+    let deleted_bytes = sample.checkpoint_bytes / sample.checkpoint_records.max(1) * deleted;
+    let saving_min = IDLE_SAVING_BYTES_MIN.max(sample.checkpoint_bytes / IDLE_SAVING_DIVISOR);
+    backlog_bytes + deleted_bytes >= saving_min
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_checkpoint_stays_due_when_nothing_more_is_written() {
-        let mut due = Due { at_bytes: 10, upto: 0 };
-        let looks = [(109, 1), (110, 2), (110, 2), (209, 3), (210, 4)];
-        assert_eq!(
-            looks.map(|(written, applied)| due.look(written, 100, applied)),
-            [0, 2, 2, 2, 4]
-        );
+    const MIB: u64 = 1 << 20;
+
+    /// The default policy, given samples one second apart.
+    fn policy() -> impl FnMut(Sample) -> Plan {
+        let mut now = Instant::now();
+        let mut policy = Policy::new(config::Raft::default(), now);
+        move |sample| {
+            now += POLL_INTERVAL;
+            policy.plan(&sample, now)
+        }
+    }
+
+    fn at(applied: u64, mib: u64) -> Sample {
+        Sample { applied, applied_bytes: mib * MIB, ..Sample::default() }
     }
 
     #[test]
-    fn what_is_older_than_the_kept_bytes_goes() {
-        let mut seen = Seen::default();
-        assert_eq!(seen.add(100, 10, 1_000), None);
-        assert_eq!(seen.add(600, 20, 1_000), None);
-        assert_eq!(seen.add(1_100, 30, 1_000), None);
-        assert_eq!(seen.add(1_101, 31, 1_000), Some(10));
-        assert_eq!(seen.add(5_000, 40, 1_000), Some(31));
-        assert_eq!(seen.add(5_000, 40, 1_000), None);
+    fn a_checkpoint_is_requested_until_it_exists() {
+        let mut plan = policy();
+        assert!(!plan(at(10, 63)).checkpoint);
+        assert!(plan(at(11, 64)).checkpoint && plan(at(11, 64)).checkpoint);
+        assert!(!plan(Sample { covered: 11, ..at(12, 127) }).checkpoint);
+        assert!(plan(Sample { covered: 11, ..at(13, 128) }).checkpoint);
+    }
+
+    #[test]
+    fn the_limits_grow_with_a_large_checkpoint() {
+        for (size, entries, mib) in [(1, 50_000, 64), (64, 50_000, 64), (320, 250_000, 320)] {
+            let plan = |sample| policy()(Sample { checkpoint_bytes: size * MIB, ..sample });
+            let before = plan(at(entries - 1, mib - 1));
+            assert_eq!((before.checkpoint, before.due_at), (false, entries));
+            assert!(plan(at(entries, 0)).checkpoint && plan(at(1, mib)).checkpoint);
+        }
+    }
+
+    #[test]
+    fn an_idle_member_makes_a_checkpoint_that_saves_much_and_then_sleeps() {
+        let (checkpoint_bytes, checkpoint_records) = (320 * MIB, 1_000);
+        for (mib, records, is_due) in [(19, 1_000, false), (20, 1_000, true), (1, 900, true)] {
+            let sample = Sample { checkpoint_bytes, checkpoint_records, records, ..at(9, mib) };
+            let mut plan = policy();
+            let plans = [(); 4].map(|()| plan(sample));
+            assert!(plans.iter().all(|plan| plan.is_settled != is_due));
+            assert_eq!(plans.map(|plan| plan.checkpoint), [false, false, false, is_due]);
+            assert!(plan(Sample { covered: 9, purged: 9, ..sample }).is_settled);
+        }
+    }
+
+    #[test]
+    fn log_is_kept_only_for_a_member_that_needs_it() {
+        let purge = |confirmed, purged| {
+            policy()(Sample { covered: 30_000, confirmed, purged, ..at(30_010, 1) }).purge
+        };
+        assert_eq!(purge(30_010, 0), Some(30_000));
+        assert_eq!(purge(25_000, 0), Some(25_000));
+        assert_eq!(purge(25_000, 24_500), None, "less than a batch");
+        assert_eq!(purge(30_000, 29_999), Some(30_000));
+        assert_eq!(purge(0, 0), Some(10_000), "a member that is away");
+    }
+
+    #[test]
+    fn the_bytes_kept_for_a_member_that_is_away_are_bounded() {
+        let mut plan = policy();
+        let mut purge = |applied, mib, covered| plan(Sample { covered, ..at(applied, mib) }).purge;
+        assert_eq!([purge(10, 10, 0), purge(20, 200, 15), purge(30, 266, 15)], [None; 3]);
+        assert_eq!(purge(31, 267, 15), Some(10));
+        assert_eq!(purge(40, 500, 15), Some(15));
+        assert_eq!(purge(40, 500, 35), Some(20));
     }
 }

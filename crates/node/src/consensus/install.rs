@@ -101,8 +101,8 @@ impl Motion {
     }
 }
 
-/// Bytes of blocks after which no more are taken before they are written.
-const WRITTEN_TOGETHER: usize = 256 << 10;
+/// Maximum bytes of blocks that are decoded in one step.
+const DECODED_TOGETHER: usize = 512 << 10;
 
 type Failure = Arc<Mutex<Option<CheckpointError>>>;
 
@@ -166,7 +166,7 @@ pub(super) async fn receive_blocks(
     let mut end = None;
     while end.is_none() {
         let (mut blocks, mut bytes) = (Vec::new(), 0);
-        // What has come already is written together.
+        // What has come already is decoded together.
         let mut came = Some(next(&mut chunks, idle_max).await?);
         while let Some(chunk) = came.take() {
             match chunk {
@@ -177,7 +177,7 @@ pub(super) async fn receive_blocks(
                 }
                 Chunk::End(told) => end = Some(told.blocks),
             }
-            if end.is_none() && bytes < WRITTEN_TOGETHER {
+            if end.is_none() && bytes < DECODED_TOGETHER {
                 came = next(&mut chunks, idle_max).now_or_never().transpose()?;
             }
         }

@@ -17,9 +17,9 @@ pub(crate) fn raft_config(config: &Config) -> Result<openraft::Config, String> {
         election_timeout_min: raft.election_ms_min,
         election_timeout_max: raft.election_ms_max,
         max_payload_entries: raft.payload_entries_max,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(raft.checkpoint_entries),
-        max_in_snapshot_log_to_keep: raft.kept_entries,
-        purge_batch_size: raft.purge_entries,
+        // See `compaction`.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
         install_snapshot_timeout: raft.install_idle_ms_max,
         // A restarted leader must be elected again: it may not know what was committed.
         enable_leader_restore: Some(false),

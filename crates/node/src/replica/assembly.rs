@@ -15,7 +15,7 @@ use crate::{
     consensus::{
         Raft,
         clock_keeper::ClockKeeper,
-        compaction,
+        compaction::Compaction,
         contact::{self, Contact},
         forward::Links,
         heartbeat,
@@ -56,7 +56,7 @@ impl Replica {
         let reads = self.start_reads(raft.clone(), cluster);
         let members =
             Members::new(self.members(&raft, cluster, (&proposer, &reads), &contact, published));
-        self.bound_log(&members);
+        self.bound_log(&members, checkpoints.clone());
         self.send_heartbeats(&members);
         tasks.spawn(LevelKeeper::new(members.clone()).run(stop.clone()));
         let keeper = ClockKeeper::new(members.clone(), self.clock.clone());
@@ -203,11 +203,11 @@ impl Replica {
         self.tasks.spawn_lasting("confirmations", saving);
     }
 
-    fn bound_log(&self, members: &Members) {
-        let (raft, ticker) = (members.raft.clone(), members.ticker);
-        let (metrics, bytes_max) = (self.storage.metrics(), self.config.raft.checkpoint_bytes);
-        let compacting = compaction::run(raft, metrics, bytes_max, ticker, self.stop.clone());
-        self.tasks.spawn_lasting("compaction", compacting);
+    fn bound_log(&self, members: &Members, checkpoints: Checkpoints) {
+        let (raft, published) = (members.raft.clone(), members.published.clone());
+        let (confirmed, config) = (self.learned.confirmed.clone(), self.config.raft.clone());
+        let compaction = Compaction { raft, checkpoints, published, confirmed, config };
+        self.tasks.spawn_lasting("compaction", compaction.run(self.stop.clone()));
     }
 
     fn limits(&self) -> proposer::Limits {

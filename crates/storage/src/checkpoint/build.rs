@@ -8,20 +8,17 @@
 //! blocks are kept, the front is trimmed, the end grows.
 //!
 //! What has changed follows from the revisions of the records. That reads all of them, but needs no
-//! older state in memory to compare with.
+//! older state in memory to compare with. The state is released as it is read, the history first.
 
 use std::{hint::black_box, iter};
 
 use bytes::Bytes;
-use quorate_core::{Key, Kind as RecordKind, Record, Revision, State, checkpoint::RecordRef};
+use quorate_core::{Key, Level, Record, Revision, State};
 
 use super::{
-    block::{Encoder, Kind},
+    block::{Encoder, Item, Kind},
     manifest::{BlockRef, Manifest, Span},
 };
-
-/// Where all keys begin.
-static LOWEST: Key = Key { kind: RecordKind::ALL[0], bytes: Bytes::new() };
 
 /// Records that are fetched from memory together.
 const FETCHED_TOGETHER: usize = 32;
@@ -34,15 +31,16 @@ pub(crate) enum Piece {
     New(BlockRef, Bytes),
 }
 
-/// Takes a state apart; `emit` gets the blocks in their order. The state evolved from that of `base`.
+/// Takes a state apart; `emit` gets the blocks of events in their order, then those of records. The state
+/// evolved from that of `base`.
 pub(crate) fn take_apart<E>(
-    state: &State,
+    state: State,
     base: Option<&Manifest>,
     block_bytes: usize,
     emit: &mut impl FnMut(Piece) -> Result<(), E>,
 ) -> Result<(), E> {
-    records(state, base, block_bytes, emit)?;
-    events(state, base, block_bytes, emit)
+    events(&state, base, block_bytes, emit)?;
+    records(state, base, block_bytes, emit)
 }
 
 /// The first key of a block of records.
@@ -54,60 +52,53 @@ fn first_key(block: &BlockRef) -> Option<&Key> {
 }
 
 fn records<E>(
-    state: &State,
+    state: State,
     base: Option<&Manifest>,
     block_bytes: usize,
     emit: &mut impl FnMut(Piece) -> Result<(), E>,
 ) -> Result<(), E> {
-    let old: Vec<&Key> =
-        base.map(|base| base.blocks.iter().map_while(first_key).collect()).unwrap_or_default();
-    let mut run = RecordRun { state, block_bytes, open: None };
-    // Without an older block, one run covers everything.
-    let Some(base) = base.filter(|_| !old.is_empty()) else {
-        run.encode(&LOWEST, None, block_bytes, emit)?;
-        return run.close(emit);
-    };
-    for (number, &first) in old.iter().enumerate() {
-        let end = old.get(number + 1).copied();
-        let from = if number == 0 { &LOWEST } else { first };
-        if !is_unchanged(
-            state.records_between(from, end),
-            &base.blocks[number],
-            base.summary.revision,
-        ) {
-            run.encode(from, end, block_bytes, emit)?;
+    let mut run = RecordRun { level: state.level(), block_bytes, open: None };
+    let mut all = prefetched(state.into_records(), touch_record).peekable();
+    let (old, revision) =
+        base.map_or((&[][..], Revision(0)), |base| (&base.blocks, base.summary.revision));
+    let mut head = Vec::new();
+    for (number, block) in old.iter().take_while(|block| first_key(block).is_some()).enumerate() {
+        let end = old.get(number + 1).and_then(first_key);
+        let mut within = iter::from_fn(|| all.next_if(|(key, _)| end.is_none_or(|end| key < end)));
+        head.clear();
+        head.extend(within.by_ref().take(block.count as usize + 1));
+        if !is_unchanged(&head, block, revision) {
+            run.encode(head.drain(..).chain(within), block_bytes, emit)?;
         } else if run.is_small() {
-            run.encode(from, end, block_bytes * 2, emit)?;
+            run.encode(head.drain(..), block_bytes * 2, emit)?;
         } else {
             run.close(emit)?;
             emit(Piece::Kept(number))?;
         }
     }
+    // Everything, if there is no older block.
+    run.encode(all, block_bytes, emit)?;
     run.close(emit)
 }
 
 /// Whether these are the records that a block held at a revision: none is newer, and none is gone.
-fn is_unchanged<'a>(
-    records: impl Iterator<Item = RecordRef<'a>>,
-    block: &BlockRef,
-    at: Revision,
-) -> bool {
+fn is_unchanged(records: &[Item], block: &BlockRef, at: Revision) -> bool {
     // Internal records change without a revision of their own: one of that very revision may be newer.
-    let is_old = |(key, record): RecordRef<'_>| match key.kind.is_internal() {
+    let is_old = |(key, record): &Item| match key.kind.is_internal() {
         true => record.modified < at,
         false => record.modified <= at,
     };
-    records.map(|item| is_old(item).then_some(1)).sum::<Option<u32>>() == Some(block.count)
+    records.len() == block.count as usize && records.iter().all(is_old)
 }
 
 /// Encodes consecutive ranges of records.
-struct RecordRun<'a> {
-    state: &'a State,
+struct RecordRun {
+    level: Level,
     block_bytes: usize,
     open: Option<(Key, Encoder)>,
 }
 
-impl RecordRun<'_> {
+impl RecordRun {
     /// Whether there is a rest that is too small to be a block.
     fn is_small(&self) -> bool {
         self.open.as_ref().is_some_and(|(_, open)| open.len() < self.block_bytes / 4)
@@ -115,17 +106,14 @@ impl RecordRun<'_> {
 
     fn encode<E>(
         &mut self,
-        from: &Key,
-        to: Option<&Key>,
+        records: impl Iterator<Item = Item>,
         block_bytes_max: usize,
         emit: &mut impl FnMut(Piece) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut records = self.state.records_between(from, to).fuse();
-        let fetched = iter::repeat_with(|| fetch(&mut records)).take_while(|some| !some.is_empty());
-        for (key, record) in fetched.flatten() {
-            let new = || Encoder::new(Kind::Records, self.state.level());
-            let (_, open) = self.open.get_or_insert_with(|| (Key::clone(&key), new()));
-            open.push(&(key, record));
+        for item in prefetched(records, touch_value) {
+            let new = || (item.0.clone(), Encoder::new(Kind::Records, self.level));
+            let (_, open) = self.open.get_or_insert_with(new);
+            open.push(&item);
             if open.len() >= block_bytes_max {
                 self.close(emit)?;
             }
@@ -141,20 +129,30 @@ impl RecordRun<'_> {
     }
 }
 
-/// Takes the next records and reads a byte of each cache line of theirs. They lie all over the memory, and
-/// this way the processor waits for them at once and not in turn.
-fn fetch<'a>(records: impl Iterator<Item = RecordRef<'a>>) -> Vec<RecordRef<'a>> {
-    let mut some = Vec::with_capacity(FETCHED_TOGETHER);
-    some.extend(records.take(FETCHED_TOGETHER));
-    for (key, record) in &some {
-        black_box((key.bytes.first().copied(), record.created, record.value.kind()));
+/// Touches several records before it yields them. They lie all over the memory, and this way the processor
+/// waits for their cache lines at once and not in turn.
+fn prefetched(
+    records: impl Iterator<Item = Item>,
+    touch: impl Fn(&Item),
+) -> impl Iterator<Item = Item> {
+    let mut records = records.fuse();
+    let fetch = move || {
+        let mut some = Vec::with_capacity(FETCHED_TOGETHER);
+        some.extend(records.by_ref().take(FETCHED_TOGETHER));
+        some.iter().for_each(&touch);
+        (!some.is_empty()).then_some(some)
+    };
+    iter::from_fn(fetch).flatten()
+}
+
+fn touch_record((key, record): &Item) {
+    black_box((key.bytes.first().copied(), record.modified, record.value.kind()));
+}
+
+fn touch_value((_, record): &Item) {
+    if let Record::Entry(entry) = &record.value {
+        entry.value.iter().step_by(64).take(8).for_each(|byte| _ = black_box(*byte));
     }
-    for (_, record) in &some {
-        if let Record::Entry(entry) = &record.value {
-            entry.value.iter().step_by(64).take(8).for_each(|byte| _ = black_box(*byte));
-        }
-    }
-    some
 }
 
 /// The revisions of a block of events.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::{
     Checkpoints, Frozen,
+    block::Kind,
     build::{Piece, take_apart},
     generation::{Generation, Location},
     manifest::Manifest,
@@ -20,8 +21,10 @@ use crate::{error::CheckpointError, executor::Throttle, format::Position};
 
 /// Bytes of blocks that are encoded between two pauses.
 const STEP_BYTES: usize = 256 << 10;
+/// Where the positions of events begin: they are written before the records and listed after them.
+const EVENTS_AT: usize = usize::MAX / 2;
 
-/// Blocks in memory that are written together, each with its position in the manifest.
+/// Blocks in memory that are written together. Their positions give their order in the manifest.
 #[derive(Default)]
 pub(super) struct Unwritten {
     positions: Vec<usize>,
@@ -37,7 +40,7 @@ impl Unwritten {
     }
 }
 
-/// The blocks that are on disk, by their positions in the manifest.
+/// The blocks that are on disk, by their positions.
 pub(super) struct Draft {
     home: Checkpoints,
     store: Arc<Store>,
@@ -92,21 +95,21 @@ impl Draft {
         };
         let (mut blocks, mut shared) = (Vec::new(), Vec::new());
         let older = base.as_ref().map(|base| &base.manifest);
-        take_apart(&state, older, home.block_bytes, &mut |piece| {
+        take_apart(state, older, home.block_bytes, &mut |piece| {
+            let described = match &piece {
+                Piece::Kept(at) => &older.expect("only blocks of a base are kept").blocks[*at],
+                Piece::New(described, _) => described,
+            };
+            let position =
+                blocks.len() + if described.kind() == Kind::Events { EVENTS_AT } else { 0 };
+            blocks.push(described.clone());
             match piece {
-                Piece::Kept(at) => {
-                    shared.push((blocks.len(), at));
-                    blocks.push(older.expect("only blocks of a base are kept").blocks[at].clone());
-                }
-                Piece::New(described, block) => {
-                    add(&mut self, blocks.len(), block)?;
-                    blocks.push(described);
-                }
+                Piece::Kept(at) => shared.push((position, at)),
+                Piece::New(_, block) => add(&mut self, position, block)?,
             }
             Ok::<_, io::Error>(())
         })?;
-        // It keeps overwritten records in memory.
-        drop(state);
+        blocks.sort_by_key(|block| block.kind() == Kind::Events);
         if let Some(base) = base {
             let bytes = blocks.iter().map(|block| u64::from(block.bytes)).sum();
             let repacked =

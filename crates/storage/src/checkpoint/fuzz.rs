@@ -42,7 +42,7 @@ pub(crate) fn state() -> State {
 fn blocks() -> Vec<Bytes> {
     let state = state();
     let (mut described, mut blocks) = (Vec::new(), Vec::new());
-    let taken = take_apart(&state, None, 1 << 10, &mut |piece| {
+    let taken = take_apart(state.clone(), None, 1 << 10, &mut |piece| {
         if let Piece::New(block, bytes) = piece {
             described.push(block);
             blocks.push(bytes);

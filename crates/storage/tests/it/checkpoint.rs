@@ -1,4 +1,4 @@
-//! Checkpoints: incremental ones equal full ones, transfers are pinned, damage is refused.
+//! Checkpoints: incremental ones equal full ones, transfers are pinned, damage is refused, garbage is bounded.
 
 use std::sync::Arc;
 
@@ -8,18 +8,18 @@ use quorate_core::{
     Batch, Call, Command, Key, KeyRange, Operation, Request, Serial, State, Transaction,
 };
 use quorate_storage::{
-    Checkpoint, CheckpointError, Disk, Executor, MemoryDisk, Options, Proposal, Snapshot,
+    Checkpoint, CheckpointError, Disk, Entry, Executor, MemoryDisk, Options, Proposal, Snapshot,
 };
 
-use crate::support::{Draw, Store, entry, id, put, sled_disk, small};
+use crate::support::{Draw, Released, Store, entry, id, put, sled_disk, small};
 
-fn memory() -> (MemoryDisk, Store) {
+pub(crate) fn memory() -> (MemoryDisk, Store) {
     let disk = MemoryDisk::new();
     let store = Store::open(Arc::new(disk.clone())).unwrap();
     (disk, store)
 }
 
-async fn blocks(checkpoint: &Checkpoint) -> Vec<Bytes> {
+pub(crate) async fn blocks(checkpoint: &Checkpoint) -> Vec<Bytes> {
     let mut blocks = Vec::new();
     for number in 0..checkpoint.blocks() {
         blocks.push(checkpoint.block(number).await.unwrap());
@@ -28,7 +28,7 @@ async fn blocks(checkpoint: &Checkpoint) -> Vec<Bytes> {
 }
 
 /// Sends a checkpoint to another store and installs it there.
-async fn transfer(snapshot: &Snapshot, to: &mut Store) -> Result<(), CheckpointError> {
+pub(crate) async fn transfer(snapshot: &Snapshot, to: &mut Store) -> Result<(), CheckpointError> {
     let mut writer = to.checkpoints.receive();
     for block in blocks(&snapshot.snapshot).await {
         writer.push(block).await?;
@@ -68,7 +68,7 @@ async fn a_disk_that_fails_while_a_checkpoint_comes_is_fatal() {
             Err(error) => Err(error),
         };
         if received.is_ok() {
-            assert!(failing > snapshot.snapshot.blocks() as u64, "{failing} writes");
+            assert!(failing >= 2, "{failing} writes");
             return;
         }
         assert!(matches!(received, Err(CheckpointError::Io(_))), "{failing}: {received:?}");
@@ -79,9 +79,15 @@ async fn a_disk_that_fails_while_a_checkpoint_comes_is_fatal() {
     }
 }
 
-/// How many values the state database holds.
-fn values(disk: &MemoryDisk) -> usize {
-    disk.open("state").unwrap().scan(b"a", b"z", usize::MAX).unwrap().len()
+/// The sizes of the checkpoint files.
+pub(crate) fn files(disk: &MemoryDisk) -> Vec<u64> {
+    let directory = disk.directory().unwrap().unwrap();
+    let read = |name| directory.read(&format!("checkpoints/{name}"), None).unwrap().unwrap();
+    directory.list("checkpoints").unwrap().into_iter().map(|name| read(name).len() as u64).collect()
+}
+
+fn logged(index: u64, proposal: Proposal) -> Entry {
+    Entry { log_id: id(1, index), payload: openraft::EntryPayload::Normal(proposal) }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,10 +131,6 @@ async fn incremental_checkpoints_equal_full_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn deletions_and_replies_reach_the_next_checkpoint() {
     let (_, mut store) = memory();
-    let logged = |index, proposal| quorate_storage::Entry {
-        log_id: id(1, index),
-        payload: openraft::EntryPayload::Normal(proposal),
-    };
     let key = |number: u64| format!("key-{number:03}");
     store.apply_entries((1..100).map(|n| logged(n, put(key(n), vec![1; 100]))).collect()).await;
     let batch =
@@ -170,20 +172,24 @@ async fn a_view_is_copied_only_while_somebody_holds_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sled_writes_the_blocks_of_a_checkpoint_about_once() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut store =
-        Store::open_with(sled_disk(dir.path()), Options::default(), Executor::Threads).unwrap();
-    let logged = |index| quorate_storage::Entry {
-        log_id: id(1, index),
-        payload: openraft::EntryPayload::Normal(put(format!("key-{index}"), vec![1; 1_000])),
-    };
-    store.apply_entries((1..1_000).map(logged).collect()).await;
-    let bytes = store.checkpoint().await.snapshot.bytes();
-    store.storage.close().await;
-    let file = std::fs::read(dir.path().join("state/db")).unwrap();
-    let written = file.iter().filter(|byte| **byte != 0).count() as u64;
-    assert!(written < bytes * 3 / 2, "{written} bytes for a checkpoint of {bytes}");
+async fn unused_bytes_and_small_files_are_bounded() {
+    let (disk, mut store) = memory();
+    let write = |index: u64, key: u64| logged(index, put(format!("{key:04}"), vec![1; 1_000]));
+    store.apply_entries((1..500).map(|index| write(index, index)).collect()).await;
+    let (mut draw, mut next) = (Draw(3), 500);
+    for count in [[1; 40], [10; 40]].concat() {
+        let writes = (next..next + count).map(|index| write(index, draw.below(500)));
+        store.apply_entries(writes.collect()).await;
+        next += count;
+        let bytes = store.checkpoint().await.snapshot.bytes();
+        let files = files(&disk);
+        let on_disk: u64 = files.iter().sum();
+        assert!(on_disk < bytes + bytes / 10, "{on_disk} bytes for a checkpoint of {bytes}");
+        assert!(files.len() as u64 <= 20 + bytes / (48 << 10), "{} files", files.len());
+    }
+    let (_, mut other) = memory();
+    transfer(&store.checkpoint().await, &mut other).await.unwrap();
+    same(&other.published.load().state, &store.published.load().state);
 }
 
 /// One changed record costs a few blocks, wherever it is and however the sizes fall.
@@ -191,7 +197,7 @@ async fn sled_writes_the_blocks_of_a_checkpoint_about_once() {
 async fn a_small_change_writes_few_blocks() {
     let (_, mut store) = memory();
     let bytes = |n: u64| vec![1; usize::try_from(100 + n % 150).unwrap()];
-    let put = |index: u64, key: u64, bytes: Vec<u8>| quorate_storage::Entry {
+    let put = |index: u64, key: u64, bytes: Vec<u8>| Entry {
         log_id: id(1, index),
         payload: openraft::EntryPayload::Normal(put(format!("key-{key:05}"), bytes)),
     };
@@ -200,14 +206,15 @@ async fn a_small_change_writes_few_blocks() {
     store.checkpoint().await;
     let metrics = store.storage.metrics();
     let written = || metrics.checkpoint_bytes_written.load(std::sync::atomic::Ordering::Relaxed);
+    let before = written();
     for index in 1000..1100 {
-        let before = written();
         let key = index * 7 % 1000;
         store.apply_entries(vec![put(index, key, bytes(index * 31))]).await;
         store.checkpoint().await;
-        // Target 1 KiB: the block, its rest with the next one, the last block of events.
-        assert!(written() - before < 6 << 10, "{} bytes for one record", written() - before);
     }
+    // Target 1 KiB: the block, its rest with the next one, the last block of events, and repacking.
+    let each = (written() - before) / 100;
+    assert!(each < 8 << 10, "{each} bytes for one record");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -217,12 +224,10 @@ async fn old_generations_go_unless_they_are_held() {
     store.apply(1..100).await;
     let held = store.checkpoint().await;
     let before = blocks(&held.snapshot).await;
-    let mut most = 0;
     for first in (100..400).step_by(30) {
         store.append(1, first..first + 30).await;
         store.apply(first..first + 30).await;
         store.checkpoint().await;
-        most = most.max(values(&disk));
     }
     // The transfer goes on as if nothing had happened.
     assert_eq!(blocks(&held.snapshot).await, before);
@@ -230,18 +235,16 @@ async fn old_generations_go_unless_they_are_held() {
     transfer(&held, &mut follower).await.unwrap();
     assert_eq!(follower.published.load().index.0, 99);
 
-    let with_held = values(&disk);
+    let with_held = files(&disk).len();
     drop(held);
-    store.append(1, 400..401).await;
-    store.apply(400..401).await;
-    store.checkpoint().await;
-    assert!(values(&disk) < with_held, "nothing was removed");
-    // Everything in the database belongs to the current checkpoint: an open finds nothing to remove.
-    let there = values(&disk);
+    store.checkpoints.remove_garbage().await;
+    let there = files(&disk);
+    assert!(there.len() < with_held, "nothing was removed");
+    // Every file belongs to the current checkpoint: a start finds nothing to remove.
     store.storage.close().await;
     drop(store);
     let _store = Store::open(Arc::new(disk.clone())).unwrap();
-    assert_eq!(values(&disk), there);
+    assert_eq!(files(&disk), there);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -250,24 +253,68 @@ async fn a_transfer_that_ends_early_leaves_nothing() {
     leader.append(1, 1..100).await;
     leader.apply(1..100).await;
     let snapshot = leader.checkpoint().await;
-    let (disk, mut follower) = memory();
+    let disk = MemoryDisk::new();
+    let follower = Store::open_with(Arc::new(disk.clone()), small(), Executor::Tasks).unwrap();
+    let mut all = blocks(&snapshot.snapshot).await;
+    all.pop();
     let mut writer = follower.checkpoints.receive();
-    for number in 0..3 {
-        writer.push(snapshot.snapshot.block(number).await.unwrap()).await.unwrap();
-    }
-    assert!(values(&disk) > 0);
-    drop(writer);
-    let mut writer = follower.checkpoints.receive();
-    writer.push(snapshot.snapshot.block(0).await.unwrap()).await.unwrap();
+    writer.push_all(all).await.unwrap();
+    assert!(!files(&disk).is_empty());
     assert!(matches!(writer.finish().await, Err(CheckpointError::Damaged(_))));
-    follower.append(1, 1..2).await;
-    follower.apply(1..2).await;
-    follower.checkpoint().await;
-    let there = values(&disk);
-    follower.storage.close().await;
-    drop(follower);
-    let _follower = Store::open(Arc::new(disk.clone())).unwrap();
-    assert_eq!(values(&disk), there);
+    follower.checkpoints.remove_garbage().await;
+    assert_eq!(files(&disk), [0; 0]);
+}
+
+#[tokio::test]
+async fn a_power_cut_during_a_build_leaves_one_whole_checkpoint_and_nothing_else() {
+    let mut outcomes = std::collections::BTreeSet::new();
+    for writes in 0.. {
+        let disk = MemoryDisk::new();
+        let open = || Store::open_with(Arc::new(disk.clone()), small(), Executor::Tasks).unwrap();
+        let mut store = open();
+        store.append(1, 1..60).await;
+        store.apply(1..30).await;
+        store.checkpoint().await;
+        store.apply(30..60).await;
+        disk.fail_after(writes);
+        let is_built = store.machine.get_snapshot_builder().await.build_snapshot().await.is_ok();
+        disk.crash(writes);
+        let index = open().published.load().index.0;
+        assert!(index == 59 || index == 29 && !is_built, "{writes} writes: entry {index}");
+        outcomes.insert((index, files(&disk)));
+        if is_built {
+            break;
+        }
+    }
+    assert_eq!(outcomes.len(), 2, "the same files for the same checkpoint: {outcomes:?}");
+}
+
+#[tokio::test]
+async fn a_missing_or_short_file_refuses_the_start_which_keeps_leftovers() {
+    let (disk, mut store) = memory();
+    store.append(1, 1..60).await;
+    store.apply(1..60).await;
+    store.checkpoint().await;
+    store.storage.close().await;
+    let directory = disk.directory().unwrap().unwrap();
+    let names = directory.list("checkpoints").unwrap();
+    directory.write("checkpoints/7.blocks.new", &[Bytes::from_static(b"left")]).unwrap();
+    let refused = || {
+        let before = files(&disk);
+        let error = Store::open(Arc::new(disk.clone())).err().unwrap().to_string();
+        assert!(error.contains("damaged") && error.contains("checkpoint generation"), "{error}");
+        assert_eq!(files(&disk), before);
+    };
+    for path in names.iter().map(|name| format!("checkpoints/{name}")) {
+        let whole = directory.read(&path, None).unwrap().unwrap();
+        directory.write(&path, &[whole.slice(..whole.len() - 1)]).unwrap();
+        refused();
+        directory.remove(std::slice::from_ref(&path)).unwrap();
+        refused();
+        directory.write(&path, &[whole]).unwrap();
+    }
+    assert_eq!(Store::open(Arc::new(disk.clone())).unwrap().published.load().index.0, 59);
+    assert_eq!(directory.list("checkpoints").unwrap(), names);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -350,12 +397,18 @@ async fn a_checkpoint_of_another_cluster_is_not_installed() {
 async fn large_records_stay_within_sleds_file() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options::default();
-    let open = || Store::open_with(sled_disk(dir.path()), options.clone(), Executor::Threads);
+    let open = || {
+        Store::open_with(
+            Arc::new(Released(sled_disk(dir.path()))),
+            options.clone(),
+            Executor::Threads,
+        )
+    };
     let mut store = open().unwrap();
     for index in 1..80 {
         let payload = put(format!("large-{:03}", index % 30), vec![7; 200_000]);
         let payload = openraft::EntryPayload::Normal(payload);
-        let entries = vec![quorate_storage::Entry { log_id: id(1, index), payload }];
+        let entries = vec![Entry { log_id: id(1, index), payload }];
         store.submit(entries).await.unwrap().await.unwrap();
         if index % 20 == 0 {
             let from = index - 19;

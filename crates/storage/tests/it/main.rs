@@ -6,6 +6,7 @@
 mod ahead;
 mod backup;
 mod checkpoint;
+mod checkpoint_migration;
 mod crash;
 mod damage;
 mod kill;
