@@ -26,7 +26,7 @@ const ID: MemberId = MemberId(3);
 /// What a member loses while it is away.
 #[derive(Debug, Clone, Copy)]
 enum Loss {
-    /// The second half of its log.
+    /// The second half of its newest log database.
     Tail,
     /// Everything.
     Disk,
@@ -59,7 +59,7 @@ async fn a_member_that_lost_its_tail_its_disk_or_its_vote_rejoins_under_load() -
 
 /// Stops the member, and takes away what it had.
 async fn lose(cluster: &mut Cluster, load: &Load, loss: Loss) -> Result<()> {
-    let database = cluster.data_dir(ID).join("log/db");
+    let data = cluster.data_dir(ID).to_owned();
     match loss {
         Loss::Disk => {
             cluster.kill(ID)?;
@@ -68,12 +68,15 @@ async fn lose(cluster: &mut Cluster, load: &Load, loss: Loss) -> Result<()> {
         Loss::Tail => {
             // Asked to stop it settles its journal, which would bring back what its log has lost.
             ensure!(cluster.stop(ID, ENDS_WITHIN)?.success(), "it stops");
-            let file = OpenOptions::new().write(true).open(&database)?;
+            let names =
+                fs::read_dir(&data)?.filter_map(|it| it.ok()?.file_name().into_string().ok());
+            let newest = names.filter(|name| name.starts_with("log")).max().context("no log")?;
+            let file = OpenOptions::new().write(true).open(data.join(newest).join("db"))?;
             file.set_len(file.metadata()?.len() / 2)?;
         }
         Loss::Vote => {
             ensure!(cluster.stop(ID, ENDS_WITHIN)?.success(), "it stops");
-            let old = fs::read(&database)?;
+            let old = fs::read(data.join("durability"))?;
             cluster.spawn(ID)?;
             // It votes for others, and for itself.
             cluster.wait_caught_up(ID).await?;
@@ -82,7 +85,7 @@ async fn lose(cluster: &mut Cluster, load: &Load, loss: Loss) -> Result<()> {
                 load.go_on(WRITES, cluster).await?;
             }
             ensure!(cluster.stop(ID, ENDS_WITHIN)?.success(), "it stops");
-            fs::write(&database, old)?;
+            fs::write(data.join("durability"), old)?;
         }
     }
     Ok(())

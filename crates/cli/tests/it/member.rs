@@ -144,13 +144,16 @@ fn come_back(cluster: &Cluster) {
     let pid = cluster.ready["members"][2]["pid"].as_u64().and_then(|pid| pid.try_into().ok());
     // Asked to stop it settles its journal, which would bring back what its log has lost.
     signal(pid.expect("a process id"), Signal::TERM);
-    let lock = data.join("log/db");
+    let lock = data.join("lock");
     eventually("it lets go of its data", || {
         let file = OpenOptions::new().write(true).open(&lock).unwrap();
         let taken = rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive);
         taken.ok()
     });
-    let file = OpenOptions::new().write(true).open(&lock).unwrap();
+    let names =
+        fs::read_dir(&data).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
+    let log = names.filter(|name| name.starts_with("log")).max().unwrap() + "/db";
+    let file = OpenOptions::new().write(true).open(data.join(&log)).unwrap();
     file.set_len(file.metadata().unwrap().len() / 2).unwrap();
     run(NOWHERE, &["serve", "--config", config.to_str().unwrap()], b"")
         .fails(1, &["data directory is damaged", "quorate member rejoin"]);
@@ -160,7 +163,7 @@ fn come_back(cluster: &Cluster) {
         let path = entry.unwrap().path();
         path.to_str().unwrap().contains("node3.member-3-").then_some(path)
     });
-    assert!(aside.expect("its data was set aside").join("log/db").exists());
+    assert!(aside.expect("its data was set aside").join(log).exists());
     assert_eq!(states(cluster), ["1 voter", "2 voter", "6 voter"]);
     assert!(serving.stop().success());
 

@@ -45,14 +45,14 @@ pub(super) fn keep_quiet() {
     if thread::panicking() {
         return;
     }
-    KEPT.call_once(|| {
-        let others = panic::take_hook();
-        panic::set_hook(Box::new(
-            move |panic| {
-                if IN_CALL.get() { note_place(panic) } else { others(panic) }
-            },
-        ));
-    });
+    KEPT.call_once(wrap_hook);
+}
+
+fn wrap_hook() {
+    let others = panic::take_hook();
+    panic::set_hook(Box::new(
+        move |panic| if IN_CALL.get() { note_place(panic) } else { others(panic) },
+    ));
 }
 
 /// Calls sled and turns a panic into an error.
@@ -93,14 +93,15 @@ mod tests {
     /// One test: the hook belongs to the whole process.
     #[test]
     fn only_panics_outside_of_calls_are_printed() {
+        // From here on no other test changes the hook.
+        keep_quiet();
         let printed = Arc::new(Mutex::new(Vec::new()));
         let told = printed.clone();
         panic::set_hook(Box::new(move |panic| {
             let message = panic.payload().downcast_ref::<&str>().map(ToString::to_string);
             told.lock().unwrap().extend(message);
         }));
-        keep_quiet();
-        keep_quiet();
+        wrap_hook();
         let fault = fence::<()>("open", || panic!("in a call")).unwrap_err().to_string();
         assert!(fault.starts_with("sled panicked in open: in a call ("), "{fault}");
         assert!(fault.contains("fence.rs:"), "{fault}");

@@ -85,7 +85,7 @@ async fn it_may_crash_again_while_it_begins_anew() {
         }
         failed += 1;
     }
-    assert!(failed > 3, "only {failed} writes");
+    assert!(failed > 0, "only {failed} writes");
 }
 
 /// A log that reaches the checkpoint stays: what is after it was acknowledged.

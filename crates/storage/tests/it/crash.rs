@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use quorate_storage::{Executor, MemoryDisk, Options};
+use quorate_storage::{Disk, Executor, MemoryDisk, Options};
 
 use crate::{
     model::{Ends, Model, work},
-    support::{Draw, Store, small},
+    support::{Draw, Released, Store, small},
 };
 
-/// Sizes of the journal, from one that is full after two frames on.
-const JOURNALS: [usize; 4] = [8 << 10, 16 << 10, 64 << 10, 1 << 20];
+/// First sizes of the journal.
+const JOURNALS: [usize; 4] = [4 << 10, 8 << 10, 4 << 10, 32 << 10];
 
 /// What the lives of stores came to.
 #[derive(Default)]
@@ -29,11 +29,15 @@ async fn lives(seed: u64, lives: u64, tally: &mut Tally) {
     let disk = MemoryDisk::new();
     let mut model = Model::default();
     let journal_bytes = JOURNALS[usize::try_from(seed).unwrap() % JOURNALS.len()];
-    let open = || {
-        let options = Options { journal_bytes, ..small() };
-        Store::open_with(Arc::new(disk.clone()), options, Executor::Tasks)
+    // Every third store spends its first lives in the in-place layout.
+    let open = |life: u64| {
+        let mut disk: Arc<dyn Disk> = Arc::new(disk.clone());
+        if seed % 3 == 2 && life < lives / 2 {
+            disk = Arc::new(Released(disk));
+        }
+        Store::open_with(disk, Options { journal_bytes, ..small() }, Executor::Tasks)
     };
-    for _ in 0..lives {
+    for life in 0..lives {
         // Opening may meet the power cut as well.
         let most = match draw.below(9) {
             0 => 6,
@@ -41,7 +45,7 @@ async fn lives(seed: u64, lives: u64, tally: &mut Tally) {
             _ => 160,
         };
         disk.fail_after(draw.below(most));
-        let mut store = match open() {
+        let mut store = match open(life) {
             Ok(store) => store,
             Err(quorate_storage::OpenError::Io(_)) => {
                 disk.crash(draw.below(u64::MAX));
@@ -59,14 +63,14 @@ async fn lives(seed: u64, lives: u64, tally: &mut Tally) {
         }
         disk.crash(draw.below(u64::MAX));
     }
-    let mut store = open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    let mut store = open(lives).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     model.check(&mut store).await;
     tally.entries += model.entries;
 }
 
 /// `QUORATE_SEEDS=3..4` repeats one seed, `QUORATE_SEEDS=0..1000` runs more than the default.
 fn seeds() -> std::ops::Range<u64> {
-    let Ok(text) = std::env::var("QUORATE_SEEDS") else { return 0..6 };
+    let Ok(text) = std::env::var("QUORATE_SEEDS") else { return 0..12 };
     let (from, to) = text.split_once("..").unwrap();
     from.parse().unwrap()..to.parse().unwrap()
 }

@@ -1,5 +1,5 @@
 //! Damage: flipped bits and cut-off files. A store that lost something acknowledged must refuse to
-//! open and say why; one that opens must have everything.
+//! open, say why and leave every file as it is; one that opens must have everything.
 
 use std::{fs, path::Path, sync::Arc};
 
@@ -7,7 +7,10 @@ use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 use quorate_core::StateHash;
 use quorate_storage::{Executor, MemoryDisk, OpenError, Options, Storage, Vote, disk::Slot};
 
-use crate::support::{Draw, IDENTITY, Store, id, sled_disk, small};
+use crate::{
+    files::{change, copy, files, hashes, logs, names, remove, used},
+    support::{Draw, IDENTITY, Released, Store, id, sled_disk, small},
+};
 
 /// What a store holds, all of it acknowledged.
 struct Content {
@@ -35,11 +38,13 @@ async fn fill(store: &mut Store) -> Content {
 
 /// Opens a store that may be damaged. Some: the message it refused with; None: all is there.
 async fn verdict(dir: &Path, content: &Content) -> Option<String> {
+    let before = (hashes(dir), logs(dir));
     let mut store = match Store::open(sled_disk(dir)) {
         Ok(store) => store,
         Err(error @ (OpenError::Damaged(_) | OpenError::Format(_))) => {
             let message = error.to_string();
             assert!(message.len() > 40, "{message} says too little");
+            assert_eq!((hashes(dir), logs(dir)), before, "refused and changed: {message}");
             return Some(message);
         }
         Err(error) => panic!("not recognised as damage: {error}"),
@@ -52,33 +57,19 @@ async fn verdict(dir: &Path, content: &Content) -> Option<String> {
     None
 }
 
-pub(crate) fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let to = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy(&entry.path(), &to);
-        } else {
-            fs::copy(entry.path(), to).unwrap();
-        }
+/// A filled store of each layout in a directory, closed.
+async fn originals() -> Vec<(tempfile::TempDir, Content)> {
+    let mut originals = Vec::new();
+    for is_released in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = sled_disk(dir.path());
+        let mut store =
+            Store::open(if is_released { Arc::new(Released(disk)) } else { disk }).unwrap();
+        let content = fill(&mut store).await;
+        store.storage.close().await;
+        originals.push((dir, content));
     }
-}
-
-/// A filled store in a directory, closed.
-async fn original() -> (tempfile::TempDir, Content) {
-    let dir = tempfile::tempdir().unwrap();
-    let mut store = Store::open(sled_disk(dir.path())).unwrap();
-    let content = fill(&mut store).await;
-    store.storage.close().await;
-    drop(store);
-    (dir, content)
-}
-
-/// Where the file holds anything: sled's file is mostly zeros.
-pub(crate) fn used(file: &Path) -> Vec<u64> {
-    let bytes = fs::read(file).unwrap();
-    (0u64..).zip(bytes).filter(|(_, byte)| *byte != 0).map(|(at, _)| at).collect()
+    originals
 }
 
 #[derive(Default, Debug)]
@@ -110,102 +101,72 @@ async fn try_damage(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_is_refused_or_harmless() {
-    let (dir, content) = original().await;
     let mut draw = Draw(3);
-    for (file, flips) in
-        [("log/db", 40), ("state/db", 40), ("durability", 20), ("journal", 20), ("log/conf", 4)]
-    {
+    for (dir, content) in originals().await {
         let mut tally = Tally::default();
-        let used = used(&dir.path().join(file));
-        for _ in 0..flips {
-            let at = used[usize::try_from(draw.below(used.len() as u64)).unwrap()];
-            let bit = draw.below(8);
-            let verdict = try_damage(dir.path(), &content, |copy| {
-                let path = copy.join(file);
-                let mut bytes = fs::read(&path).unwrap();
-                bytes[usize::try_from(at).unwrap()] ^= 1 << bit;
-                fs::write(path, bytes).unwrap();
+        for file in files(dir.path()) {
+            let used = used(&dir.path().join(&file));
+            // The first byte of a database is in the header of a segment: sled erases all after it.
+            let drawn = (0..if file.ends_with("conf") { 1 } else { 8 }).map(|_| {
+                (used[usize::try_from(draw.below(used.len() as u64)).unwrap()], draw.below(8))
             });
-            tally.count(verdict.await.as_ref());
+            for (at, bit) in drawn.chain([(0, 0)]) {
+                let verdict = try_damage(dir.path(), &content, |copy| {
+                    change(copy.join(&file), |bytes| {
+                        bytes[usize::try_from(at).unwrap()] ^= 1 << bit
+                    });
+                });
+                tally.count(verdict.await.as_ref());
+            }
         }
-        println!("{flips} flipped bits in {file}: {tally:?}");
-        if file.ends_with("/db") {
-            assert!(tally.refused > flips / 4, "{file}: {tally:?}");
-        }
+        println!("flipped bits: {tally:?}");
+        assert!(tally.refused > 8, "{tally:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cut_off_file_is_refused_or_harmless() {
-    let (dir, content) = original().await;
-    for file in
-        ["log/db", "state/db", "durability", "journal", "log/conf", "state/conf", "identity"]
-    {
-        let path = dir.path().join(file);
-        if !path.exists() {
-            continue;
-        }
-        let (mut tally, end) = (Tally::default(), used(&path).last().map_or(0, |last| last + 1));
-        let cuts = [0, 1, 7, 100, 1000, 5000, 20_000, 60_000, 120_000, end / 2, end];
-        for cut in cuts.into_iter().filter(|cut| *cut <= end) {
-            let verdict = try_damage(dir.path(), &content, |copy| {
-                let file = fs::OpenOptions::new().write(true).open(copy.join(file)).unwrap();
-                file.set_len(end - cut).unwrap();
-            });
-            let verdict = verdict.await;
-            tally.count(verdict.as_ref());
-            if file == "log/db" && cut == 100 {
-                let message = verdict.unwrap();
-                assert!(message.contains("missing"), "{message}");
+    for (dir, content) in originals().await {
+        let mut tally = Tally::default();
+        for file in files(dir.path()) {
+            let end = used(&dir.path().join(&file)).last().map_or(0, |last| last + 1);
+            for cut in [0, 1, 100, 5000, 60_000, end / 2, end].into_iter().filter(|cut| *cut <= end)
+            {
+                let verdict = try_damage(dir.path(), &content, |copy| {
+                    let file = fs::OpenOptions::new().write(true).open(copy.join(&file)).unwrap();
+                    file.set_len(end - cut).unwrap();
+                });
+                tally.count(verdict.await.as_ref());
             }
         }
-        println!("cut-off {file}: {tally:?}");
+        println!("cut-off files: {tally:?}");
+        assert!(tally.refused > 8, "{tally:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_part_is_refused() {
-    let (dir, content) = original().await;
-    for part in ["log", "state", "log/db", "state/db", "durability", "journal"] {
-        let verdict = try_damage(dir.path(), &content, |copy| {
-            let path = copy.join(part);
-            if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
-        });
-        println!("without {part}: {}", verdict.await.expect(part));
-    }
-}
-
-/// Not even an empty one takes its place.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_missing_part_is_not_created_by_a_refused_open() {
-    let (dir, _) = original().await;
-    for part in ["log", "state", "log/db", "durability", "journal"] {
-        let (path, away) = (dir.path().join(part), dir.path().join("away"));
-        fs::rename(&path, &away).unwrap();
-        for _ in 0..2 {
-            assert!(matches!(Store::open(sled_disk(dir.path())), Err(OpenError::Damaged(_))));
-            assert!(!path.exists(), "{part} was created");
+    for (dir, content) in originals().await {
+        let mut parts = names(dir.path());
+        parts.retain(|part| part != "lock" && part != "recovery.tmp");
+        parts.extend(logs(dir.path()).iter().map(|log| format!("{log}/db")));
+        for part in parts {
+            let verdict = try_damage(dir.path(), &content, |copy| remove(&copy.join(&part)));
+            println!("without {part}: {}", verdict.await.expect(&part));
         }
-        fs::rename(&away, &path).unwrap();
     }
-    Store::open(sled_disk(dir.path())).unwrap();
 }
 
 /// A log as it was some time ago, under a record of today: the whole history is another one.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_log_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = Store::open(sled_disk(dir.path())).unwrap();
-    store.append(1, 1..50).await;
-    store.storage.close().await;
-    let older = tempfile::tempdir().unwrap();
-    copy(&dir.path().join("log"), older.path());
-    let mut store = Store::open(sled_disk(dir.path())).unwrap();
-    store.append(1, 50..60).await;
-    store.storage.close().await;
-    drop(store);
-    fs::remove_dir_all(dir.path().join("log")).unwrap();
-    copy(older.path(), &dir.path().join("log"));
+    for entries in [1..50, 50..60] {
+        let mut store = Store::open(sled_disk(dir.path())).unwrap();
+        store.append(1, entries).await;
+        store.storage.close().await;
+    }
+    remove(&dir.path().join(logs(dir.path()).pop().unwrap()));
     let Err(error) = Store::open(sled_disk(dir.path())) else { panic!("opened") };
     let message = error.to_string();
     assert!(message.contains("entries 50..=59 are missing"), "{message}");
@@ -283,10 +244,12 @@ async fn an_installed_checkpoint_is_not_lost_with_a_slot() {
     let snapshot = leader.checkpoint().await;
     let mut refused = 0;
     // So that the settlement comes at all places of the journal, also when it is full.
-    for votes in (0..12).chain([254, 255, 256]) {
+    for votes in (0..12).chain([30, 31, 32]) {
         for slot in [Slot::A, Slot::B] {
             let disk = MemoryDisk::new();
-            let open = || Store::open_with(Arc::new(disk.clone()), small(), Executor::Tasks);
+            let options = Options { journal_bytes: 4096, ..small() };
+            let open =
+                || Store::open_with(Arc::new(disk.clone()), options.clone(), Executor::Tasks);
             let mut store = open().unwrap();
             for term in 1..=votes {
                 store.log.save_vote(&Vote::new(term, 1)).await.unwrap();

@@ -20,13 +20,11 @@ const SEED: &str = "QUORATE_CHILD_SEED";
 const JOURNAL: &str = "QUORATE_CHILD_JOURNAL";
 const PLATFORM: &str = "QUORATE_PLATFORM";
 
-/// Bytes of a journal that is full soon.
-pub(crate) const SMALL_JOURNAL: usize = 64 << 10;
+/// The first size of a journal that is full soon, at 128 KiB.
+pub(crate) const SMALL_JOURNAL: usize = 4 << 10;
 
-/// Bytes of the journal, unless told otherwise.
-pub(crate) fn whole_journal() -> usize {
-    Options::default().journal_bytes
-}
+/// The same of one that is full at 1 MiB.
+pub(crate) const LARGER_JOURNAL: usize = 32 << 10;
 
 /// The child: works on a store until it is killed, and tells of everything on its standard output.
 #[tokio::test(flavor = "multi_thread")]
@@ -156,7 +154,7 @@ impl Drop for Worker {
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_entries_survive_kill_9() {
     let (mut draw, mut ends, mut entries) = (Draw(1), Ends::default(), 0);
-    for (journal_bytes, rounds) in [(SMALL_JOURNAL, 16), (whole_journal(), 12)] {
+    for (journal_bytes, rounds) in [(SMALL_JOURNAL, 16), (LARGER_JOURNAL, 12)] {
         let dir = tempfile::tempdir().unwrap();
         let mut model = Model::default();
         for round in 0..rounds {

@@ -404,6 +404,11 @@ impl Model {
         self.floor.terms.extend(there);
         self.check_state(store);
         (self.floor.purged, self.floor.vote) = (purged, vote);
+        self.begin_life();
+    }
+
+    /// Operations are numbered anew.
+    pub(crate) fn begin_life(&mut self) {
         (self.since, self.acknowledged) = (Vec::new(), 0);
         self.life = Life::default();
     }

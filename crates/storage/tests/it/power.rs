@@ -7,12 +7,17 @@ use std::{
     io::{Read, Write},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    time::Duration,
 };
 
+use openraft::storage::RaftLogStorage;
+use quorate_storage::{Executor, Options, Vote};
+
 use crate::{
-    kill::{SMALL_JOURNAL, Worker, whole_journal},
-    model::{Ends, Model},
-    support::{Draw, Store, sled_disk},
+    kill::{LARGER_JOURNAL, SMALL_JOURNAL, Worker},
+    migration,
+    model::{Ends, Event, Model, Op},
+    support::{Draw, LARGE_TERM, RAISE, Store, sled_disk, small},
 };
 
 /// Shuts a mounted file system down without flushing its log: EXT4_IOC_SHUTDOWN with
@@ -49,7 +54,7 @@ impl Volume {
     fn create(dir: &Path) -> Result<Self, String> {
         let volume = Self { image: dir.join("image"), mount: dir.join("mount") };
         std::fs::create_dir(&volume.mount).unwrap();
-        std::fs::File::create(&volume.image).unwrap().set_len(512 << 20).unwrap();
+        std::fs::File::create(&volume.image).unwrap().set_len(1 << 30).unwrap();
         command("mkfs.ext4", &["-q", "-F", &volume.image.display().to_string()]).unwrap();
         volume.mount()?;
         Ok(volume)
@@ -106,6 +111,32 @@ impl Drop for Volume {
     }
 }
 
+/// The journal sizes of a store with values of 1 MB, and of one that is cut while it migrates.
+const LARGE_VALUES: usize = 256 << 10;
+const MIGRATING: usize = 1 << 20;
+
+async fn begin_with_large_values(data: &Path) {
+    let options = Options { journal_bytes: LARGE_VALUES, ..small() };
+    let mut store = Store::open_with(sled_disk(data), options, Executor::Threads).unwrap();
+    store.log.save_vote(&Vote::new(LARGE_TERM, 1)).await.unwrap();
+    store.storage.close().await;
+}
+
+/// A worker on a new store of the in-place layout, at about the migration of its log or of its checkpoint.
+async fn migrating(data: &Path, draw: &mut Draw, model: &mut Model) -> Worker {
+    if data.exists() {
+        std::fs::remove_dir_all(data).unwrap();
+    }
+    *model = migration::released(sled_disk(data), Executor::Threads, RAISE).await;
+    let mut worker = Worker::start(data, migration::SEED, MIGRATING);
+    let at_once = draw.below(2) == 0;
+    worker.follow_until(model, |event| {
+        at_once || matches!(event, Event::Submitted(Op::Checkpoint { .. }))
+    });
+    std::thread::sleep(Duration::from_micros(draw.below(10_000)));
+    worker
+}
+
 /// Runs in a mount namespace of its own: whoever copied the mounts of this one would keep the file
 /// system that was shut down alive, and mounting it again would give the same dead one.
 #[tokio::test(flavor = "multi_thread")]
@@ -117,32 +148,43 @@ async fn cuts() {
         Ok(volume) => volume,
         Err(why) => return quorate_skip::platform(format!("cannot mount a loop device: {why}")),
     };
-    let mut stores = [(SMALL_JOURNAL, Model::default()), (whole_journal(), Model::default())];
-    let (mut draw, mut ends) = (Draw(2), Ends::default());
+    let mut stores =
+        [SMALL_JOURNAL, LARGER_JOURNAL, LARGE_VALUES, MIGRATING].map(|it| (it, Model::default()));
+    begin_with_large_values(&volume.mount.join(LARGE_VALUES.to_string())).await;
+    let (mut draw, mut ends, mut entries, mut in_migration) = (Draw(2), Ends::default(), 0, 0);
     for cut in 0..cuts {
-        let (journal_bytes, model) = &mut stores[usize::try_from(cut % 2).unwrap()];
+        let (journal_bytes, model) = &mut stores[usize::try_from(cut % 4).unwrap()];
         let data = volume.mount.join(journal_bytes.to_string());
-        let mut worker = Worker::start(&data, cut, *journal_bytes);
         let switch = volume.switch().unwrap();
-        worker.follow_to_moment(&mut draw, model);
+        let worker = if *journal_bytes == MIGRATING {
+            migrating(&data, &mut draw, model).await
+        } else {
+            let mut worker = Worker::start(&data, cut, *journal_bytes);
+            worker.follow_to_moment(&mut draw, model);
+            worker
+        };
         switch.off();
         worker.kill(model);
         ends.count(model);
         volume.unmount().unwrap();
         volume.mount().unwrap();
+        in_migration += u64::from(data.join("state").exists());
         let mut store = Store::open(sled_disk(&data)).unwrap_or_else(|error| {
             panic!("cut {cut}: {error}");
         });
         model.check(&mut store).await;
         store.storage.close().await;
+        entries += std::mem::take(&mut model.entries);
     }
-    let entries: u64 = stores.iter().map(|(_, model)| model.entries).sum();
-    println!("\npower cuts {ends}, {entries} acknowledged entries");
+    println!(
+        "\npower cuts {ends}, {in_migration} before a migration was done, {entries} acknowledged entries"
+    );
     assert!(entries > 100 * cuts, "{entries} entries are too few");
     if cuts >= 20 {
         let kinds = [ends.after_full, ends.after_checkpoint, ends.after_purge];
         assert!(kinds.iter().all(|&count| count >= cuts / 10), "too few of one kind");
         assert!(ends.in_checkpoint + ends.in_purge > 0, "none in between");
+        assert!(in_migration > 0, "none during a migration");
     }
 }
 

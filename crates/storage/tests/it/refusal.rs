@@ -7,19 +7,27 @@ use bytes::Bytes;
 use openraft::storage::RaftLogStorage;
 use quorate_core::MemberId;
 use quorate_storage::{
-    Disk, Executor, MemberAddress, MemoryDisk, OpenError, RestoreError, Vote,
+    Disk, Executor, MemberAddress, MemoryDisk, OpenError, Options, RestoreError, Vote,
     disk::{Batch, Slot},
     restore,
 };
 
 use crate::{
+    kill::LARGER_JOURNAL,
     model::work,
     reopen::identity,
-    support::{Draw, IDENTITY, Store, small},
+    support::{Draw, IDENTITY, Released, Store, small},
 };
 
 fn open(disk: &MemoryDisk) -> Result<Store, OpenError> {
-    Store::open_with(Arc::new(disk.clone()), small(), Executor::Tasks)
+    let options = Options { journal_bytes: LARGER_JOURNAL, ..small() };
+    Store::open_with(Arc::new(disk.clone()), options, Executor::Tasks)
+}
+
+/// Opens a new disk in the in-place layout, which it then keeps.
+fn in_place(disk: &MemoryDisk) -> Store {
+    let disk = Arc::new(Released(Arc::new(disk.clone())));
+    Store::open_with(disk, small(), Executor::Tasks).unwrap()
 }
 
 /// Opens what must be refused as damaged.
@@ -39,7 +47,8 @@ type Contents = Vec<(Bytes, Bytes)>;
 /// All that a disk holds.
 #[derive(PartialEq)]
 struct Everything {
-    databases: Vec<Contents>,
+    databases: Vec<(String, Contents)>,
+    checkpoints: Vec<Option<Bytes>>,
     slots: [Option<Bytes>; 2],
     journal: Option<Bytes>,
     identity: Option<Bytes>,
@@ -47,17 +56,14 @@ struct Everything {
 
 impl Everything {
     fn of(disk: &MemoryDisk) -> Self {
-        let mut databases = Vec::new();
-        for name in ["log", "state"] {
-            if !disk.exists(name).unwrap() {
-                databases.push(Vec::new());
-                continue;
-            }
-            let database = disk.open(name).unwrap();
-            databases.push(database.scan(&[0], &[255], usize::MAX).unwrap());
-        }
+        let directory = disk.directory().unwrap().unwrap();
+        let contents =
+            |name: &str| disk.open(name).unwrap().scan(&[0], &[255], usize::MAX).unwrap();
+        let names = directory.list("").unwrap().into_iter().filter(|it| disk.exists(it).unwrap());
+        let read = |name| directory.read(&format!("checkpoints/{name}"), None).unwrap();
         Self {
-            databases,
+            databases: names.map(|name| (name.clone(), contents(&name))).collect(),
+            checkpoints: directory.list("checkpoints").unwrap().into_iter().map(read).collect(),
             slots: [Slot::A, Slot::B].map(|slot| disk.read_slot(slot).unwrap()),
             journal: disk.read_journal().unwrap(),
             identity: disk.read_file("identity").unwrap(),
@@ -140,7 +146,7 @@ fn delete(disk: &MemoryDisk, key: &Bytes) {
 #[tokio::test]
 async fn a_log_without_its_beginning_is_refused() {
     let disk = MemoryDisk::new();
-    let mut store = open(&disk).unwrap();
+    let mut store = in_place(&disk);
     store.append(1, 1..5).await;
     store.append(1, 5..9).await;
     store.append(1, 9..12).await;
@@ -160,7 +166,7 @@ async fn a_log_without_its_beginning_and_without_a_frame_is_refused() {
     let mut seen = 0;
     for writes in 2..16 {
         let disk = MemoryDisk::new();
-        let mut store = open(&disk).unwrap();
+        let mut store = in_place(&disk);
         disk.fail_after(writes);
         let entries = (1..400).map(|index| crate::support::entry(1, index)).collect();
         store.submit(entries).await.unwrap().await.unwrap_err();
@@ -216,6 +222,11 @@ fn damage(disk: &MemoryDisk, draw: &mut Draw) {
         3 => drop(disk.flip("log", at(draw, 50_000), bit)),
         4 => drop(disk.flip("state", at(draw, 50_000), bit)),
         5 => disk.write_journal(at(draw, 8) * 4096, &[0; 4096]).unwrap(),
+        _ if !disk.exists("log").unwrap() => {
+            let directory = disk.directory().unwrap().unwrap();
+            let log = directory.list("").unwrap().into_iter().find(|name| name.starts_with("log"));
+            directory.remove(log.as_slice()).unwrap();
+        }
         _ => {
             let keys = blocks(disk);
             if !keys.is_empty() {
@@ -233,6 +244,9 @@ fn a_refused_open_leaves_the_disk_as_it_was() {
     for seed in 0..150 {
         let mut draw = Draw(seed);
         let disk = MemoryDisk::new();
+        if seed % 2 == 0 {
+            runtime.block_on(async { in_place(&disk).storage.close().await });
+        }
         for _ in 0..3 {
             runtime.block_on(async {
                 disk.fail_after(40 + draw.below(160));
@@ -243,10 +257,8 @@ fn a_refused_open_leaves_the_disk_as_it_was() {
             disk.crash(draw.below(u64::MAX));
         }
         // Half a checkpoint that a crash left behind.
-        let state = disk.open("state").unwrap();
-        let mut batch = Batch::default();
-        batch.put(*b"b\0\0\0\0\0\x10\0\0\0\0", vec![9, 0, 0, 0, 1]);
-        state.apply(batch).unwrap();
+        let directory = disk.directory().unwrap().unwrap();
+        directory.write("checkpoints/half.new", &["half".into()]).unwrap();
         damage(&disk, &mut draw);
         let before = Everything::of(&disk);
         let opened = runtime.block_on(async { open(&disk).err() });

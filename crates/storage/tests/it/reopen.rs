@@ -5,11 +5,11 @@ use std::{sync::Arc, time::Duration};
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine};
 use quorate_core::{ClusterId, Identity, MemberId, RestoreEpoch};
 use quorate_storage::{
-    Executor, MemoryDisk, NodeIdentity, OpenError, Options, Proposal, SledDisk, SledOptions,
+    Disk, Executor, MemoryDisk, NodeIdentity, OpenError, Options, Proposal, SledDisk, SledOptions,
     Storage, Vote,
 };
 
-use crate::support::{IDENTITY, Store, entry, id, sled_disk, small};
+use crate::support::{IDENTITY, Released, Store, entry, id, sled_disk, small};
 
 pub(crate) fn identity() -> NodeIdentity {
     NodeIdentity {
@@ -52,7 +52,7 @@ async fn everything_comes_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_sled_did_not_finish_writing_is_no_damage() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = Store::open(sled_disk(dir.path())).unwrap();
+    let mut store = Store::open(Arc::new(Released(sled_disk(dir.path())))).unwrap();
     store.append(1, 1..40).await;
     store.storage.close().await;
     for (database, content) in [("log", &b""[..]), ("state", &b"begun, but no more"[..])] {
@@ -71,8 +71,9 @@ async fn what_sled_did_not_finish_writing_is_no_damage() {
 #[test]
 fn truncation_and_purge_cut_anywhere() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    for cut in 1..=30 {
-        let disk = Arc::new(MemoryDisk::new());
+    for (cut, is_released) in (1..=30).flat_map(|cut| [(cut, false), (cut, true)]) {
+        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+        let disk = if is_released { Arc::new(Released(disk)) } else { disk };
         runtime.block_on(async {
             let open = || Store::open_with(disk.clone(), small(), Executor::Tasks).unwrap();
             let mut store = open();
@@ -243,7 +244,7 @@ async fn a_failed_barrier_is_final() {
     let mut fatal = store.storage.fatal();
     store.append(1, 1..5).await;
     assert_eq!(*fatal.borrow(), None);
-    disk.fail_after(1);
+    disk.fail_after(0);
     let flushed = store.submit(vec![entry(1, 5)]).await.unwrap();
     assert!(flushed.await.is_err());
     fatal.wait_for(Option::is_some).await.unwrap();

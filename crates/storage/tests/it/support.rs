@@ -40,9 +40,13 @@ pub(crate) fn id(term: u64, index: u64) -> LogId {
     LogId::new_term_index(term, index)
 }
 
+/// From this term on, some values have 1 MB.
+pub(crate) const LARGE_TERM: u64 = 1 << 32;
+
 /// The value that entry `index` of `term` writes: its length and content follow from both.
 pub(crate) fn value(term: u64, index: u64) -> Vec<u8> {
     let length = match index % 50 {
+        3 | 28 if term >= LARGE_TERM => 1_000_000,
         0 => 3000,
         // Larger than a value of the database may be.
         7 if index % 20 == 7 => 150_000,
@@ -57,7 +61,7 @@ pub(crate) fn value(term: u64, index: u64) -> Vec<u8> {
 }
 
 /// The entry that raises the level, after which some of what is stored takes other forms.
-const RAISE: u64 = 400;
+pub(crate) const RAISE: u64 = 400;
 
 /// A batch of one command that writes `bytes` under a key of its own.
 pub(crate) fn put(key: impl Into<Bytes>, bytes: Vec<u8>) -> Proposal {
@@ -91,7 +95,7 @@ pub(crate) struct Store {
     pub(crate) machine: StateMachine,
     pub(crate) published: Arc<Published>,
     pub(crate) checkpoints: Checkpoints,
-    /// Bytes of its journal, when it was new.
+    /// Bytes to which its journal grows.
     pub(crate) journal_bytes: usize,
 }
 
@@ -105,7 +109,7 @@ impl Store {
         options: Options,
         executor: Executor,
     ) -> Result<Self, OpenError> {
-        let journal_bytes = options.journal_bytes;
+        let journal_bytes = options.journal_bytes * 32;
         let storage = Storage::open(disk, options, executor)?;
         let started = storage.start(IDENTITY)?;
         Ok(Self {

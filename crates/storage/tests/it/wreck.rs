@@ -2,11 +2,10 @@
 //! damaged in every way: flipped bits, pages of zeros, cut and exchanged files, of the journal, of
 //! sled and of the slots. A store that opens must have everything that was acknowledged.
 //!
-//! Left out, because nothing can tell: the journal as it was earlier in the same lap, when sled had
-//! not written what it lacks either.
+//! Left out, because nothing can tell: the journal as it was earlier in the same lap.
 
 use std::{
-    fs, io,
+    fs,
     path::{Path, PathBuf},
 };
 
@@ -15,8 +14,8 @@ use quorate_storage::OpenError;
 use tempfile::TempDir;
 
 use crate::{
-    damage::{copy, used},
-    kill::{SMALL_JOURNAL, Worker, whole_journal},
+    files::{change, copy, files, hashes, logs, names, remove, used},
+    kill::{LARGER_JOURNAL, SMALL_JOURNAL, Worker},
     model::{Event, Model},
     support::{Draw, Store, sled_disk},
 };
@@ -55,24 +54,19 @@ impl Victim {
     /// In the first lap, in a later one, and after many short ones.
     async fn all() -> [Self; 3] {
         [
-            Self::new(1, whole_journal(), 40, false).await,
-            Self::new(2, whole_journal(), 25, true).await,
+            Self::new(1, LARGER_JOURNAL, 40, false).await,
+            Self::new(2, LARGER_JOURNAL, 25, true).await,
             Self::new(3, SMALL_JOURNAL, 200, true).await,
         ]
     }
 
-    /// The files that a store consists of.
+    /// The files that a store consists of; of the log, the oldest and the newest two databases.
     fn files(&self) -> Vec<PathBuf> {
-        let mut files = Vec::new();
-        for name in [".", "log", "state"] {
-            let dir = self.dir.path().join(name);
-            for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
-                if entry.file_type().unwrap().is_file() {
-                    files.push(Path::new(name).join(entry.file_name()));
-                }
-            }
-        }
-        files.sort();
+        let logs = logs(self.dir.path());
+        let between = logs.get(1..logs.len().saturating_sub(2)).unwrap_or_default();
+        let mut files = files(self.dir.path());
+        files.retain(|file| !between.iter().any(|log| file.starts_with(log)));
+        files.retain(|file| !file.starts_with("recovery.tmp"));
         files
     }
 }
@@ -94,10 +88,14 @@ impl Tally {
         copy(victim.dir.path(), dir.path());
         damage(dir.path());
         self.all += 1;
+        // Copies that the killed process was reading.
+        let _ = fs::remove_dir_all(dir.path().join("recovery.tmp"));
+        let before = hashes(dir.path());
         let mut store = match Store::open(sled_disk(dir.path())) {
             Ok(store) => store,
             Err(error @ (OpenError::Damaged(_) | OpenError::Format(_))) => {
                 assert!(error.to_string().len() > 40, "{what}: {error} says too little");
+                assert_eq!(hashes(dir.path()), before, "{what}: refused and changed");
                 self.refused += 1;
                 return;
             }
@@ -120,12 +118,6 @@ impl Tally {
         assert!(*refused > all / 8 && *intact > 0, "{refused} of {all} refused: of one kind only");
         format!("{what}={all} refused={refused} intact={intact} silently_lost={}", lost.len())
     }
-}
-
-fn change(path: PathBuf, change: impl FnOnce(&mut Vec<u8>)) {
-    let mut bytes = fs::read(&path).unwrap();
-    change(&mut bytes);
-    fs::write(path, bytes).unwrap();
 }
 
 fn at(offset: u64) -> usize {
@@ -203,15 +195,18 @@ async fn a_page_of_zeros_or_a_missing_end_is_refused_or_harmless() {
     println!("{}", cut.report("cut"));
 }
 
-/// Puts a file or a directory of another store into its place.
-fn exchange(from: &Path, to: &Path, name: &str) -> io::Result<()> {
-    let (from, to) = (from.join(name), to.join(name));
-    if from.is_dir() {
-        fs::remove_dir_all(&to)?;
-        copy(&from, &to);
-        return Ok(());
+/// Replaces the files and directories whose names begin like this with those of another store.
+fn exchange(from: &Path, to: &Path, beginning: &str) {
+    let meant = |dir| names(dir).into_iter().filter(|name| name.starts_with(beginning));
+    meant(to).for_each(|name| remove(&to.join(name)));
+    for name in meant(from) {
+        let (from, to) = (from.join(&name), to.join(&name));
+        if from.is_dir() {
+            copy(&from, &to);
+        } else {
+            fs::copy(from, to).unwrap();
+        }
     }
-    fs::copy(from, to).map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -220,10 +215,10 @@ async fn what_was_exchanged_is_refused_or_harmless() {
     let victims = Victim::all().await;
     for (number, victim) in victims.iter().enumerate() {
         let other = &victims[(number + 1) % victims.len()];
-        for name in ["journal", "log", "state", "durability"] {
+        for name in ["journal", "log", "checkpoints", "durability"] {
             for (whose, from) in [("its older", &victim.older), ("another's", &other.dir)] {
                 let before = tally.refused;
-                let put = |dir: &Path| exchange(from.path(), dir, name).unwrap();
+                let put = |dir: &Path| exchange(from.path(), dir, name);
                 tally.damage(victim, &format!("{whose} {name}"), put).await;
                 let refused = tally.refused > before;
                 assert!(refused || !matches!(name, "journal" | "durability"), "{whose} {name}");
