@@ -5,6 +5,7 @@
 //! Left out, because nothing can tell: the journal as it was earlier in the same lap.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
@@ -60,14 +61,18 @@ impl Victim {
         ]
     }
 
-    /// The files that a store consists of; of the log, the oldest and the newest two databases.
+    /// Journal and record, the oldest and the newest two log databases, and the oldest and the newest
+    /// file of the checkpoints.
     fn files(&self) -> Vec<PathBuf> {
+        let all = files(self.dir.path());
+        let mut files = BTreeSet::from(["journal", "durability"].map(PathBuf::from));
         let logs = logs(self.dir.path());
-        let between = logs.get(1..logs.len().saturating_sub(2)).unwrap_or_default();
-        let mut files = files(self.dir.path());
-        files.retain(|file| !between.iter().any(|log| file.starts_with(log)));
-        files.retain(|file| !file.starts_with("recovery.tmp"));
-        files
+        for log in logs.iter().take(1).chain(logs.iter().rev().take(2)) {
+            files.insert(Path::new(log).join("db"));
+        }
+        let mut checkpoints = all.iter().filter(|file| file.starts_with("checkpoints"));
+        files.extend(checkpoints.next().into_iter().chain(checkpoints.next_back()).cloned());
+        files.into_iter().filter(|file| all.contains(file)).collect()
     }
 }
 
