@@ -23,12 +23,14 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 READY_WITHIN_S = 60
 ROW_TIMEOUT_S = 900
+# Each port is tried once, so that clusters that run at the same time share none, not even one reserved for later.
+PORTS = iter(range(14_000 + os.getpid() % 10_000, 32_000))
 
 
 def free_ports(count: int) -> list[int]:
     """Ports below the ephemeral ones, so that no connection takes them."""
     free = []
-    for port in range(14_000 + os.getpid() % 10_000, 32_000):
+    for port in PORTS:
         with socket.socket() as probe:
             try:
                 probe.bind(("127.0.0.1", port))
@@ -56,6 +58,8 @@ class Cluster:
 
     name = ""
     secured = False
+    parent_folder = TARGET
+    stop_signal = signal.SIGTERM
 
     def __init__(self, folder: pathlib.Path) -> None:
         self.folder = folder
@@ -71,7 +75,8 @@ class Cluster:
     @contextlib.contextmanager
     def fresh(cls) -> Iterator[Self]:
         """A running cluster in a new folder, which is removed at the end."""
-        with tempfile.TemporaryDirectory(prefix=f"{cls.name}-", dir=TARGET) as folder, cls(pathlib.Path(folder)) as cluster:
+        temporary = tempfile.TemporaryDirectory(prefix=f"{cls.name}-", dir=cls.parent_folder)
+        with temporary as folder, cls(pathlib.Path(folder)) as cluster:
             yield cluster
 
     def command(self, number: int) -> list[str]:
@@ -144,7 +149,7 @@ class Cluster:
 
     def __exit__(self, *_: object) -> None:
         for process in self.processes:
-            process.send_signal(signal.SIGTERM)
+            process.send_signal(self.stop_signal)
         for process in self.processes:
             try:
                 process.wait(timeout=15)
