@@ -173,7 +173,8 @@ class Cluster:
             except (subprocess.SubprocessError, RuntimeError, ValueError, KeyError) as error:
                 why = error
             time.sleep(0.2)
-        sys.exit(f"{self.name} is not ready after {READY_WITHIN_S} s: {why}; logs in {self.folder}")
+        logs = "".join(f"\n{log.name}:\n{pathlib.Path(log.name).read_text()[-1000:]}" for log in self.logs)
+        raise RuntimeError(f"{self.name} is not ready after {READY_WITHIN_S} s: {why}{logs}")
 
     def load(self, arguments: list[str], total: int, single: bool = False) -> dict[str, float]:
         """Runs one row; the last line of the output is the result."""
