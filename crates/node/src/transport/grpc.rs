@@ -28,6 +28,7 @@ use crate::security::Security;
 
 use super::{
     Lane, Peer, PeerError, PeerErrorKind, PeerStream, Transport,
+    heartbeats::Heartbeats,
     seed::{GrpcSeed, Seed},
 };
 
@@ -85,7 +86,7 @@ impl Transport for GrpcTransport {
                 PeerError::new(PeerErrorKind::Invalid, message)
             });
         tracing::debug!(peer = %id, address, ?lane, "made a peer handle");
-        Arc::new(GrpcPeer { channel, call: self.timing.call })
+        Arc::new(GrpcPeer { channel, call: self.timing.call, heartbeats: Heartbeats::default() })
     }
 
     fn seed(&self, address: &str) -> Option<Arc<dyn Seed>> {
@@ -123,6 +124,7 @@ fn connect_lazy(endpoint: Endpoint, timing: Timing, connector: Connector) -> Cha
 struct GrpcPeer {
     channel: Result<Channel, PeerError>,
     call: Duration,
+    heartbeats: Heartbeats,
 }
 
 impl GrpcPeer {
@@ -206,7 +208,9 @@ impl Peer for GrpcPeer {
     }
 
     async fn heartbeat(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, PeerError> {
-        Ok(self.raft()?.heartbeat(self.unary(request)).await?.into_inner())
+        let sent = tokio::time::timeout(self.call, self.heartbeats.send(self.raft()?, request));
+        let late = |_| Status::deadline_exceeded("no response to a heartbeat");
+        Ok(sent.await.map_err(late)??)
     }
 
     async fn vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {

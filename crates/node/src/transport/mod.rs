@@ -9,6 +9,7 @@
 
 pub(crate) mod directory;
 pub mod grpc;
+mod heartbeats;
 pub(crate) mod seed;
 pub mod server;
 

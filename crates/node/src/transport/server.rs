@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status, Streaming, service::Routes, transport::Se
 use super::{
     Peer, PeerStream,
     grpc::{MESSAGE_BYTES_MAX, Timing},
+    heartbeats::MARK,
 };
 use crate::config::Config;
 
@@ -76,7 +77,17 @@ impl RaftService for PeerServer {
         &self,
         request: Request<Streaming<v1::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        Ok(self.outgoing(self.peer.append(self.requests(request)).await?))
+        let Some(mark) = request.metadata().get(MARK).cloned() else {
+            return Ok(self.outgoing(self.peer.append(self.requests(request)).await?));
+        };
+        let peer = self.peer.clone();
+        let responses = self.requests(request).then(move |request| {
+            let peer = peer.clone();
+            async move { peer.heartbeat(request).await }
+        });
+        let mut response = self.outgoing(responses.boxed());
+        response.metadata_mut().insert(MARK, mark);
+        Ok(response)
     }
 
     async fn heartbeat(
