@@ -29,8 +29,9 @@ const COMPARED_BYTES: u64 = 16;
 const SENT_BYTES: u64 = 4;
 /// Applying one byte of a command that describes records, such as a network or a report.
 const DESCRIBED_BYTE: u64 = 8;
-/// The maximum number of records that one estimate visits.
-const PROBED_MAX: usize = 2_048;
+/// The maximum number of records that one estimate visits. Every request of a flood is estimated, also
+/// one that is then shed, so this must cost less than receiving it.
+const PROBED_MAX: usize = 256;
 
 /// The kind of a write. Each has its own queue and its own window in Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
