@@ -4,9 +4,13 @@
 use std::{io, net::SocketAddr};
 
 use quorate_core::MemberId;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use super::section::{Listen, Member};
+
+/// Connections that may wait to be accepted. The default of 128 overflows in a burst, and each client
+/// whose SYN is dropped waits a second or more.
+const BACKLOG: u32 = 4_096;
 
 /// Bound sockets of one coordinator.
 #[derive(Debug)]
@@ -51,7 +55,13 @@ impl Listeners {
 }
 
 async fn bind(field: &str, address: SocketAddr) -> io::Result<TcpListener> {
-    TcpListener::bind(address).await.map_err(|error| {
+    let listen = async {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    };
+    listen.await.map_err(|error| {
         io::Error::new(error.kind(), format!("cannot listen on {field} = {address}: {error}"))
     })
 }

@@ -89,6 +89,9 @@ impl Listener for SecuredListener {
     type Addr = OtherSide;
 
     async fn accept(&mut self) -> (Guarded<Secured>, OtherSide) {
+        // Other tasks run first, so a flood of connections waits in the kernel's backlog, and not in the
+        // run queue ahead of heartbeats.
+        tokio::task::yield_now().await;
         match self.accepted.next().await {
             Some(accepted) => accepted,
             None => std::future::pending().await,
