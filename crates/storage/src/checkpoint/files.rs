@@ -43,7 +43,10 @@ impl Medium for Files {
         let used: BTreeSet<String> = names.iter().copied().map(path).collect();
         let found =
             self.0.list(CHECKPOINTS)?.into_iter().map(|name| format!("{CHECKPOINTS}/{name}"));
-        let leftovers: Vec<String> = found.filter(|path| !used.contains(path)).collect();
+        // The folder may be a mount point, with `lost+found` in it.
+        let own = found
+            .filter(|path| [".blocks", ".manifest", ".new"].iter().any(|end| path.ends_with(end)));
+        let leftovers: Vec<String> = own.filter(|path| !used.contains(path)).collect();
         if leftovers.is_empty() { Ok(()) } else { self.0.remove(&leftovers) }
     }
 

@@ -313,8 +313,9 @@ async fn a_missing_or_short_file_refuses_the_start_which_keeps_leftovers() {
         refused();
         directory.write(&path, &[whole]).unwrap();
     }
+    directory.write("checkpoints/foreign", &[]).unwrap();
     assert_eq!(Store::open(Arc::new(disk.clone())).unwrap().published.load().index.0, 59);
-    assert_eq!(directory.list("checkpoints").unwrap(), names);
+    assert_eq!(directory.list("checkpoints").unwrap(), [names, vec!["foreign".into()]].concat());
 }
 
 #[tokio::test(flavor = "multi_thread")]
