@@ -76,6 +76,18 @@
           }
         },
         {
+          "alert": "QuorateStoreNearlyFull",
+          "expr": "max(quorate_alerts{check=\"store_quota\"}) > 0",
+          "for": "1m",
+          "labels": {
+            "severity": "warning"
+          },
+          "annotations": {
+            "summary": "The store uses more than 80% of its quota",
+            "description": "`quorate quota list` shows the usage. At the quota, writes that add data fail."
+          }
+        },
+        {
           "alert": "QuoratePartitionsUnowned",
           "expr": "sum(max by (network) (quorate_partitions{state=\"unassigned\"})) > 0",
           "for": "2m",

@@ -39,6 +39,7 @@ pub mod ownership;
 mod pipeline;
 pub mod plan;
 pub mod pools;
+pub mod quotas;
 pub mod records;
 pub mod reshape;
 pub mod scale;

@@ -88,7 +88,10 @@ impl Builder {
             return Err(Mismatch(format!("more than {} records", self.summary.records)));
         }
         if key.kind.is_internal() {
-            let restored = self.state.requests.restore(&key, &record);
+            let restored = match key.kind {
+                Kind::Quota => self.state.restore_quota(&key, &record),
+                _ => self.state.requests.restore(&key, &record),
+            };
             restored.map_err(|why| Mismatch(format!("record {key}: {why}")))?;
             self.last = Some(key);
             return Ok(());
@@ -179,6 +182,7 @@ impl State {
         };
         let mut keys: Vec<_> = older.records.diff(&self.records).map(key).collect();
         keys.append(&mut self.requests.changed_since(&older.requests));
+        keys.append(&mut self.quotas.changed_since(&older.quotas));
         keys
     }
 }

@@ -21,6 +21,7 @@ use crate::{
     name::Name,
     plan::Basis,
     pool::{Holder, Pool, Preemption},
+    quota::SetQuota,
     record::{Load, NetworkSpec, Owner, Record},
     resources::Resources,
     text,
@@ -202,6 +203,8 @@ pub enum Command {
     ReshapeNetwork(ReshapeNetwork),
     /// Creates or replaces a network together with its options.
     DefineNetwork(Box<DefineNetwork>),
+    /// Sets or removes a quota, or reports the memory of a member. Takes no revision.
+    SetQuota(SetQuota),
 }
 
 /// A network whose partitions the leader splits or merges.

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use crate::{command::Origin, event::Event, hash, id::Revision, setting::Settings, size};
+use crate::{command::Origin, event::Event, hash, id::Revision, size};
 
 /// The newest changes, without a gap. A clone is cheap.
 #[derive(Debug, Clone)]
@@ -105,10 +105,10 @@ impl History {
     }
 
     /// Drops what is too old or too much, but for the newest event.
-    pub(crate) fn trim(&mut self, time_ms: u64, settings: &Settings) {
-        let born = time_ms.saturating_sub(settings.history_age_ms_max);
+    pub(crate) fn trim(&mut self, time_ms: u64, age_ms_max: u64, bytes_max: u64) {
+        let born = time_ms.saturating_sub(age_ms_max);
         while self.events.len() > 1
-            && (self.bytes > settings.history_bytes_max
+            && (self.bytes > bytes_max
                 || self.events.front().is_some_and(|kept| kept.event.time_ms < born)
                 || self.falls.iter().any(|(_, time_ms)| *time_ms < born))
             && let Some(dropped) = self.events.pop_front()

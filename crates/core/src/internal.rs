@@ -7,4 +7,5 @@ pub use crate::{
         ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, TIMEOUT_MS_MAX, parse_options, validate_config,
         validate_options,
     },
+    quota::{QuotaId, QuotaUsage, prefix_quotas, reported_memory, set_quota, store_quota},
 };

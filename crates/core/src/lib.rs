@@ -71,6 +71,7 @@ pub mod notice;
 mod place;
 pub mod plan;
 pub mod pool;
+mod quota;
 pub mod record;
 pub mod rejection;
 pub mod reply;

@@ -9,6 +9,8 @@ macro_rules! named_enums {
         $name:ident {
             $($(#[$variant_doc:meta])+ $variant:ident = $text:literal,)+
         }
+        // Variants that are not in `ALL`, whose length was released.
+        $(added { $($(#[$added_doc:meta])+ $added:ident = $added_text:literal,)+ })?
     )+) => {$(
         $(#[$doc])+
         #[derive(
@@ -17,10 +19,11 @@ macro_rules! named_enums {
         #[non_exhaustive]
         pub enum $name {
             $($(#[$variant_doc])+ $variant,)+
+            $($($(#[$added_doc])+ $added,)+)?
         }
 
         impl $name {
-            /// All of them, in this order.
+            /// All of them as of release 0.1, in this order.
             pub const ALL: [Self; [$($text),+].len()] = [$(Self::$variant),+];
 
             /// Its name in text and JSON.
@@ -28,6 +31,7 @@ macro_rules! named_enums {
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $text,)+
+                    $($(Self::$added => $added_text,)+)?
                 }
             }
 
@@ -40,7 +44,8 @@ macro_rules! named_enums {
             /// The one with this number on the wire. None: there is none.
             #[must_use]
             pub fn from_number(number: i32) -> Option<Self> {
-                Self::ALL.into_iter().find(|one| one.number() == number)
+                let mut all = Self::ALL.into_iter()$(.chain([$(Self::$added),+]))?;
+                all.find(|one| one.number() == number)
             }
         }
 

@@ -84,4 +84,8 @@ named_enums! {
         /// Who asks may not do that.
         PermissionDenied = "PERMISSION_DENIED",
     }
+    added {
+        /// The store, or a prefix, would grow beyond its quota.
+        QuotaExceeded = "QUOTA_EXCEEDED",
+    }
 }

@@ -4,7 +4,7 @@
 //! small maps of their own. Checkpoints, backups, comparisons and the state's hash see it as
 //! records of the internal kinds, which come after all others in key order.
 //!
-//! Invariant: `count` and `sum` are those of the records as which it is seen.
+//! Invariant: `count`, `sum` and `bytes` are those of the records as which it is seen.
 
 use std::sync::Arc;
 
@@ -23,6 +23,7 @@ pub(crate) struct Requests {
     lines: OrdMap<SessionId, Line>,
     count: usize,
     sum: u64,
+    bytes: u64,
 }
 
 /// What is kept of one session's requests.
@@ -51,6 +52,11 @@ impl Requests {
     /// The sum of the records' hashes.
     pub(crate) fn sum(&self) -> u64 {
         self.sum
+    }
+
+    /// What the replies of all sessions count for.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// A session's window.
@@ -111,6 +117,7 @@ impl Requests {
     pub(crate) fn forget(&mut self, session: SessionId) {
         let Some(line) = self.lines.remove(&session) else { return };
         self.count -= line.count();
+        self.bytes = self.bytes.wrapping_sub(line.window.map_or(0, |stored| stored.value.bytes));
         self.sum = self.sum.wrapping_sub(line.sum());
     }
 
@@ -118,6 +125,8 @@ impl Requests {
         let hash = hash::window(session, at, window);
         let stored = Stored { value: window, at, hash };
         let before = self.line(session).window.replace(stored);
+        self.bytes = self.bytes.wrapping_add(window.bytes);
+        self.bytes = self.bytes.wrapping_sub(before.map_or(0, |stored| stored.value.bytes));
         self.count += usize::from(before.is_none());
         self.sum = self.sum.wrapping_add(hash);
         self.sum = self.sum.wrapping_sub(before.map_or(0, |stored| stored.hash));
@@ -134,6 +143,7 @@ impl Requests {
     ) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         let first = first_at(start);
         let (windows, replies) = match start.kind {
+            Kind::Quota => (None, None),
             Kind::Reply => (None, Some(first)),
             Kind::Window => (Some(first.0), Some(LOWEST)),
             _ => (Some(LOWEST.0), Some(LOWEST)),
@@ -181,6 +191,7 @@ impl Requests {
         match (value, canonical) {
             (Record::Window(window), (session, None)) => {
                 self.line(session).window = Some(Stored { value: *window, at, hash });
+                self.bytes = self.bytes.wrapping_add(window.bytes);
             }
             (Record::Reply(reply), (session, Some(serial))) => {
                 let stored = Stored { value: Arc::clone(reply), at, hash };

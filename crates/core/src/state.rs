@@ -21,6 +21,7 @@ use crate::{
     level::Level,
     name::Name,
     pool::{Allocation, Pool},
+    quota::Quotas,
     record::{Partition, Record, Session, Versioned, Worker},
     requests::Requests,
     session_records::SessionRecords,
@@ -64,6 +65,8 @@ pub struct State {
     pub(crate) requests: Requests,
     /// What is in use of pools and workers. Follows from the records.
     pub(crate) in_use: Usage,
+    /// Quotas, which are internal records too, and their usage.
+    pub(crate) quotas: Quotas,
 }
 
 impl State {
@@ -86,6 +89,7 @@ impl State {
             access_changed: Revision(0),
             requests: Requests::default(),
             in_use: Usage::default(),
+            quotas: Quotas::default(),
         }
     }
 
@@ -120,7 +124,7 @@ impl State {
                 self.revision.0,
                 self.time_ms,
                 self.count(),
-                self.sum.wrapping_add(self.requests.sum()),
+                self.sum.wrapping_add(self.requests.sum()).wrapping_add(self.quotas.sum()),
                 self.history.oldest().0,
                 self.history.sum(),
             ],
@@ -140,7 +144,7 @@ impl State {
 
     /// How many records there are, of all kinds.
     pub(crate) fn count(&self) -> u64 {
-        (self.records.len() + self.requests.count()) as u64
+        (self.records.len() + self.requests.count() + self.quotas.count()) as u64
     }
 
     /// Whether there are no records.
@@ -266,7 +270,7 @@ impl State {
     pub fn records_from(&self, start: &Key) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         let records = self.records.range::<_, Key>(start..);
         let records = records.map(|(key, record)| (key.clone(), Arc::clone(record)));
-        records.chain(self.requests.records_from(start))
+        records.chain(self.requests.records_from(start)).chain(self.quotas.records_from(start))
     }
 
     /// The changes that are still known.
@@ -310,7 +314,7 @@ impl State {
 
     /// Drops what need not be kept any more.
     pub(crate) fn trim_history(&mut self) {
-        self.history.trim(self.time_ms, &self.settings);
+        self.history.trim(self.time_ms, self.settings.history_age_ms_max, self.history_bytes_max());
     }
 
     /// Takes note of what follows from a record that comes or goes.
@@ -320,6 +324,7 @@ impl State {
             self.connect(key, before, after);
         }
         self.in_use.note(key, before, after);
+        self.quotas.note(key, before, after);
         let counted = match key.kind {
             Kind::Worker => &mut self.workers,
             Kind::Account => &mut self.accounts,

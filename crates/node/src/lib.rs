@@ -33,6 +33,7 @@
 //! | `coordinator` | [`Coordinator`], the handle through which everything below reads and writes |
 //! | `compat` | adapters for released APIs, and deprecated names |
 //! | `other_members` | what the other members say of themselves |
+//! | `memory` | the memory limit of this coordinator, and its report to the cluster |
 //! | `vitals` | how all members are doing |
 //! | `periodic` | what is done periodically, with an interval that is a setting |
 //! | `controller` | what the leader does without being asked, in seven controllers of one shape |
@@ -74,6 +75,7 @@ mod consensus;
 mod exports;
 mod identity;
 mod initial_settings;
+mod memory;
 mod node;
 mod other_members;
 mod outcome;

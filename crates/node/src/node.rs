@@ -18,7 +18,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use futures::TryStreamExt as _;
+use futures::{FutureExt as _, TryStreamExt as _};
 use quorate_plan::Strategies;
 use quorate_storage::{Disk, Executor, Fatal, SimulatedBarrier, SledDisk, SledOptions};
 use quorate_tls::Acceptor;
@@ -34,7 +34,7 @@ use crate::{
     config::{Config, Listeners, ServerConfig},
     coordinator::{Coordinator, Role},
     health::Checks,
-    rejoin,
+    memory, rejoin,
     replica::{Environment, Replica, StartError},
     security::Security,
     servers::{Servers, metrics_error, security_error},
@@ -154,10 +154,9 @@ impl Node {
         change: impl FnOnce(Environment) -> Environment,
     ) -> Result<Self, StartError> {
         server.validate().map_err(|error| StartError::Config(error.to_string()))?;
-        let server = match server.seeds {
-            Some(_) => server,
-            None => ServerConfig { config: followed(server.config)?, ..server },
-        };
+        let config = if server.seeds.is_some() { server.config } else { followed(server.config)? };
+        let config = memory::fit_buffers(config, server.memory_bytes);
+        let server = ServerConfig { config, ..server };
         let told = server.clone();
         let (security, environment) = blocking(move || {
             let security =
@@ -191,7 +190,7 @@ impl Node {
         listeners: Listeners,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        let config = followed(config)?;
+        let config = memory::fit_buffers(followed(config)?, None);
         let replica = open(config.clone(), environment).await?;
         let (security, services) = (Security::default(), Handle::current());
         Self::start_replica(replica, config.into(), security, listeners.into(), services).await
@@ -199,7 +198,7 @@ impl Node {
 
     async fn start_replica(
         replica: Replica,
-        ServerConfig { http, silence_ms_max, webhook_request, .. }: ServerConfig,
+        ServerConfig { http, silence_ms_max, webhook_request, memory_bytes, .. }: ServerConfig,
         security: Security,
         listeners: Sockets,
         services: Handle,
@@ -238,6 +237,8 @@ impl Node {
         let (clients, routes, vitals) =
             servers.serve_clients(&coordinator, listeners.client, stop_clients.clone())?;
         replica.tell(Arc::new(vitals));
+        let reporting = memory::report(coordinator.clone(), memory_bytes);
+        replica.tasks().spawn(stop_clients.clone().run_until_cancelled_owned(reporting).map(drop));
         tokio::spawn(stop_clients.clone().run_until_cancelled_owned(security.clone().keep_up()));
         tracing::info!(
             member = %config.node.id,

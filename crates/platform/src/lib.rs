@@ -9,6 +9,7 @@
 pub mod heap;
 #[cfg(target_os = "linux")]
 mod linux;
+pub mod memory;
 mod portable;
 
 use std::{fs::File, io, path::Path, time::Duration};

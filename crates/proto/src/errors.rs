@@ -62,10 +62,12 @@ pub enum Reason {
     Unauthenticated,
     /// Who asks may not do that.
     PermissionDenied,
+    /// The store, or a prefix, would grow beyond its quota.
+    QuotaExceeded,
 }
 
 impl Reason {
-    /// Every reason.
+    /// The reasons of release 0.1. The length was released, so it omits [`Reason::QuotaExceeded`].
     pub const ALL: [Self; 18] = [
         Self::InvalidField,
         Self::LimitExceeded,
@@ -109,13 +111,14 @@ impl Reason {
             Self::LevelTooLow => "LEVEL_TOO_LOW",
             Self::Unauthenticated => "UNAUTHENTICATED",
             Self::PermissionDenied => "PERMISSION_DENIED",
+            Self::QuotaExceeded => "QUOTA_EXCEEDED",
         }
     }
 
     /// The reason of that name.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|reason| reason.as_str() == text)
+        Self::ALL.into_iter().chain([Self::QuotaExceeded]).find(|reason| reason.as_str() == text)
     }
 
     /// The gRPC code that goes with it, unless the sender says otherwise.
@@ -129,7 +132,9 @@ impl Reason {
             | Self::SessionExpired
             | Self::SerialTooOld
             | Self::WrongCluster
-            | Self::LevelTooLow => Code::FailedPrecondition,
+            | Self::LevelTooLow
+            // Not RESOURCE_EXHAUSTED, which clients retry if they do not know the reason.
+            | Self::QuotaExceeded => Code::FailedPrecondition,
             Self::NoQuorum => Code::Unavailable,
             Self::Overloaded | Self::CapacityExceeded => Code::ResourceExhausted,
             Self::Compacted | Self::FutureRevision => Code::OutOfRange,

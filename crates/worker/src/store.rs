@@ -97,7 +97,8 @@ impl ProcessStore {
         self.read(&prefix, || read_prefix(&self.client, &prefix)).await
     }
 
-    /// Commits an idempotent transaction. Never returns once the partition is lost: the caller is then cancelled.
+    /// Commits an idempotent transaction. Waits while a quota is exceeded. Never returns once the
+    /// partition is lost: the caller is then cancelled.
     ///
     /// # Errors
     /// When the transaction exceeds a limit of the cluster. Nothing was written.
@@ -122,7 +123,11 @@ impl ProcessStore {
                 (Fence::Partition(partition), Some(Reason::StaleEpoch)) => {
                     next_epoch(partition).await
                 }
-                (Fence::Session(_), _) if !error.is_retryable() => return Err(error),
+                (Fence::Session(_), reason)
+                    if !error.is_retryable() && reason != Some(Reason::QuotaExceeded) =>
+                {
+                    return Err(error);
+                }
                 _ => {
                     retrying.failed(&self.problems, format!("cannot write {what}: {error}"));
                     backoff.wait().await;

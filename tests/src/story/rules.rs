@@ -3,7 +3,8 @@
 //! ```text
 //!   pid 4711, revision 7, epoch 0.7    any other number, but the same one wherever it is told again
 //!   16 hex digits                      any others: a hash, an id
-//!   a line with such a hash            roles of members, and any numbers behind the first: a status
+//!   a line with such a hash            roles of members, and any numbers behind the first: a status;
+//!                                      its quota may not be known yet
 //!   member 3 leads, in term 2          any member, any term
 //!   columns                            any width
 //!   ten digits that begin with 17, 18  any others: seconds since 1970
@@ -63,6 +64,7 @@ impl Names {
                     || without_times(told).is_some_and(|it| without_times(shown) == Some(it))
                     || free
                         && (is_number(told) && is_number(shown) || is_role(told) && is_role(shown))
+                    || is_status && told.ends_with('%') && shown.ends_with(['%', '-'])
                     || self.same_name(name, index, told, shown)
             })
     }

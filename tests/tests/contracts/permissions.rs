@@ -81,6 +81,9 @@ fn of_people(all: &mut Requests) {
         "Cluster/Status": StatusRequest {};
         "Cluster/TransferLeader": TransferLeaderRequest { target_id: 99 };
         "Cluster/Vitals": VitalsRequest {};
+        // Empty on the wire, like those of QuotaService.
+        "Quota/List": ListSessionsRequest {};
+        "Quota/Set": StatusRequest {};
         "Session/Close": CloseSessionRequest { session: session() };
         "Session/KeepAlive": KeepAliveRequest {};
         "Session/List": ListSessionsRequest {};

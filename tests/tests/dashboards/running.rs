@@ -4,9 +4,10 @@ use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_core::{
-    ApplyNetwork, Command, ConnectionPolicy, Key, Kind, MemberId, Name, NetworkSpec, Operation,
-    PartitionPolicy, Pool, Process, ProcessEdge, Record, RegisterWorker, Reply, Resources,
-    SessionId, State, Tenant, Transaction,
+    ApplyNetwork, Command, ConnectionPolicy, Key, Kind, Level, MemberId, Name, NetworkSpec,
+    Operation, PartitionPolicy, Pool, Process, ProcessEdge, Record, RegisterWorker, Reply,
+    Resources, SessionId, State, Tenant, Transaction,
+    internal::{QuotaId, set_quota},
 };
 use quorate_node::{
     Node,
@@ -73,6 +74,8 @@ async fn done(node: &Node, command: Command) -> Result<Reply> {
 
 /// Workers, a network with a connection, a pool, and an alert about a worker that is lost.
 async fn happen(node: &Node) -> Result<()> {
+    until(node, "the newest level", |state| state.level() == Level::NEWEST).await?;
+    done(node, set_quota(QuotaId::Prefix("a/".into()), Some(1 << 20))).await?;
     for (setting, value) in [
         ("health_interval_ms", "100"),
         ("health_failures_min", "1"),

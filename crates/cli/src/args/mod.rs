@@ -15,6 +15,7 @@ mod messages;
 mod network;
 mod node;
 mod pool;
+mod quota;
 mod security;
 mod session;
 mod settings;
@@ -47,6 +48,7 @@ pub(crate) use self::{
     network::{NetworkCommand, NetworkFile, NetworkGraph, NetworkPlan, PartitionCommand},
     node::{ConfigCommand, Dev, LogFormat, Serve},
     pool::{AllocationCommand, AllocationRequest, PoolCommand, PoolCreate},
+    quota::QuotaCommand,
     security::{CertificateCommand, Secured, ServingCertificate},
     session::SessionCommand,
     settings::{Balance, SettingsCommand, Switch},
@@ -255,6 +257,9 @@ pub(crate) enum Command {
     /// List and change the cluster's settings
     #[command(subcommand)]
     Settings(SettingsCommand),
+    /// List and change the quotas of the store, key prefixes and networks
+    #[command(subcommand)]
+    Quota(QuotaCommand),
     /// Turn maintenance mode on or off: the leader moves only partitions that must leave their worker
     #[command(after_help = settings::MAINTENANCE_EXAMPLES)]
     Maintenance {

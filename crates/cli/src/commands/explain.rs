@@ -51,6 +51,9 @@ fn advice(error: &Error) -> Option<String> {
         ),
         Reason::SessionExpired => Some("`quorate session list` shows the live sessions".to_owned()),
         Reason::LimitExceeded => raise(error.rule()),
+        Reason::QuotaExceeded => Some(
+            "`quorate quota list` shows the usage; `quorate quota set` changes a quota".to_owned(),
+        ),
         _ => None,
     }
 }

@@ -26,6 +26,7 @@ mod messages;
 mod network;
 mod plan;
 mod pool;
+mod quota;
 mod reshape;
 mod scale;
 mod serve;
@@ -97,6 +98,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<ExitCode> {
         Command::Allocation(command) => pool::run_allocation(context, command).await,
         Command::Balance(args) => balance::run(context, args).await,
         Command::Settings(command) => settings::run(context, command).await,
+        Command::Quota(command) => quota::run(context, command).await,
         Command::Maintenance { switch } => settings::maintenance(context, switch).await,
         Command::Snapshot(command) => snapshot::run(context, command).await,
         Command::Session(command) => session::run(context, command).await,

@@ -150,6 +150,7 @@ impl Member {
         let mut server = ServerConfig::from(self.config.clone());
         server.security = self.server.security.clone();
         server.silence_ms_max = self.server.silence_ms_max;
+        server.memory_bytes = self.server.memory_bytes;
         server.webhook_request = self.server.webhook_request.clone();
         server
     }

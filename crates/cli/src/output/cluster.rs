@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::{
     Column::{self, Left, Right},
     Row,
+    quotas::percent,
 };
 
 /// What one coordinator knows of itself, or why it did not answer.
@@ -30,6 +31,10 @@ pub(crate) struct StatusRow {
     pub(crate) cluster_id: Option<String>,
     /// How many records it has.
     pub(crate) records: Option<u64>,
+    /// The bytes that count against the store quota. None, too, without permission to read settings.
+    pub(crate) store_used_bytes: Option<u64>,
+    /// The store quota.
+    pub(crate) store_quota_bytes: Option<u64>,
     /// Hash of its state at `applied_index`, 16 hex digits.
     pub(crate) state_hash: Option<String>,
     /// The version of its software.
@@ -75,6 +80,7 @@ impl Row for StatusRow {
         Right("RECORDS"),
         Left("STATE HASH"),
         Left("VERSION"),
+        Right("QUOTA"),
     ];
     const SPARE: &'static [&'static str] = &["RECORDS", "TERM"];
 
@@ -91,6 +97,7 @@ impl Row for StatusRow {
             number(self.records),
             self.state_hash.clone().unwrap_or_else(dash),
             self.version.clone().unwrap_or_else(dash),
+            percent(self.store_used_bytes.unwrap_or(0), self.store_quota_bytes),
         ]
     }
 }

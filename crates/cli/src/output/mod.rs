@@ -17,6 +17,7 @@ pub(crate) mod graph;
 pub(crate) mod notices;
 pub(crate) mod plan;
 pub(crate) mod pools;
+pub(crate) mod quotas;
 pub(crate) mod records;
 pub(crate) mod reshaping;
 pub(crate) mod sessions;

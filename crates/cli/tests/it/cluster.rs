@@ -17,7 +17,7 @@ fn coordinators_and_measurements() {
 fn status(cluster: &Cluster) {
     let table = cluster.run(&["status"]);
     assert!(table.text(0).starts_with("MEMBER  ENDPOINT"), "{table:?}");
-    let versions = table.text(0).lines().filter(|row| row.ends_with(env!("CARGO_PKG_VERSION")));
+    let versions = table.text(0).lines().filter(|row| row.contains(env!("CARGO_PKG_VERSION")));
     assert_eq!(versions.count(), 3, "{table:?}");
     assert_eq!(table.text(0).lines().count(), 4);
     let rows = cluster.json(&["status"]);

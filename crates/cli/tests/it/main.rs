@@ -22,6 +22,7 @@ mod plan;
 mod pool;
 mod portable;
 mod programs;
+mod quota;
 mod secured;
 mod seeds;
 mod serve;

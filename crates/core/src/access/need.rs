@@ -12,6 +12,7 @@ use crate::{
     id::SessionId,
     key::{Key, KeyRange, Kind, LoadId},
     pool::Holder,
+    quota::QuotaId,
     record::{Entry, Record},
 };
 
@@ -153,6 +154,12 @@ impl Command {
             }
             Self::ReleaseAllocation { id, epoch: _ } => one(Write, Key::allocation(id)),
             Self::SetAccess(_) => (vec![Need::of_area(Admin, Area::Access)], vec![]),
+            Self::SetQuota(command) => match command.id {
+                QuotaId::Store | QuotaId::Prefix(_) => {
+                    (vec![Need::of_area(Admin, Area::Settings)], vec![])
+                }
+                QuotaId::Memory(_) => (vec![Need::of_area(Admin, Area::Members)], vec![]),
+            },
             // What coordinators do by themselves.
             Self::ExpireSession { .. }
             | Self::AssignPartitions { .. }

@@ -61,6 +61,7 @@ pub(super) fn admit(state: &mut State, call: &Call) -> Result<Admission, Rejecti
             Err(Rejection::invalid("call.serial", rule))
         }
         None => {
+            state.can_keep_serial(ahead)?;
             let max = state.settings().session_reply_bytes_max;
             Ok(Admission::New { room: max.saturating_sub(window.bytes) })
         }

@@ -39,6 +39,7 @@ use crate::{
     event::{Change, Event},
     id::Term,
     kind::Kind,
+    quota::QuotaId,
     rejection::Rejection,
     reply::{Outcome, Reply},
     setting::Settings,
@@ -80,7 +81,7 @@ pub struct Applied {
 pub fn apply(state: &mut State, at: Stamp, command: &Command) -> Applied {
     state.advance_clock(at.time_ms);
     let applied = match state.admits(command) {
-        Ok(()) => run(state, at, command, &Origin::default(), u64::MAX),
+        Ok(()) => run(state, at, command, &Origin::default(), None),
         Err(rejection) => nothing(state, Err(rejection)),
     };
     state.trim_history();
@@ -100,12 +101,12 @@ pub fn apply_request(state: &mut State, at: Stamp, request: &Request) -> Applied
     let admitted = state.admits(command).and_then(|()| owns_call(state, origin, call.as_ref()));
     let applied = match (admitted, call) {
         (Err(rejection), _) => nothing(state, Err(rejection)),
-        (Ok(()), None) => run(state, at, command, origin, u64::MAX),
+        (Ok(()), None) => run(state, at, command, origin, None),
         (Ok(()), Some(call)) => match exactly_once::admit(state, call) {
             Err(rejection) => nothing(state, Err(rejection)),
             Ok(Admission::Repeat(outcome)) => Applied { outcome, event: None },
             Ok(Admission::New { room }) => {
-                let applied = run(state, at, command, origin, room);
+                let applied = run(state, at, command, origin, Some(room));
                 exactly_once::keep(state, call, &applied.outcome);
                 applied
             }
@@ -123,8 +124,14 @@ fn owns_call(state: &State, origin: &Origin, call: Option<&Call>) -> Result<(), 
     }
 }
 
-/// Applies a command whose outcome may count for `room` bytes at most.
-fn run(state: &mut State, at: Stamp, command: &Command, origin: &Origin, room: u64) -> Applied {
+/// Applies a command whose outcome may count for `room` bytes at most. None: the outcome is not kept.
+fn run(
+    state: &mut State,
+    at: Stamp,
+    command: &Command,
+    origin: &Origin,
+    room: Option<u64>,
+) -> Applied {
     let evaluated = validate::origin(state.level(), origin)
         .and_then(|()| match origin.attribution() {
             Some(who) => state.permits(Some(&who), command, None),
@@ -137,20 +144,29 @@ fn run(state: &mut State, at: Stamp, command: &Command, origin: &Origin, room: u
     };
     let revision = if changes.is_empty() { state.revision } else { state.revision.next() };
     let outcome = Outcome { revision, result: Ok(reply) };
-    let bytes = size::outcome(&outcome);
-    if bytes > room {
-        let max = state.settings().session_reply_bytes_max;
-        let used = max.saturating_sub(room).saturating_add(bytes);
-        let rejection = Rejection::limit("reply", "session_reply_bytes_max", used, max);
+    if let Some(Err(rejection)) = room.map(|room| can_keep(state, &outcome, room)) {
         return nothing(state, Err(rejection));
     }
     match command {
         Command::RaiseLevel { to } => state.raise_level(*to),
         Command::SetClockBack { to_ms } => state.set_clock_back(*to_ms),
+        Command::SetQuota(command) => state.set_quota(command),
+        Command::RetireMember { id } => state.write_quota(&QuotaId::Memory(*id), None),
         _ => {}
     }
     let event = (!changes.is_empty()).then(|| state.commit(changes, origin.clone()));
     Applied { outcome, event }
+}
+
+/// Whether a session with `room` bytes left can keep an outcome.
+fn can_keep(state: &State, outcome: &Outcome, room: u64) -> Result<(), Rejection> {
+    let bytes = size::outcome(outcome);
+    if bytes > room {
+        let max = state.settings().session_reply_bytes_max;
+        let used = max.saturating_sub(room).saturating_add(bytes);
+        return Err(Rejection::limit("reply", "session_reply_bytes_max", used, max));
+    }
+    state.can_keep_reply(bytes)
 }
 
 /// An outcome that changed nothing.
@@ -209,20 +225,32 @@ fn evaluate(
         Command::RequireAllocations { partitions } => requirement::require(&mut draft, partitions),
         // No record: `run` puts it in force.
         Command::RaiseLevel { .. } => Reply::Done,
+        Command::SetQuota(command) => command.validate(state).map(|()| Reply::Done)?,
         Command::SetClockBack { to_ms } => clock::set_back(&mut draft, *to_ms),
         Command::SetAccess(change) => access::set(&mut draft, change)?,
         Command::ReportThroughput { seen } => worker::report_throughput(&mut draft, seen),
     };
     connection::follow(&mut draft);
     let changes = draft.into_changes();
+    check_changes(state, command, origin, &changes)?;
+    Ok((reply, changes))
+}
+
+/// The permissions, limits and quotas that depend on what a command changes.
+fn check_changes(
+    state: &State,
+    command: &Command,
+    origin: &Origin,
+    changes: &[Change],
+) -> Result<(), Rejection> {
     if matches!(command, Command::Transaction(_)) {
-        definition::authorize(state, origin, &changes)?;
+        definition::authorize(state, origin, changes)?;
     }
     if is_bounded(command) {
-        within_limits(command, &changes, state.settings())?;
-        session::within_limits(state, &changes)?;
+        within_limits(command, changes, state.settings())?;
+        session::within_limits(state, changes)?;
     }
-    Ok((reply, changes))
+    state.within_quotas(command, changes)
 }
 
 /// Whether the limits of what one command changes hold for it. Not for one that only ends what a

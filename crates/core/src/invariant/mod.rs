@@ -5,7 +5,7 @@
 //!
 //! - revisions: `1 <= created <= modified <= revision`, `1 <= version`; keys are canonical and hold
 //!   their kind; settings are within their bounds and in force;
-//! - totals: the incremental state hash is the recomputed one;
+//! - totals: the incremental state hash and quota usage are the recomputed ones;
 //! - history: contiguous, ends at the revision, within its limits, and tells of the records as they
 //!   are;
 //! - sessions: what is bound to one exists with it, replies are within its window; `session.rs`
@@ -107,6 +107,7 @@ fn check_totals(state: &State, report: &mut Report) {
     let hashes = state.records().map(|(key, record)| hash::record(key, record));
     let sum = hashes.fold(0, u64::wrapping_add);
     report.require(sum == state.sum, &"state", format_args!("the records' sum is recomputed"));
+    report.require(state.is_usage_counted(), &"state", format_args!("the usage is recomputed"));
     let same = state.history.recomputed_totals() == state.history.totals();
     report.require(same, &"history", format_args!("bytes and hash are recomputed"));
 }

@@ -30,11 +30,12 @@ use crate::{
     described::DescribedPartitions,
     id::{MemberId, SessionId},
     key::{AllocationId, ConnectionId, Key, LoadId, PartitionId, ReplyId, WindowId},
-    level::{Level, WITH_ACCESS, WITH_DESCRIPTIONS, WITH_THROUGHPUT},
+    level::{Level, WITH_ACCESS, WITH_DESCRIPTIONS, WITH_QUOTAS, WITH_THROUGHPUT},
     name::Name,
     notice::{self, MakeNotice},
     place::Place,
     pool::{Allocation, Pool},
+    quota::{QuotaId, QuotaLimit},
     record::{Entry, KeptReply, Load, Member, Network, Partition, Session, Window, Worker},
     size,
     throughput::Throughput,
@@ -308,15 +309,29 @@ define_kinds! {
         size: |described| 4 * described.shares.len() as u64,
         notice: None,
     }
+
+    /// Internal: a quota, or the memory of a member.
+    Quota(QuotaLimit) = 254 {
+        name: "quota",
+        since: WITH_QUOTAS,
+        area: Area::Settings,
+        id: QuotaId,
+        value: QuotaLimit,
+        network: None,
+        worker: None,
+        session: None,
+        size: |_| 0,
+        notice: None,
+    }
 }
 
 impl Kind {
     /// All kinds that callers see, in key order.
-    pub const ALL: [Self; in_key_order::<255>(false).1] = in_key_order(false).0;
+    pub const ALL: [Self; in_key_order::<255>().1] = in_key_order().0;
 
     /// Kinds that no caller sees: they have no revisions of their own and are in no event. After
-    /// all others in key order.
-    pub const INTERNAL: [Self; in_key_order::<255>(true).1] = in_key_order(true).0;
+    /// all others in key order. The length was released, so it omits [`Kind::Quota`]; use [`Kind::is_internal`].
+    pub const INTERNAL: [Self; 2] = [Self::Window, Self::Reply];
 
     /// Whether no caller sees records of this kind.
     #[must_use]
@@ -334,12 +349,12 @@ impl Kind {
 /// The number from which on kinds are internal.
 const INTERNAL_FROM: u8 = 128;
 
-/// The internal kinds, or the others, in key order, and how many there are.
-const fn in_key_order<const ROOM: usize>(internal: bool) -> ([Kind; ROOM], usize) {
+/// The kinds that callers see, in key order, and how many there are.
+const fn in_key_order<const ROOM: usize>() -> ([Kind; ROOM], usize) {
     let (mut kinds, mut count, mut number) = ([Kind::Entry; ROOM], 0, 0_u8);
     loop {
         if let Some(kind) = Kind::of_number(number)
-            && kind.is_internal() == internal
+            && !kind.is_internal()
         {
             kinds[count] = kind;
             count += 1;

@@ -63,7 +63,7 @@ pub const LEVELS: &[(Level, &str)] = &[
     (
         Level(8),
         "a network and its options are applied and deleted atomically; writing the options entry needs the permissions that \
-         applying needs",
+         applying needs; quotas",
     ),
 ];
 
@@ -87,6 +87,8 @@ pub const WITH_RESIZED_GRANTS: Level = Level(7);
 
 /// Since when a network and its options are one definition.
 pub(crate) const WITH_DEFINITIONS: Level = Level(8);
+/// Since when there are quotas.
+pub(crate) const WITH_QUOTAS: Level = Level(8);
 
 impl Level {
     /// What the first release knows. A member or a client that does not say its level knows this one.

@@ -9,6 +9,7 @@ mod access;
 mod connections;
 mod definition;
 mod pools;
+mod quota;
 mod throughput;
 
 use std::{collections::BTreeMap, fmt::Debug, fmt::Write as _, sync::Arc};
@@ -329,6 +330,7 @@ fn outcomes() -> Vec<(&'static str, Outcome)> {
         ("capacity_exceeded", rejected(Reason::CapacityExceeded)),
         ("level_too_low", rejected(Reason::LevelTooLow)),
         ("permission_denied", rejected(Reason::PermissionDenied)),
+        ("quota_exceeded", rejected(Reason::QuotaExceeded)),
         ("request_allocation", Ok(Reply::RequestAllocation { id: allocation_id() })),
     ];
     results
@@ -437,6 +439,7 @@ fn stored_bytes_stay_the_same() {
         golden.add(&format!("outcome.{name}"), &outcome);
     }
     definition::add(&mut golden);
+    quota::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {

@@ -57,6 +57,7 @@ pub(super) struct File {
 struct FileNode {
     id: Option<MemberId>,
     data_dir: Option<PathBuf>,
+    memory_bytes: Option<u64>,
 }
 
 /// The fields of [`Cluster`] and of [`Seeds`].
@@ -151,6 +152,10 @@ impl File {
             }])),
             (None, Some(_), None) => Ok(None),
         }
+    }
+
+    pub(super) fn memory_bytes(&self) -> Option<u64> {
+        self.node.memory_bytes
     }
 
     pub(super) fn webhook_request(&self) -> RequestOptions {

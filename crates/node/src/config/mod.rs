@@ -167,7 +167,7 @@ impl Config {
     }
 
     /// Refuses a file that asks for what only a [`ServerConfig`] holds: security, seeds, a shorter silence,
-    /// webhook options.
+    /// webhook options, a memory budget.
     fn alone(read: ServerConfig) -> Result<Self, ConfigError> {
         let mut check = validate::Check::default();
         if let Some(mode) = read.security.mode {
@@ -190,6 +190,8 @@ impl Config {
         }
         let rule = "absent for a program that reads a Config: it should read a ServerConfig";
         check.require(read.seeds.is_none(), "cluster.seeds", rule, "[...]");
+        let memory_bytes = read.memory_bytes.unwrap_or(0);
+        check.require(read.memory_bytes.is_none(), "node.memory_bytes", rule, memory_bytes);
         let is_absent = read.webhook_request == quorate_http::RequestOptions::default();
         check.require(is_absent, "health.webhook_request", rule, "{ ... }");
         if check.problems.is_empty() {

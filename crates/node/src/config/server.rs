@@ -35,6 +35,9 @@ pub struct ServerConfig {
     pub webhook_request: RequestOptions,
     /// `cluster.seeds`: automatic membership. With it, `node.id` is 0 and the cluster assigns the id.
     pub seeds: Option<Seeds>,
+    /// `node.memory_bytes`: the memory that this coordinator may use, if that is less than the limit of its process.
+    /// The default store quota follows the smallest member's.
+    pub memory_bytes: Option<u64>,
 }
 
 impl From<Config> for ServerConfig {
@@ -46,6 +49,7 @@ impl From<Config> for ServerConfig {
             silence_ms_max: None,
             webhook_request: RequestOptions::default(),
             seeds: None,
+            memory_bytes: None,
         }
     }
 }
@@ -74,10 +78,12 @@ impl ServerConfig {
         let security = std::mem::take(&mut file.security).at_home(home.as_deref())?;
         let (http, silence_ms_max) = (file.http(), file.raft.silence_ms_max);
         let (webhook_request, seeds) = (file.webhook_request(), file.seeds()?);
+        let memory_bytes = file.memory_bytes();
         let mut config = Config::from(file);
         config.node.data_dir =
             home::expand("node.data_dir", &config.node.data_dir, home.as_deref())?;
-        let server = Self { config, security, http, silence_ms_max, webhook_request, seeds };
+        let server =
+            Self { config, security, http, silence_ms_max, webhook_request, seeds, memory_bytes };
         server.validate()?;
         Ok(server)
     }
@@ -99,6 +105,9 @@ impl ServerConfig {
         let mut check = validate::Check::default();
         if let Some(silence_ms) = self.silence_ms_max {
             validate::silence(&self.config, silence_ms, &mut check);
+        }
+        if let Some(bytes) = self.memory_bytes {
+            check.within("node.memory_bytes", bytes, 64 << 20..=1 << 50);
         }
         validate::webhook_request(&self.config, &self.webhook_request, &mut check);
         self.security.check(&mut check);

@@ -71,7 +71,7 @@ impl Check {
         }
     }
 
-    fn within(&mut self, field: &str, value: u64, bounds: RangeInclusive<u64>) {
+    pub(super) fn within(&mut self, field: &str, value: u64, bounds: RangeInclusive<u64>) {
         let rule = format!("from {} to {}", bounds.start(), bounds.end());
         self.require(bounds.contains(&value), field, rule, value);
     }

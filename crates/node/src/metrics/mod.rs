@@ -13,6 +13,7 @@ mod family;
 mod health;
 mod leaders;
 mod pools;
+mod quotas;
 mod rpc;
 mod sessions;
 mod shedding;

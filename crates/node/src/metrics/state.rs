@@ -25,6 +25,7 @@ use super::{
     family::{counter, counters, desc, float, gauge, gauge_sample, gauges},
     health,
     pools::Pools,
+    quotas,
 };
 use crate::{
     activity::{PanicPlace, Panics},
@@ -74,6 +75,7 @@ impl Collector for StateCollector {
             float(view.index.get()),
         ));
         families.extend(store(&view.state));
+        families.extend(quotas::families(&view.state));
         families.push(counter(
             "quorate_sessions_expired_total",
             "Sessions that this coordinator ended as the leader because their keep-alives stopped.",

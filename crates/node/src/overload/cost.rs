@@ -111,6 +111,7 @@ fn is_control(command: &Command) -> bool {
             | Command::ReportConnections { .. }
             | Command::SetAlerts { .. }
             | Command::SetAccess(_)
+            | Command::SetQuota(_)
     )
 }
 

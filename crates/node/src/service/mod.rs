@@ -27,6 +27,7 @@ mod network;
 mod partitions;
 mod pipeline;
 mod placement;
+mod quotas;
 mod read;
 mod resources;
 mod routes;

@@ -11,6 +11,7 @@ use quorate_proto::{
         definition_service_server::{self, DefinitionServiceServer},
         network_service_server::{self, NetworkServiceServer},
         partition_service_server::{self, PartitionServiceServer},
+        quota_service_server::{self, QuotaServiceServer},
         resource_service_server::{self, ResourceServiceServer},
         session_service_server::{self, SessionServiceServer},
         snapshot_service_server::{self, SnapshotServiceServer},
@@ -24,9 +25,9 @@ use tonic::service::Routes;
 use super::{
     Context, access::Access, admission::Admission, audit::Audit, call::CallLayer, cluster::Cluster,
     connections::Connections, health, load_reports::LoadReports, network::Networks,
-    partitions::Partitions, pipeline::Pipelines, read::Reader, request_memory::RequestMemory,
-    request_size::network_bytes_max, resources::Pools, sessions::Sessions, snapshot::Snapshots,
-    store::Store, workers::Workers, write::Writer,
+    partitions::Partitions, pipeline::Pipelines, quotas::Quotas, read::Reader,
+    request_memory::RequestMemory, request_size::network_bytes_max, resources::Pools,
+    sessions::Sessions, snapshot::Snapshots, store::Store, workers::Workers, write::Writer,
 };
 use crate::{
     vitals::Vitals,
@@ -34,7 +35,7 @@ use crate::{
 };
 
 /// The services whose health is told, each by its name; the empty name is the whole server.
-const SERVICES: [&str; 13] = [
+const SERVICES: [&str; 14] = [
     "",
     store_service_server::SERVICE_NAME,
     watch_service_server::SERVICE_NAME,
@@ -48,6 +49,7 @@ const SERVICES: [&str; 13] = [
     worker_service_server::SERVICE_NAME,
     resource_service_server::SERVICE_NAME,
     access_service_server::SERVICE_NAME,
+    quota_service_server::SERVICE_NAME,
 ];
 
 /// The largest request about the health of a service: anybody may ask.
@@ -108,6 +110,7 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
     let partitions = Partitions { reader: reader.clone(), writer: writer.clone() };
     let snapshots = Snapshots::new(context, reader.clone());
     let access = Access { reader: reader.clone(), writer: writer.clone() };
+    let quotas = Quotas { reader: reader.clone(), writer: writer.clone() };
     let connections = Connections { reader, writer };
 
     let large = network_bytes_max(limits);
@@ -122,6 +125,7 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
         .add_service(ResourceServiceServer::new(pools).max_decoding_message_size(bytes_max))
         .add_service(ClusterServiceServer::new(cluster).max_decoding_message_size(bytes_max))
         .add_service(AccessServiceServer::new(access).max_decoding_message_size(bytes_max))
+        .add_service(QuotaServiceServer::new(quotas).max_decoding_message_size(bytes_max))
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
     let routes = add_reflection(add_health(routes, context));
     let (metrics, panics) = (metrics.rpc.clone(), coordinator.panics().clone());

@@ -43,7 +43,7 @@ fn states_have_their_numbers() {
 
 #[test]
 fn reasons_of_rejections_have_their_names() {
-    for reason in quorate_core::Reason::ALL {
+    for reason in (1..).map_while(quorate_core::Reason::from_number) {
         assert_eq!(Reason::from(reason).as_str(), reason.as_str());
     }
 }

@@ -116,6 +116,12 @@ impl NodeBuilder {
         })
     }
 
+    /// The part of the process's memory that this node may use, in bytes; at least 64 MiB. The default is all
+    /// of it. The store's default quota follows the smallest member's.
+    pub fn memory_bytes(self, bytes: u64) -> Self {
+        self.configure(move |server| server.memory_bytes = Some(bytes))
+    }
+
     /// Makes [`NodeBuilder::start`] fail after this long, naming what it waited for. By default it waits
     /// forever, and logs that.
     pub fn start_timeout(self, timeout: Duration) -> Self {

@@ -16,6 +16,7 @@ use crate::{
     store::{ProcessStore, decode, encode},
 };
 
+/// Quotas keep a reserve for this area.
 const AREA: &str = "spilled";
 
 /// Id, port, key and data.

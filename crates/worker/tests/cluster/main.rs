@@ -8,6 +8,7 @@ mod changes;
 mod dead_letters;
 mod identity;
 mod options;
+mod quota;
 mod requests;
 mod rig;
 mod state;

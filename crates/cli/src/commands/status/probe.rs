@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_client::{
     Backoff, Client, ClientConfig, Consistency, Endpoint, Error, Member, MemberContact,
-    MemberStatus, Response, security::Security, vitals::vitals,
+    MemberStatus, Response, quotas::Quota, security::Security, vitals::vitals,
 };
 use quorate_proto::v1::{MemberRole, MemberVitals};
 
@@ -31,9 +31,14 @@ impl Probe {
     /// A row for each endpoint, in their order, asked at the same time.
     pub(crate) async fn ask_all(&self, timeout: Duration) -> Vec<StatusRow> {
         let asked = self.0.endpoints().iter().map(|endpoint| async move {
-            match self.status(endpoint, timeout).await {
-                Ok(answer) => row(endpoint, answer),
-                Err(error) => StatusRow::unreachable(endpoint.as_str(), error.to_string()),
+            let quotas = self.0.list_quotas().via(endpoint).local().timeout(timeout).into_future();
+            match tokio::join!(self.status(endpoint, timeout), quotas) {
+                (Ok(answer), quotas) => {
+                    // Released coordinators have no quotas.
+                    let store = quotas.ok().and_then(|all| all.value.into_iter().next());
+                    row(endpoint, answer, store.as_ref())
+                }
+                (Err(error), _) => StatusRow::unreachable(endpoint.as_str(), error.to_string()),
             }
         });
         join_all(asked).await
@@ -97,7 +102,7 @@ fn reported_row(vitals: &MemberVitals) -> StatusRow {
     StatusRow { role, applied_index, revision, ..StatusRow::default() }
 }
 
-fn row(endpoint: &Endpoint, answer: Response<MemberStatus>) -> StatusRow {
+fn row(endpoint: &Endpoint, answer: Response<MemberStatus>, store: Option<&Quota>) -> StatusRow {
     let (header, status) = (answer.header, answer.value);
     if !status.waits_for.is_empty() {
         return StatusRow {
@@ -121,6 +126,8 @@ fn row(endpoint: &Endpoint, answer: Response<MemberStatus>) -> StatusRow {
         revision: Some(header.revision.get()),
         cluster_id: Some(header.cluster_id.to_string()),
         records: Some(status.records),
+        store_used_bytes: store.map(|quota| quota.used_bytes),
+        store_quota_bytes: store.and_then(|quota| quota.bytes_max),
         state_hash: Some(status.state_hash.to_string()),
         version: Some(status.version),
         level: Some(status.level.get()),

@@ -12,6 +12,7 @@
 //! | `partition_unowned` | cluster | a partition that nobody has owned for too long, and why |
 //! | `connection_unusable` | cluster | a connection between partitions that cannot be used for too long |
 //! | `pool_waiting` | cluster | a pool in which something has waited for too long |
+//! | `store_quota`, `prefix_quota` | cluster | a quota that is 80% used |
 //! | `state_differs` | cluster | a member whose state is not that of the others after the same log entry |
 //! | `partition_releasing` | cluster | a partition that its owner does not release |
 //! | `process_stuck` and others | cluster | what workers report of their processes: see `pipeline.rs` |
@@ -25,6 +26,7 @@ mod machine;
 mod partition;
 mod pipeline;
 mod pool;
+mod quota;
 mod replica;
 mod security;
 #[cfg(test)]
@@ -53,6 +55,8 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("partition_unowned", partition::unowned)),
         Arc::new(OfState::new("connection_unusable", connection::unusable)),
         Arc::new(OfState::new("pool_waiting", pool::waiting)),
+        Arc::new(OfState::new("store_quota", quota::store)),
+        Arc::new(OfState::new("prefix_quota", quota::prefixes)),
         Arc::new(replica::StateDiffers),
         Arc::new(OfState::new("partition_releasing", pipeline::releasing)),
     ];

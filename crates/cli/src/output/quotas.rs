@@ -1,0 +1,67 @@
+//! Rows that show quotas.
+//!
+//! The names of the JSON fields are an interface: fields are added, never renamed.
+
+use quorate_client::quotas::Quota;
+use quorate_core::MemberId;
+use serde::Serialize;
+
+use super::{
+    Column::{self, Left, Right},
+    Row,
+};
+
+/// A quota and its usage.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct QuotaRow {
+    /// Empty for the whole store.
+    pub(crate) prefix: String,
+    used_bytes: u64,
+    bytes_max: Option<u64>,
+    /// The member whose memory determines the quota.
+    derived_from_member: Option<u64>,
+}
+
+impl From<Quota> for QuotaRow {
+    fn from(Quota { prefix, used_bytes, bytes_max, derived_from, .. }: Quota) -> Self {
+        Self { prefix, used_bytes, bytes_max, derived_from_member: derived_from.map(MemberId::get) }
+    }
+}
+
+impl Row for QuotaRow {
+    const COLUMNS: &'static [Column] =
+        &[Left("PREFIX"), Right("USED"), Right("QUOTA"), Right("USE"), Left("SOURCE")];
+
+    fn cells(&self) -> Vec<String> {
+        let source = match (self.bytes_max, self.derived_from_member) {
+            (None, _) => "needs feature level 8".to_owned(),
+            (_, Some(member)) => format!("memory of member {member}"),
+            (_, None) => "set".to_owned(),
+        };
+        vec![
+            if self.prefix.is_empty() { "(store)".to_owned() } else { self.prefix.clone() },
+            size(self.used_bytes),
+            self.bytes_max.map_or_else(|| "-".to_owned(), size),
+            percent(self.used_bytes, self.bytes_max),
+            source,
+        ]
+    }
+}
+
+/// How much of a quota is used, such as `81%`.
+pub(super) fn percent(used_bytes: u64, bytes_max: Option<u64>) -> String {
+    let percent = bytes_max.and_then(|max| used_bytes.saturating_mul(100).checked_div(max));
+    percent.map_or_else(|| "-".to_owned(), |percent| format!("{percent}%"))
+}
+
+/// `512 B`, `1.5 MiB`.
+fn size(bytes: u64) -> String {
+    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
+    match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {
+        Some((unit, shift)) => {
+            let tenths = bytes.saturating_mul(10) >> shift;
+            format!("{}.{} {unit}", tenths / 10, tenths % 10)
+        }
+        None => format!("{bytes} B"),
+    }
+}

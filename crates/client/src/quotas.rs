@@ -1,0 +1,94 @@
+//! Quotas of the store and of key prefixes. A write that would exceed one fails with
+//! [`Reason::QuotaExceeded`](crate::Reason::QuotaExceeded), and is not retried.
+
+use std::num::NonZeroU64;
+
+use quorate_core::MemberId;
+use quorate_proto::{ConvertError, v1};
+
+use crate::{
+    call::{Audited, Call, Carried, Operation, Read, rpc},
+    client::Client,
+};
+
+impl Client {
+    /// Sets the quota of a key prefix, or of the whole store if the prefix is empty. A network's prefix is
+    /// `networks/NAME/`. None removes the quota of a prefix, and resets that of the store to its default.
+    pub fn set_quota(&self, prefix: &str, bytes_max: Option<NonZeroU64>) -> Call<SetQuota> {
+        Call::new(self, SetQuota { prefix: prefix.to_owned(), bytes_max })
+    }
+
+    /// The quota of the store, then those of prefixes in key order.
+    pub fn list_quotas(&self) -> Call<ListQuotas> {
+        Call::new(self, ListQuotas)
+    }
+}
+
+/// A quota and its usage.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Quota {
+    /// Empty for the whole store.
+    pub prefix: String,
+    /// Bytes in use, including the overhead of each record.
+    pub used_bytes: u64,
+    /// None: the store has no quota yet, because the cluster is below feature level 8.
+    pub bytes_max: Option<u64>,
+    /// The member whose memory determines the quota. None: it was set explicitly.
+    pub derived_from: Option<MemberId>,
+}
+
+/// Sets or removes a quota. It uses no session, so it works when none can be opened.
+#[derive(Debug, Clone)]
+pub struct SetQuota {
+    prefix: String,
+    bytes_max: Option<NonZeroU64>,
+}
+
+impl Audited for SetQuota {}
+
+impl Operation for SetQuota {
+    type Output = ();
+    rpc!(Control, quota_service_client::QuotaServiceClient.set(SetQuotaRequest) -> SetQuotaResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::SetQuotaRequest::default();
+        request.prefix.clone_from(&self.prefix);
+        request.bytes_max = self.bytes_max.map_or(0, NonZeroU64::get);
+        request.context = carried.context;
+        request
+    }
+
+    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
+        Ok(())
+    }
+}
+
+/// Lists the quotas.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ListQuotas;
+
+impl Read for ListQuotas {}
+
+impl Operation for ListQuotas {
+    type Output = Vec<Quota>;
+    rpc!(Read, quota_service_client::QuotaServiceClient.list(ListQuotasRequest) -> ListQuotasResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::ListQuotasRequest::default();
+        request.read = Some(carried.read.into());
+        request
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<Vec<Quota>, ConvertError> {
+        let given = |number: u64| (number > 0).then_some(number);
+        let quota = |quota: v1::Quota| Quota {
+            used_bytes: quota.used_bytes,
+            bytes_max: given(quota.bytes_max),
+            derived_from: given(quota.derived_from_member).map(MemberId),
+            prefix: quota.prefix,
+        };
+        Ok(answer.quotas.into_iter().map(quota).collect())
+    }
+}

@@ -1,0 +1,352 @@
+//! Quotas: bounds on the bytes of the whole store and of the entries below a prefix.
+//!
+//! ```text
+//! each member reports its memory --> the smallest --> default store quota, default size of the history
+//! an administrator sets a quota  -------------------> store quota, prefix quotas
+//! ```
+//!
+//! Limits are records of the internal kind [`Kind::Quota`]. They take no revision and appear in no watch, so
+//! a member's report is invisible to clients. Apply enforces them, so concurrent writers cannot overshoot.
+//!
+//! Invariants: usage follows from the records; a state without limits behaves as in earlier releases.
+
+mod enforce;
+#[cfg(test)]
+mod tests;
+mod usage;
+
+use std::{iter, ops::Bound, sync::Arc};
+
+use bytes::Bytes;
+use imbl::{OrdMap, ordmap::DiffItem};
+use serde::{Deserialize, Serialize};
+
+use self::usage::Usage;
+use crate::{
+    command::Command,
+    hash,
+    id::MemberId,
+    key::{Key, KeyRange, Kind},
+    kind::RecordId,
+    name::Name,
+    record::{Member, MemberState, Record, Versioned},
+    rejection::Rejection,
+    state::State,
+};
+
+/// What a member needs whatever it stores: code, stacks, buffers and the allocator's arenas.
+const BASE_MEMORY_BYTES: u64 = 256 << 20;
+/// The default store quota is the rest divided by this. A member needs a multiple of its data: overwritten
+/// values that a checkpoint still holds, a second state while it installs a snapshot, the log, and heap
+/// fragmentation.
+const MEMORY_PER_STORE_BYTE: u64 = 8;
+/// A member with hardly more than the base still gets a quota of its memory divided by this.
+const MEMORY_PER_STORE_BYTE_MAX: u64 = 32;
+/// Unless `history_bytes_max` is set, the history gets at most the smallest member's memory divided by this.
+const MEMORY_PER_HISTORY_BYTE: u64 = 32;
+/// The longest prefix, in bytes.
+const PREFIX_BYTES_MAX: usize = 256;
+/// Maximum number of prefix quotas.
+const PREFIXES_MAX: u64 = 10_000;
+/// The largest limit: 1 PiB. Sums of limits cannot overflow, and JSON represents them exactly.
+const LIMIT_BYTES_MAX: u64 = 1 << 50;
+
+/// What a limit applies to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QuotaId {
+    /// The whole store. Overrides the default.
+    Store,
+    /// The entries whose keys start with this text.
+    Prefix(String),
+    /// The memory of a member, as it reported it.
+    Memory(MemberId),
+}
+
+/// A limit in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaLimit(u64);
+
+/// The payload of [`Command::SetQuota`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetQuota {
+    pub(crate) id: QuotaId,
+    bytes: Option<u64>,
+}
+
+/// A quota and its usage.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QuotaUsage {
+    /// Empty for the whole store.
+    pub prefix: String,
+    /// Bytes in use, including the overhead of each record.
+    pub used_bytes: u64,
+    /// None: the store has no quota, because no member has reported its memory yet.
+    pub bytes_max: Option<u64>,
+    /// The member whose memory determines the quota. None: it was set explicitly.
+    pub derived_from: Option<MemberId>,
+}
+
+/// The limits and the usage. A clone is cheap.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Quotas {
+    records: OrdMap<Key, Arc<Versioned<Record>>>,
+    /// The sum of the records' hashes.
+    sum: u64,
+    store_bytes_max: Option<u64>,
+    memory: OrdMap<MemberId, u64>,
+    /// The smallest of `memory`.
+    smallest: Option<(u64, MemberId)>,
+    prefixes: OrdMap<Bytes, PrefixQuota>,
+    /// Of all records, without the replies that sessions keep.
+    usage: Usage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct PrefixQuota {
+    bytes_max: u64,
+    usage: Usage,
+}
+
+/// The command that sets a limit, or removes it.
+#[must_use]
+pub fn set_quota(id: QuotaId, bytes: Option<u64>) -> Command {
+    Command::SetQuota(SetQuota { id, bytes })
+}
+
+/// The store's quota and usage.
+#[must_use]
+pub fn store_quota(state: &State) -> QuotaUsage {
+    let quotas = &state.quotas;
+    let derived_from = quotas.smallest.filter(|_| quotas.store_bytes_max.is_none());
+    QuotaUsage {
+        prefix: String::new(),
+        used_bytes: state.store_usage().total(),
+        bytes_max: quotas.store_limit(),
+        derived_from: derived_from.map(|(_, member)| member),
+    }
+}
+
+/// The quotas of prefixes and their usage, in key order.
+pub fn prefix_quotas(state: &State) -> impl Iterator<Item = QuotaUsage> {
+    state.quotas.prefixes.iter().map(|(prefix, quota)| QuotaUsage {
+        prefix: String::from_utf8_lossy(prefix).into_owned(),
+        used_bytes: quota.usage.total(),
+        bytes_max: Some(quota.bytes_max),
+        derived_from: None,
+    })
+}
+
+/// The memory that a member has reported, in bytes.
+#[must_use]
+pub fn reported_memory(state: &State, member: MemberId) -> Option<u64> {
+    state.quotas.memory.get(&member).copied()
+}
+
+impl SetQuota {
+    pub(crate) fn validate(&self, state: &State) -> Result<(), Rejection> {
+        let Some(bytes) = self.bytes else { return Ok(()) };
+        if !(1..=LIMIT_BYTES_MAX).contains(&bytes) {
+            return Err(Rejection::invalid("bytes_max", format!("from 1 to {LIMIT_BYTES_MAX}")));
+        }
+        match &self.id {
+            QuotaId::Store => Ok(()),
+            QuotaId::Prefix(prefix) => {
+                if !(1..=PREFIX_BYTES_MAX).contains(&prefix.len())
+                    || prefix.chars().any(char::is_control)
+                {
+                    let rule = format!("1 to {PREFIX_BYTES_MAX} bytes, without control characters");
+                    return Err(Rejection::invalid("prefix", rule));
+                }
+                let prefixes = &state.quotas.prefixes;
+                let count = prefixes.len() as u64 + 1;
+                if count > PREFIXES_MAX && !prefixes.contains_key(prefix.as_bytes()) {
+                    return Err(Rejection::limit("prefix", "prefix quotas", count, PREFIXES_MAX));
+                }
+                Ok(())
+            }
+            QuotaId::Memory(id) => match state.value::<Member>(&Key::member(*id)) {
+                Some(member) if member.state == MemberState::Removed => {
+                    Err(Rejection::invalid("id", "must not be a removed member"))
+                }
+                _ => Ok(()),
+            },
+        }
+    }
+}
+
+impl State {
+    /// Puts a validated limit into force.
+    pub(crate) fn set_quota(&mut self, SetQuota { id, bytes }: &SetQuota) {
+        let (at, limit) = (self.revision, bytes.map(QuotaLimit));
+        let record =
+            |it| Versioned { created: at, modified: at, version: 1, value: Record::Quota(it) };
+        self.write_quota(id, limit.map(record).map(Arc::new));
+    }
+
+    /// Adds a record from a checkpoint.
+    pub(crate) fn restore_quota(
+        &mut self,
+        key: &Key,
+        record: &Arc<Versioned<Record>>,
+    ) -> Result<(), String> {
+        let (Some(id), Record::Quota(limit)) = (key.id::<QuotaLimit>(), &record.value) else {
+            return Err("is no quota".into());
+        };
+        if limit.0 > LIMIT_BYTES_MAX {
+            return Err("is too large".into());
+        }
+        self.write_quota(&id, Some(Arc::clone(record)));
+        Ok(())
+    }
+
+    /// Forgets the memory of all members: a restored cluster has other ones.
+    pub(crate) fn forget_memory(&mut self) {
+        for member in self.quotas.memory.clone().keys() {
+            self.write_quota(&QuotaId::Memory(*member), None);
+        }
+    }
+
+    pub(crate) fn write_quota(&mut self, id: &QuotaId, record: Option<Arc<Versioned<Record>>>) {
+        let bytes = match record.as_deref() {
+            Some(Versioned { value: Record::Quota(limit), .. }) => Some(limit.0),
+            _ => None,
+        };
+        match (id, bytes) {
+            (QuotaId::Store, _) => self.quotas.store_bytes_max = bytes,
+            (QuotaId::Memory(member), Some(bytes)) => _ = self.quotas.memory.insert(*member, bytes),
+            (QuotaId::Memory(member), None) => _ = self.quotas.memory.remove(member),
+            (QuotaId::Prefix(prefix), Some(bytes_max)) => {
+                let prefix = Bytes::from(prefix.clone());
+                let known = self.quotas.prefixes.get(&prefix).map(|quota| quota.usage);
+                let usage = known.unwrap_or_else(|| self.count_prefix(&prefix));
+                self.quotas.prefixes.insert(prefix, PrefixQuota { bytes_max, usage });
+            }
+            (QuotaId::Prefix(prefix), None) => _ = self.quotas.prefixes.remove(prefix.as_bytes()),
+        }
+        let (quotas, key) = (&mut self.quotas, Key::of::<QuotaLimit>(id));
+        quotas.smallest = quotas.memory.iter().map(|(member, bytes)| (*bytes, *member)).min();
+        let before = hash::optional(&key, quotas.records.get(&key).map(Arc::as_ref));
+        let after = hash::optional(&key, record.as_deref());
+        quotas.sum = quotas.sum.wrapping_sub(before).wrapping_add(after);
+        match record {
+            Some(record) => quotas.records.insert(key, record),
+            None => quotas.records.remove(&key),
+        };
+    }
+
+    /// The size to which the history is trimmed.
+    pub(crate) fn history_bytes_max(&self) -> u64 {
+        let setting = self.settings.history_bytes_max;
+        let affordable = self.quotas.smallest.map(|(memory, _)| memory / MEMORY_PER_HISTORY_BYTE);
+        let is_default = || {
+            Name::new("history_bytes_max")
+                .is_ok_and(|name| self.get(&Key::setting(&name)).is_none())
+        };
+        affordable.filter(|bytes| *bytes < setting && is_default()).unwrap_or(setting)
+    }
+
+    /// Whether the usage that is kept incrementally is that of the records.
+    pub(crate) fn is_usage_counted(&self) -> bool {
+        let mut prefixes = self.quotas.prefixes.iter();
+        Usage::of_records(self.records()) == self.quotas.usage
+            && prefixes.all(|(prefix, quota)| self.count_prefix(prefix) == quota.usage)
+    }
+
+    fn count_prefix(&self, prefix: &Bytes) -> Usage {
+        Usage::of_records(self.range(&KeyRange::Prefix(Kind::Entry, prefix.clone())))
+    }
+
+    fn store_usage(&self) -> Usage {
+        self.quotas.usage + Usage::of_replies(self.requests.bytes())
+    }
+}
+
+impl Quotas {
+    /// How many records there are.
+    pub(crate) fn count(&self) -> usize {
+        self.records.len()
+    }
+
+    /// The sum of the records' hashes.
+    pub(crate) fn sum(&self) -> u64 {
+        self.sum
+    }
+
+    /// The records at or after a key, in key order.
+    pub(crate) fn records_from(
+        &self,
+        start: &Key,
+    ) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
+        let records = self.records.range::<_, Key>(start.clone()..);
+        records.map(|(key, record)| (key.clone(), Arc::clone(record)))
+    }
+
+    /// The keys of the records that differ from those of an older state, in key order.
+    pub(crate) fn changed_since(&self, older: &Self) -> Vec<Key> {
+        let key = |item| match item {
+            DiffItem::Add(key, _) | DiffItem::Update { new: (key, _), .. } => Key::clone(key),
+            DiffItem::Remove(key, _) => Key::clone(key),
+        };
+        older.records.diff(&self.records).map(key).collect()
+    }
+
+    /// Counts a record that is created, changed or deleted.
+    pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+        let growth = Usage::growth(key, before, after);
+        self.usage += growth;
+        let covering: Vec<Bytes> = self.covering(key).map(|(prefix, _)| prefix.clone()).collect();
+        for prefix in covering {
+            if let Some(quota) = self.prefixes.get_mut(&prefix) {
+                quota.usage += growth;
+            }
+        }
+    }
+
+    fn store_limit(&self) -> Option<u64> {
+        self.store_bytes_max.or(self.smallest.map(|(memory, _)| default_quota(memory)))
+    }
+
+    /// The prefix quotas that cover a key, longest first. Each step is one lookup that shortens the key.
+    fn covering<'a>(&'a self, key: &Key) -> impl Iterator<Item = (&'a Bytes, &'a PrefixQuota)> {
+        let is_covered = key.kind == Kind::Entry && !self.prefixes.is_empty();
+        let mut rest: &[u8] = if is_covered { &key.bytes } else { &[] };
+        iter::from_fn(move || {
+            while !rest.is_empty() {
+                let upto = (Bound::Unbounded, Bound::Included(rest));
+                let (prefix, quota) = self.prefixes.range::<_, [u8]>(upto).next_back()?;
+                let common = iter::zip(rest, prefix).take_while(|(a, b)| a == b).count();
+                if common == prefix.len() {
+                    rest = &rest[..common.saturating_sub(1)];
+                    return Some((prefix, quota));
+                }
+                rest = &rest[..common];
+            }
+            None
+        })
+    }
+}
+
+fn default_quota(memory: u64) -> u64 {
+    let spare = memory.saturating_sub(BASE_MEMORY_BYTES);
+    (spare / MEMORY_PER_STORE_BYTE).max(memory / MEMORY_PER_STORE_BYTE_MAX)
+}
+
+impl RecordId for QuotaId {
+    fn from_key(bytes: &Bytes) -> Option<Self> {
+        match str::from_utf8(bytes).ok()?.split_once(':')? {
+            ("store", "") => Some(Self::Store),
+            ("prefix", prefix) if !prefix.is_empty() => Some(Self::Prefix(prefix.to_owned())),
+            ("memory", member) => MemberId::parse(member).map(Self::Memory),
+            _ => None,
+        }
+    }
+
+    fn to_key(&self) -> Bytes {
+        match self {
+            Self::Store => "store:".into(),
+            Self::Prefix(prefix) => format!("prefix:{prefix}").into(),
+            Self::Memory(member) => format!("memory:{member}").into(),
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Quotas, through apply.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::{
+    Call, Entry, Grant, Identity, Level, Operation, Reason, Request, RestoreEpoch, Serial,
+    SessionId, Stamp, Transaction, apply, apply_request,
+    checkpoint::Builder,
+    codec,
+    fixtures::{accept, chain, empty_state, name, open_session, partition, put, register_worker},
+};
+
+const MIB: u64 = 1 << 20;
+
+fn state_with(id: QuotaId, bytes: u64) -> State {
+    let mut state = empty_state();
+    accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+    accept(&mut state, &set_quota(id, Some(bytes)));
+    state
+}
+
+fn prefix(text: &str) -> QuotaId {
+    QuotaId::Prefix(text.into())
+}
+
+fn write(key: impl ToString, bytes: usize, session: Option<SessionId>) -> Command {
+    put(Key::entry(key.to_string()), Record::Entry(Entry { value: vec![0; bytes].into(), session }))
+}
+
+fn one(operation: Operation) -> Command {
+    Command::Transaction(Transaction { success: vec![operation], ..Transaction::default() })
+}
+
+fn delete(prefix: &str) -> Command {
+    let range = KeyRange::Prefix(Kind::Entry, prefix.to_owned().into());
+    one(Operation::Delete { range, return_previous: false })
+}
+
+fn reason(state: &mut State, command: &Command) -> Option<Reason> {
+    apply(state, Stamp::at(1), command).outcome.result.err().map(|it| it.reason)
+}
+
+/// Applies commands until the quota rejects one. Returns how many were accepted.
+fn fill(state: &mut State, command: impl Fn(u64) -> Command) -> u64 {
+    let rejected = (0..100_000).find_map(|at| Some((at, reason(state, &command(at))?)));
+    let (count, reason) = rejected.expect("the quota bounds it");
+    assert_eq!(reason, Reason::QuotaExceeded);
+    count
+}
+
+/// The state after a checkpoint was written and read.
+fn reloaded(state: &State) -> State {
+    let mut builder = Builder::new(state.summary()).at_level(state.level());
+    for (key, record) in state.records_from(&Key::entry("")) {
+        let (key, record) = codec::decode(&codec::encode(&(key, record))).unwrap();
+        builder.record(key, record).unwrap();
+    }
+    let mut events = state.history().from(state.history().oldest());
+    events.try_for_each(|event| builder.event(Arc::clone(event))).unwrap();
+    builder.finish().unwrap()
+}
+
+#[test]
+fn growth_stops_at_the_quota_and_resumes_after_a_delete() {
+    for (value_bytes, count) in [(0, 250), (10_000, 6)] {
+        let mut state = state_with(QuotaId::Store, 65_536);
+        assert_eq!(fill(&mut state, |at| write(format!("k/{at:04}"), value_bytes, None)), count);
+        assert!(store_quota(&state).used_bytes <= 65_536);
+        accept(&mut state, &delete("k/0000"));
+        accept(&mut state, &write("k/next", value_bytes, None));
+    }
+}
+
+#[test]
+fn a_store_far_above_its_quota_opens_and_keeps_coordinating() {
+    let mut state = state_with(QuotaId::Store, 8 * MIB);
+    accept(&mut state, &Command::ApplyNetwork(chain("net", 2)));
+    fill(&mut state, |at| write(format!("k/{at}"), 1 << 20, None));
+    accept(&mut state, &set_quota(QuotaId::Store, Some(1)));
+    let mut state = reloaded(&state);
+
+    let owner = register_worker(&mut state, "w");
+    for growth in [
+        write("new", 0, None),
+        write("large", 5_000, Some(owner.session)),
+        Command::ApplyNetwork(chain("other", 1)),
+    ] {
+        assert_eq!(reason(&mut state, &growth), Some(Reason::QuotaExceeded), "{growth:?}");
+    }
+    let grant = |id| Grant { partition: partition(id), owner: owner.clone() };
+    accept(&mut state, &Command::AssignPartitions { grants: vec![grant("net/0"), grant("net/1")] });
+    assert!(state.partition(&partition("net/1")).unwrap().owner.is_some());
+    accept(&mut state, &write("lock", 100, Some(owner.session)));
+    let unbound = write("lock", 100, None);
+    assert_eq!(reason(&mut state, &unbound), Some(Reason::QuotaExceeded), "a lock becomes no data");
+    accept(&mut state, &write("k/0", 1 << 20, None));
+    accept(&mut state, &put(Key::setting(&name("maintenance")), Record::Setting("1".into())));
+    accept(&mut state, &delete("k/1"));
+    accept(&mut state, &Command::CloseSession { id: owner.session });
+    accept(&mut state, &set_quota(QuotaId::Store, None));
+    accept(&mut state, &write("new", 0, None));
+    assert_eq!(state.check(), Ok(()));
+}
+
+#[test]
+fn locks_sessions_and_replies_are_bounded_and_do_not_starve_each_other() {
+    let mut state = state_with(QuotaId::Store, MIB);
+    fill(&mut state, |at| write(format!("k/{at}"), 100_000, None));
+    let session = open_session(&mut state, "");
+    assert!(fill(&mut state, |at| write(at, 4_000, Some(session))) > 900);
+    assert!(fill(&mut state, |_| Command::OpenSession { ttl_ms: 5_000, label: "".into() }) > 1_500);
+
+    let mut call = |command: &Command, serial, acknowledged| {
+        let (serial, acknowledged) = (Serial(serial), Serial(acknowledged));
+        let call = Some(Call { session, serial, acknowledged, digest: 0 });
+        let request = Request { call, ..command.clone().into() };
+        apply_request(&mut state, Stamp::at(1), &request).outcome.result.err().map(|it| it.reason)
+    };
+    let read = one(Operation::Get { range: KeyRange::Single(Key::entry("k/0")), limit: 1 });
+    let mut reasons: Vec<_> = (1..=200).map(|serial| call(&read, serial, 0)).collect();
+    reasons.dedup();
+    assert_eq!(reasons[..2], [None, Some(Reason::QuotaExceeded)]);
+    let small = delete("absent");
+    let closed = (201..4_000).find(|serial| call(&small, *serial, 0).is_some()).unwrap();
+    assert_eq!(call(&small, closed, 0), Some(Reason::LimitExceeded), "the window has shrunk");
+    assert_eq!(call(&read, 1, 0), None, "a retry gets its kept reply");
+    assert_eq!(call(&small, closed, closed - 1), None, "acknowledging reopens it");
+    assert!(store_quota(&state).used_bytes <= MIB + 3 * 4 * MIB);
+    assert_eq!(store_quota(&reloaded(&state)), store_quota(&state));
+}
+
+#[test]
+fn the_default_follows_the_smallest_member() {
+    let mut state = state_with(QuotaId::Memory(MemberId(1)), 1_056 * MIB);
+    let quota = |state: &State| (store_quota(state).bytes_max, store_quota(state).derived_from);
+    let small = set_quota(QuotaId::Memory(MemberId(2)), Some(320 * MIB));
+    accept(&mut state, &small);
+    assert_eq!(quota(&state), (Some(10 * MIB), Some(MemberId(2))));
+    assert_eq!(state.revision().0, 0, "clients do not see reports");
+    accept(&mut state, &Command::RetireMember { id: MemberId(2) });
+    assert_eq!(reason(&mut state, &small), Some(Reason::InvalidField));
+    assert_eq!(quota(&state), (Some(100 * MIB), Some(MemberId(1))));
+
+    let identity = Identity { restore_epoch: RestoreEpoch(2), ..state.identity() };
+    assert_eq!(quota(&state.clone().restored(identity)), (None, None));
+    accept(&mut state, &set_quota(QuotaId::Store, Some(500 * MIB)));
+    assert_eq!(quota(&state), (Some(500 * MIB), None));
+    assert_eq!(quota(&state.restored(identity)), (Some(500 * MIB), None));
+}
+
+#[test]
+fn the_history_fits_the_memory_unless_its_size_is_set() {
+    let mut state = state_with(QuotaId::Memory(MemberId(1)), 32 * MIB);
+    let churn = |state: &mut State| {
+        (0..20).for_each(|_| _ = accept(state, &write("k", 100_000, None)));
+        state.history().bytes()
+    };
+    assert!((MIB / 2..=MIB).contains(&churn(&mut state)));
+    let setting = Key::setting(&name("history_bytes_max"));
+    accept(&mut state, &put(setting, Record::Setting((64 * MIB).to_string().into())));
+    assert!(churn(&mut state) > 3 * MIB);
+}
+
+#[test]
+fn a_prefix_quota_binds_only_its_keys() {
+    let mut state = state_with(prefix("a/"), 10_000);
+    assert_eq!(fill(&mut state, |at| write(format!("a/{at}"), 1_000, None)), 7);
+    accept(&mut state, &write("a", 50_000, None));
+    accept(&mut state, &set_quota(prefix("a/b/"), Some(MIB)));
+    let inner = apply(&mut state, Stamp::at(1), &write("a/b/c", 2_000, None));
+    assert_eq!(inner.outcome.result.unwrap_err().rule, "quota of prefix a/ = 10000");
+    let session = open_session(&mut state, "");
+    assert!(fill(&mut state, |at| write(format!("a/lock/{at}"), 0, Some(session))) > 100);
+}
+
+#[test]
+fn a_source_can_spill_into_a_full_network_and_a_full_store() {
+    let mut state = state_with(prefix("networks/net/"), 1);
+    accept(&mut state, &set_quota(QuotaId::Store, Some(1)));
+    assert_eq!(
+        fill(&mut state, |at| write(format!("networks/net/state/spilled/{at}"), 0, None)),
+        0
+    );
+    assert_eq!(
+        fill(&mut state, |at| write(format!("networks/net/spilled/{at}"), 1_000_000, None)),
+        4
+    );
+}
+
+#[test]
+fn invalid_limits_are_rejected() {
+    let mut state = empty_state();
+    assert_eq!(reason(&mut state, &set_quota(QuotaId::Store, Some(1))), Some(Reason::LevelTooLow));
+    accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+    let prefixes = ["", "a\n", &"a".repeat(257)].map(|text| (prefix(text), 1));
+    for (id, bytes) in prefixes.into_iter().chain([0, u64::MAX].map(|it| (QuotaId::Store, it))) {
+        assert_eq!(reason(&mut state, &set_quota(id, Some(bytes))), Some(Reason::InvalidField));
+    }
+}
+
+fn command() -> impl Strategy<Value = Command> {
+    prop_oneof![
+        3 => ("[ab]{1,4}", 0..600_usize).prop_map(|(key, bytes)| write(key, bytes, None)),
+        1 => "[ab]{1,4}".prop_map(|prefix| delete(&prefix)),
+        2 => ("[ab]{1,3}", proptest::option::of(1..3_000_u64))
+            .prop_map(|(text, bytes)| set_quota(prefix(&text), bytes)),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_replica_from_a_checkpoint_decides_alike(commands in prop::collection::vec(command(), 40)) {
+        let mut state = state_with(QuotaId::Store, 5_000);
+        for command in &commands {
+            let mut replica = reloaded(&state);
+            prop_assert_eq!(reason(&mut state, command), reason(&mut replica, command));
+            prop_assert_eq!(state.hash(), replica.hash());
+            prop_assert!(store_quota(&state).used_bytes <= 5_000);
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! What records count for against quotas: an estimate of their memory, by class.
+//!
+//! Invariant: it is computed from lengths alone. It is a rule of apply, so changing it needs a feature level.
+
+use std::{
+    array,
+    ops::{Add, AddAssign},
+    sync::Arc,
+};
+
+use crate::{
+    key::Key,
+    record::{Record, Versioned},
+    size,
+};
+
+/// A record's slot in the tree, its revisions, and the allocations of its key and value.
+const RECORD_OVERHEAD: u64 = 256;
+/// A record's slot in the index of its session.
+const BINDING_OVERHEAD: u64 = 128;
+/// A session's index, window and deadline.
+const SESSION_OVERHEAD: u64 = 2_048;
+/// Structured records consist of many small allocations, which [`Record::size`] underestimates.
+const STRUCTURE_FACTOR: u64 = 4;
+/// The largest key and value of a session-bound entry that counts as a lock.
+const LOCK_BYTES_MAX: u64 = 4 << 10;
+
+/// Every class but `Data` has a reserve of its own, so that it keeps working in a full store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Class {
+    /// Entries, networks, pools, and everything else.
+    Data,
+    /// Sessions, workers, roles and accounts.
+    Control,
+    /// Small session-bound entries, and allocations.
+    Locks,
+    /// The replies that sessions keep for retries.
+    Replies,
+    /// The only copy of messages that a source saved when it stopped.
+    Spilled,
+}
+
+impl Class {
+    pub(super) const ALL: [Self; 5] =
+        [Self::Data, Self::Control, Self::Locks, Self::Replies, Self::Spilled];
+}
+
+/// Bytes by class, or a change of them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Usage([i64; Class::ALL.len()]);
+
+impl Usage {
+    pub(super) fn of_replies(bytes: u64) -> Self {
+        Self::of(Class::Replies, bytes)
+    }
+
+    pub(super) fn of_records<'a>(
+        records: impl Iterator<Item = (&'a Key, &'a Arc<Versioned<Record>>)>,
+    ) -> Self {
+        records.fold(Self::default(), |sum, (key, it)| sum + Self::of_record(key, &it.value))
+    }
+
+    /// What a change of a record adds. Negative where it frees bytes.
+    pub(super) fn growth(key: &Key, before: Option<&Record>, after: Option<&Record>) -> Self {
+        let [before, after] = [before, after]
+            .map(|record| record.map(|record| Self::of_record(key, record)).unwrap_or_default());
+        Self(array::from_fn(|class| after.0[class] - before.0[class]))
+    }
+
+    /// The bytes of one class; 0 if they are negative.
+    pub(super) fn bytes(self, class: Class) -> u64 {
+        u64::try_from(self.0[class as usize]).unwrap_or(0)
+    }
+
+    /// The bytes of all classes; 0 if they are negative.
+    pub(super) fn total(self) -> u64 {
+        u64::try_from(self.0.iter().sum::<i64>()).unwrap_or(0)
+    }
+
+    fn of(class: Class, bytes: u64) -> Self {
+        let mut usage = Self::default();
+        usage.0[class as usize] = bytes.cast_signed();
+        usage
+    }
+
+    fn of_record(key: &Key, record: &Record) -> Self {
+        let data = if is_spilled(key) { Class::Spilled } else { Class::Data };
+        let (key, value) = (size::len(&key.bytes), record.size());
+        let structure = STRUCTURE_FACTOR * value;
+        let (class, bytes) = match record {
+            // They are few, and must remain changeable in a full store.
+            Record::Setting(_) => return Self::default(),
+            Record::Entry(entry) if entry.session.is_none() => (data, value),
+            Record::Entry(_) if key + value <= LOCK_BYTES_MAX => {
+                (Class::Locks, BINDING_OVERHEAD + value)
+            }
+            Record::Entry(_) => (Class::Data, BINDING_OVERHEAD + value),
+            Record::Allocation(_) => (Class::Locks, BINDING_OVERHEAD + value),
+            Record::Session(_) => (Class::Control, SESSION_OVERHEAD + value),
+            Record::Worker(_) | Record::Role(_) | Record::Account(_) => (Class::Control, structure),
+            _ => (Class::Data, structure),
+        };
+        Self::of(class, RECORD_OVERHEAD + key + bytes)
+    }
+}
+
+/// Whether a key is below `networks/NAME/spilled/`.
+fn is_spilled(key: &Key) -> bool {
+    let rest = key.bytes.strip_prefix(b"networks/").unwrap_or_default();
+    let name_bytes = rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len());
+    rest[name_bytes..].starts_with(b"/spilled/")
+}
+
+impl Add for Usage {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self(array::from_fn(|class| self.0[class] + other.0[class]))
+    }
+}
+
+impl AddAssign for Usage {
+    fn add_assign(&mut self, other: Self) {
+        *self = *self + other;
+    }
+}

@@ -1,0 +1,20 @@
+//! Quotas: their commands and records, and what records count for.
+
+use quorate_core::{
+    Key, Kind, MemberId,
+    fixtures::{accept, every_kind},
+    internal::{QuotaId, set_quota, store_quota},
+};
+
+use super::Golden;
+
+pub(super) fn add(golden: &mut Golden) {
+    let mut state = every_kind();
+    let ids = [QuotaId::Store, QuotaId::Prefix("a/".into()), QuotaId::Memory(MemberId(9))];
+    let commands = ids.map(|id| set_quota(id, Some(1 << 30)));
+    golden.add("quota.commands", &commands);
+    commands.iter().for_each(|command| _ = accept(&mut state, command));
+    let first = Key { kind: Kind::Quota, bytes: "".into() };
+    golden.add("quota.records", &state.records_from(&first).collect::<Vec<_>>());
+    golden.add_text("quota.used_bytes", &store_quota(&state).used_bytes.to_string());
+}

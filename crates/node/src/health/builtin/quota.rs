@@ -1,0 +1,62 @@
+//! Quotas that are nearly used up.
+
+use quorate_core::{
+    Severity,
+    internal::{QuotaUsage, prefix_quotas, store_quota},
+};
+
+use super::age::Ages;
+use crate::health::check::{Finding, Findings, HealthContext};
+
+const WARNING_PERCENT: u64 = 80;
+/// Below 100, since rejected writes leave the last bytes unused.
+const CRITICAL_PERCENT: u64 = 95;
+
+/// The quota of the whole store.
+pub(super) fn store(context: &HealthContext, _: &mut Ages) -> Findings {
+    let found = nearly_full("the store", &store_quota(context.state()));
+    found.map(|finding| ("store".to_owned(), finding)).into_iter().collect()
+}
+
+/// The quotas of prefixes: one finding each.
+pub(super) fn prefixes(context: &HealthContext, _: &mut Ages) -> Findings {
+    let found = prefix_quotas(context.state()).filter_map(|quota| {
+        let finding = nearly_full(&format!("prefix {}", quota.prefix), &quota)?;
+        Some((quota.prefix, finding))
+    });
+    found.collect()
+}
+
+fn nearly_full(what: &str, quota: &QuotaUsage) -> Option<Finding> {
+    let bytes_max = quota.bytes_max?;
+    let (severity, percent) = match quota.used_bytes.saturating_mul(100) / bytes_max.max(1) {
+        CRITICAL_PERCENT.. => (Severity::Critical, CRITICAL_PERCENT),
+        WARNING_PERCENT.. => (Severity::Warning, WARNING_PERCENT),
+        _ => return None,
+    };
+    let message = format!(
+        "{what} uses at least {percent}% of its quota of {bytes_max} bytes, at which writes that add \
+         data fail: delete data, or see `quorate quota --help`"
+    );
+    Some(Finding { value: quota.used_bytes, ..Finding::new(severity, message) })
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::fixtures::empty_state;
+
+    use super::*;
+
+    #[test]
+    fn it_warns_at_80_percent_and_is_critical_at_95() {
+        let severity = |used_bytes, bytes_max| {
+            let mut quota = store_quota(&empty_state());
+            (quota.used_bytes, quota.bytes_max) = (used_bytes, bytes_max);
+            nearly_full("it", &quota).map(|finding| finding.severity)
+        };
+        let (warning, critical) = (Some(Severity::Warning), Some(Severity::Critical));
+        let found = [799, 800, 949, 950, 9_000].map(|used| severity(used, Some(1_000)));
+        assert_eq!(found, [None, warning, warning, critical, critical]);
+        assert_eq!(severity(9_000, None), None);
+    }
+}

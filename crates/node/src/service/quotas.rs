@@ -1,0 +1,66 @@
+//! `QuotaService`: quotas of the store and of key prefixes.
+
+use std::iter;
+
+use quorate_core::{
+    Area, MemberId, Need, Right,
+    internal::{QuotaId, QuotaUsage, prefix_quotas, set_quota, store_quota},
+};
+use quorate_proto::v1::{self, quota_service_server::QuotaService};
+use tonic::{Request, Response, Status, async_trait};
+
+use super::{
+    read::Reader,
+    write::{Sender, Writer},
+};
+
+/// `QuotaService`.
+#[derive(Clone)]
+pub(super) struct Quotas {
+    pub(super) reader: Reader,
+    pub(super) writer: Writer,
+}
+
+#[async_trait]
+impl QuotaService for Quotas {
+    async fn set(
+        &self,
+        request: Request<v1::SetQuotaRequest>,
+    ) -> Result<Response<v1::SetQuotaResponse>, Status> {
+        let (request, caller) = self.writer.open(request);
+        let v1::SetQuotaRequest { prefix, bytes_max, context, .. } = request;
+        let id = if prefix.is_empty() { QuotaId::Store } else { QuotaId::Prefix(prefix.clone()) };
+        let command = set_quota(id, (bytes_max > 0).then_some(bytes_max));
+        let sender = Sender::new(context, &command, caller)?;
+        let (header, _) = self.writer.commit(command, &sender).await?;
+        // The change has no revision, so the history does not show it.
+        let (label, reason) = (&*sender.origin.label, &*sender.origin.reason);
+        tracing::info!(prefix, bytes_max, label, reason, "a quota was set");
+        let mut response = v1::SetQuotaResponse::default();
+        response.header = Some(header.into());
+        Ok(Response::new(response))
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListQuotasRequest>,
+    ) -> Result<Response<v1::ListQuotasResponse>, Status> {
+        let (request, caller) = self.reader.open(request);
+        let needs = [Need::of_area(Right::Read, Area::Settings)];
+        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+        let all = iter::once(store_quota(&view.state)).chain(prefix_quotas(&view.state));
+        let mut response = v1::ListQuotasResponse::default();
+        response.header = Some(header.into());
+        response.quotas = all.map(message).collect();
+        Ok(Response::new(response))
+    }
+}
+
+fn message(usage: QuotaUsage) -> v1::Quota {
+    let mut quota = v1::Quota::default();
+    quota.prefix = usage.prefix;
+    quota.used_bytes = usage.used_bytes;
+    quota.bytes_max = usage.bytes_max.unwrap_or(0);
+    quota.derived_from_member = usage.derived_from.map_or(0, MemberId::get);
+    quota
+}
