@@ -92,7 +92,8 @@ impl Site {
         let client = (machine == 0).then(|| bind(&self.clients[0]).unwrap());
         let (report, waits_for) = watch::channel(String::new());
         let sockets = Sockets::new(peer, client, None);
-        Starting { task: runtime.spawn(serve(server, sockets, report)), waits_for }
+        let serving = serve(server, sockets, runtime.handle().clone(), report);
+        Starting { task: runtime.spawn(serving), waits_for }
     }
 }
 
