@@ -1,9 +1,9 @@
-//! The procedures of docs/operations.md, typed word for word, each in a cluster of its own.
+//! The procedures of docs/runbooks.md, typed word for word, each in a cluster of its own.
 
 use anyhow::Result;
 use quorate_tests::story;
 
-const DOCUMENT: &str = "docs/operations.md";
+const DOCUMENT: &str = "docs/runbooks.md";
 
 macro_rules! procedures {
     ($($test:ident: $heading:literal,)+) => {
@@ -23,15 +23,15 @@ macro_rules! procedures {
 }
 
 procedures! {
-    a_cluster_grows: "Start on one machine and scale it up",
-    coordinators_restart: "Restart coordinators",
+    a_cluster_grows: "Grow from one coordinator",
+    coordinators_restart: "Rolling restart",
     a_lost_disk: "A coordinator lost its disk",
-    another_machine: "Another machine takes a place",
-    other_addresses: "Machines get other addresses",
-    a_lost_majority: "Most coordinators are gone",
-    a_worker_drains: "Work on a worker's machine",
+    another_machine: "Replace a machine",
+    other_addresses: "Change addresses",
+    a_lost_majority: "Disaster recovery after quorum loss",
+    a_worker_drains: "Drain a worker",
     a_partition_is_split: "A partition is too large",
     connections: "Connections are broken",
     a_pool: "A pool is full",
-    no_place: "Partitions have no place",
+    no_place: "Partitions are unassigned",
 }
