@@ -154,12 +154,7 @@ impl Command {
             }
             Self::ReleaseAllocation { id, epoch: _ } => one(Write, Key::allocation(id)),
             Self::SetAccess(_) => (vec![Need::of_area(Admin, Area::Access)], vec![]),
-            Self::SetQuota(command) => match command.id {
-                QuotaId::Store | QuotaId::Prefix(_) => {
-                    (vec![Need::of_area(Admin, Area::Settings)], vec![])
-                }
-                QuotaId::Memory(_) => (vec![Need::of_area(Admin, Area::Members)], vec![]),
-            },
+            Self::SetQuota(command) => (vec![Need::of_area(Admin, command.id.area())], vec![]),
             // What coordinators do by themselves.
             Self::ExpireSession { .. }
             | Self::AssignPartitions { .. }
@@ -217,6 +212,16 @@ impl Transaction {
 /// The right to change records of a kind: keys are used, settings are defined.
 fn change(kind: Kind) -> Right {
     if kind.area() == Area::Keys { Right::Write } else { Right::Admin }
+}
+
+impl QuotaId {
+    /// The area whose administrators may set it.
+    fn area(&self) -> Area {
+        match self {
+            Self::Store | Self::Prefix(_) => Area::Settings,
+            Self::Memory(_) => Area::Members,
+        }
+    }
 }
 
 impl LoadId {
