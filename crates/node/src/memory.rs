@@ -19,6 +19,8 @@ use crate::{
 
 /// Used where the system names no limit and none is configured.
 const ASSUMED: MemoryLimit = MemoryLimit { bytes: 8 << 30, source: "assumed" };
+/// With less, the default quota is too small for most uses.
+const ADVISED_BYTES_MIN: u64 = 512 << 20;
 /// Each buffer gets at most the memory divided by this.
 const MEMORY_PER_BUFFER_BYTE: u64 = 32;
 /// A container's limit can change while it runs.
@@ -60,6 +62,11 @@ pub(crate) async fn report(coordinator: Coordinator, configured: Option<u64>) {
             let request = Request { origin, ..command(bytes).into() };
             let committed = coordinator.propose(request, Instant::now() + CHECK_INTERVAL).await;
             match committed.map(|committed| committed.outcome.result) {
+                Ok(Ok(_)) if bytes < ADVISED_BYTES_MIN => tracing::warn!(
+                    bytes,
+                    source,
+                    "less than 512 MiB of memory: this lowers the default quota of the whole cluster"
+                ),
                 Ok(Ok(_)) => tracing::info!(bytes, source, "reported the memory limit"),
                 Ok(Err(rejection)) => tracing::warn!(%rejection, "cannot report the memory limit"),
                 Err(unanswered) => {

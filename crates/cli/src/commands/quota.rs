@@ -3,9 +3,15 @@
 use std::num::NonZeroU64;
 
 use anyhow::Result;
+use quorate_client::Error;
+use tonic::Code;
 
 use super::Context;
-use crate::{args::QuotaCommand, failure::Failure, output::quotas::QuotaRow};
+use crate::{
+    args::QuotaCommand,
+    failure::{Exit, Failure},
+    output::quotas::QuotaRow,
+};
 
 /// Runs a command on quotas.
 pub(super) async fn run(context: &Context, command: QuotaCommand) -> Result<()> {
@@ -17,7 +23,7 @@ pub(super) async fn run(context: &Context, command: QuotaCommand) -> Result<()> 
 }
 
 async fn list(context: &Context) -> Result<Vec<QuotaRow>> {
-    let quotas = context.client()?.list_quotas().await.map_err(|error| context.explain(&error))?;
+    let quotas = context.client()?.list_quotas().await.map_err(|error| explain(context, &error))?;
     Ok(quotas.value.into_iter().map(QuotaRow::from).collect())
 }
 
@@ -32,7 +38,7 @@ async fn reset(context: &Context, prefix: &str) -> Result<()> {
 /// Changes a quota, and shows the result.
 async fn set(context: &Context, prefix: &str, bytes_max: Option<NonZeroU64>) -> Result<()> {
     let call = context.client()?.set_quota(prefix, bytes_max);
-    call.await.map_err(|error| context.explain(&error))?;
+    call.await.map_err(|error| explain(context, &error))?;
     match list(context).await?.into_iter().find(|row| row.prefix == prefix) {
         Some(row) => context.output.rows(&[row]),
         None => context.output.one(
@@ -40,4 +46,14 @@ async fn set(context: &Context, prefix: &str, bytes_max: Option<NonZeroU64>) -> 
             &serde_json::json!({ "prefix": prefix, "bytes_max": null }),
         ),
     }
+}
+
+/// A coordinator of an earlier release has no quota service.
+fn explain(context: &Context, error: &Error) -> Failure {
+    if error.code() != Code::Unimplemented {
+        return context.explain(error);
+    }
+    let endpoint = error.endpoint().unwrap_or("the endpoint");
+    Failure::new(Exit::Rejected, format!("{endpoint} has no quotas: they need feature level 8"))
+        .hint("upgrade all coordinators; `quorate status` shows their versions")
 }

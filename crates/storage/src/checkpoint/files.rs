@@ -60,10 +60,7 @@ impl Medium for Files {
 }
 
 fn path(name: Name) -> String {
-    match name {
-        Name::Blocks(number) => format!("{CHECKPOINTS}/{number}.blocks"),
-        Name::Manifest(number) => format!("{CHECKPOINTS}/{number}.manifest"),
-    }
+    format!("{CHECKPOINTS}/{name}")
 }
 
 #[cfg(test)]

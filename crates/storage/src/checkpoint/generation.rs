@@ -139,11 +139,13 @@ impl Generation {
             let Location { object, offset } = &locations[run[0]];
             let range = *offset..end(run[run.len() - 1]);
             let mut rest = (self.store.medium.read(object.name, Some(range))?)
-                .ok_or_else(|| damaged(format!("block {} is missing", run[0] + 1)))?;
+                .ok_or_else(|| damaged(format!("{} is missing", object.name)))?;
             for &at in run {
                 let block = rest.split_to(rest.len().min(described[at].bytes as usize));
                 let checked = described[at].check(&block);
-                checked.map_err(|error| damaged(format!("block {}: {error}", at + 1)))?;
+                checked.map_err(|error| {
+                    damaged(format!("block {} in {}: {error}", at + 1, object.name))
+                })?;
                 blocks.push(block);
             }
         }

@@ -6,7 +6,7 @@
 
 use std::{
     collections::BTreeSet,
-    io,
+    fmt, io,
     ops::Range,
     sync::{
         Arc,
@@ -37,6 +37,16 @@ impl Name {
     pub(super) fn number(self) -> u64 {
         let (Self::Blocks(number) | Self::Manifest(number)) = self;
         number
+    }
+}
+
+/// The name of its file.
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Blocks(number) => write!(f, "{number}.blocks"),
+            Self::Manifest(number) => write!(f, "{number}.manifest"),
+        }
     }
 }
 

@@ -27,7 +27,7 @@ use super::{
     fence::{Fault, fence},
     locked::remove,
     opener::Openers,
-    sled::{sync_dir, sync_with_parent},
+    sled::{naming, sync_dir, sync_with_parent},
     small_files,
 };
 use crate::error::OpenError;
@@ -165,7 +165,7 @@ impl SledDatabase {
     fn with<T>(&self, what: &str, use_it: impl FnOnce(&Trees) -> sled::Result<T>) -> io::Result<T> {
         let trees = self.trees.read();
         let trees = trees.as_ref().ok_or_else(super::closed)?;
-        fence(what, || use_it(trees)).map_err(io::Error::from)
+        naming(&self.path, || fence(what, || use_it(trees)).map_err(io::Error::from))
     }
 
     fn sync_metadata(&self) -> io::Result<()> {
@@ -231,11 +231,13 @@ impl Database for SledDatabase {
     fn sync(&self) -> io::Result<()> {
         self.unsynced.store(0, Ordering::Relaxed);
         self.with("flush", |trees| trees.large.flush())?;
-        match self.role {
-            Role::InPlace => self.file.sync_data()?,
-            Role::AppendOnly | Role::Copy { .. } => self.sync_metadata()?,
-        }
-        self.sync_blobs()
+        naming(&self.path, || {
+            match self.role {
+                Role::InPlace => self.file.sync_data()?,
+                Role::AppendOnly | Role::Copy { .. } => self.sync_metadata()?,
+            }
+            self.sync_blobs()
+        })
     }
 
     fn close(&self) {

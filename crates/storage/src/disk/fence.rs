@@ -32,10 +32,17 @@ pub(super) enum Fault {
 impl From<Fault> for io::Error {
     fn from(fault: Fault) -> Self {
         match fault {
-            Fault::Sled(sled::Error::Io(error)) => error,
+            Fault::Sled(sled::Error::Io(error)) => os_error(&error).unwrap_or(error),
             fault => io::Error::new(io::ErrorKind::InvalidData, fault),
         }
     }
+}
+
+/// The original of an error that sled has cloned, which it does by way of its debug format.
+fn os_error(error: &io::Error) -> Option<io::Error> {
+    let text = error.to_string();
+    let (code, _) = text.split_once("Os { code: ")?.1.split_once(',')?;
+    Some(io::Error::from_raw_os_error(code.parse().ok()?))
 }
 
 /// From now on panics in calls are not printed. To be called before any call; once is enough.
@@ -89,6 +96,15 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
+
+    #[test]
+    fn an_error_of_a_writer_thread_reads_like_the_original() {
+        let full = || io::Error::from_raw_os_error(28);
+        let error = sled::Error::Io(full());
+        for error in [error.clone(), error] {
+            assert_eq!(io::Error::from(Fault::Sled(error)).to_string(), full().to_string());
+        }
+    }
 
     /// One test: the hook belongs to the whole process.
     #[test]

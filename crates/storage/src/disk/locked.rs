@@ -21,7 +21,7 @@ use quorate_platform::try_lock;
 use super::{
     Database, Directory, LOG, STATE,
     engine::{Engine, LOCK_RETRY, Role},
-    sled::sync_dir,
+    sled::{if_found, naming, sync_dir},
 };
 use crate::error::OpenError;
 
@@ -29,6 +29,8 @@ use crate::error::OpenError;
 const LOCK: &str = "lock";
 /// The folder with the copies that sled recovers.
 pub(super) const COPIES: &str = "recovery.tmp";
+/// What a start needs besides a copy: sled fills a segment of it, and the open database is rebuilt.
+const SPARE_MIB: u64 = 48;
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
 pub(super) struct LockedDirectory {
@@ -43,7 +45,8 @@ impl LockedDirectory {
     /// Waits for the lock, and removes the copies that a crash left.
     pub(super) fn open(dir: &Path, engine: Arc<Engine>, wait: Duration) -> Result<Self, OpenError> {
         let mut options = OpenOptions::new();
-        let file = options.write(true).create(true).truncate(false).open(dir.join(LOCK))?;
+        let lock = dir.join(LOCK);
+        let file = naming(&lock, || options.write(true).create(true).truncate(false).open(&lock))?;
         let began = Instant::now();
         while !try_lock(&file)? || lock_files(dir, &[LOG, STATE].map(sled_file))?.is_none() {
             if began.elapsed() >= wait {
@@ -77,8 +80,8 @@ impl Directory for LockedDirectory {
         let (new, path) = (self.dir.join(format!("{path}.new")), self.dir.join(path));
         let folder = path.parent().unwrap_or(&self.dir);
         fs::create_dir_all(folder)?;
-        let written = File::create(&new).and_then(|file| {
-            let mut buffered = BufWriter::with_capacity(WRITE_BUFFER_BYTES, file);
+        let written = naming(&path, || {
+            let mut buffered = BufWriter::with_capacity(WRITE_BUFFER_BYTES, File::create(&new)?);
             parts.iter().try_for_each(|part| buffered.write_all(part))?;
             buffered.into_inner()?.sync_all()
         });
@@ -92,11 +95,12 @@ impl Directory for LockedDirectory {
 
     fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Option<Bytes>> {
         let _held = self.held()?;
-        let Some(file) = if_found(File::open(self.dir.join(path)))? else { return Ok(None) };
+        let path = self.dir.join(path);
+        let Some(file) = naming(&path, || if_found(File::open(&path)))? else { return Ok(None) };
         let range = range.unwrap_or(0..u64::MAX);
         let length = range.end.min(file.metadata()?.len()).saturating_sub(range.start);
         let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
-        file.read_exact_at(&mut bytes, range.start)?;
+        naming(&path, || file.read_exact_at(&mut bytes, range.start))?;
         Ok(Some(bytes.into()))
     }
 
@@ -112,28 +116,32 @@ impl Directory for LockedDirectory {
     fn create(&self, name: &str) -> io::Result<Arc<dyn Database>> {
         let _held = self.held()?;
         let path = self.dir.join(name);
-        fs::create_dir(&path)?;
+        naming(&path, || fs::create_dir(&path))?;
         Ok(Arc::new(self.engine.open(&path, Role::AppendOnly).map_err(io::Error::other)?))
     }
 
     fn open_copy(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
         let _held = self.held()?;
         let original = self.dir.join(name);
-        if !original.join("db").try_exists()? {
+        if !naming(&original, || original.join("db").try_exists())? {
             return Err(OpenError::Damaged(format!("the {name} database is missing")));
         }
         let number = self.copies.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(COPIES).join(format!("{name}-{number}"));
-        let opened = copy(&original, &path)
-            .map_err(|error| {
-                let message = format!("copying {} to recover it: {error}", original.display());
-                OpenError::Io(io::Error::new(error.kind(), message))
-            })
-            .and_then(|()| self.engine.open(&path, Role::Copy { original }));
-        match opened {
-            Ok(database) => Ok(Arc::new(database)),
-            Err(error) => remove(&path).map_err(OpenError::Io).and(Err(error)),
+        let role = Role::Copy { original: original.clone() };
+        let copied = copy(&original, &path).map_err(OpenError::Io);
+        let error = match copied.and_then(|()| self.engine.open(&path, role)) {
+            Ok(database) => return Ok(Arc::new(database)),
+            Err(error) => error,
+        };
+        remove(&path)?;
+        let OpenError::Io(error) = error else { return Err(error) };
+        let mut message = format!("recovering a copy of {}: {error}", original.display());
+        if error.kind() == io::ErrorKind::StorageFull {
+            let mib = (fs::metadata(original.join("db"))?.len() >> 20) + SPARE_MIB;
+            message += &format!("; free at least {mib} MiB");
         }
+        Err(io::Error::new(error.kind(), message).into())
     }
 
     fn close(&self) {
@@ -175,12 +183,6 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Removes a file or a folder, if it exists.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
-    if_found(if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }).map(drop)
-}
-
-fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
+    let remove = || if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    naming(path, || if_found(remove())).map(drop)
 }

@@ -89,6 +89,17 @@ impl SledDisk {
         }
     }
 
+    /// Reads a file that is overwritten in place, which must be possible. It is synced first: what a killed
+    /// process wrote and did not sync must not count and then be lost.
+    fn read_synced(&self, name: &str) -> io::Result<Option<Bytes>> {
+        let path = self.dir.join(name);
+        naming(&path, || {
+            let file = if_found(OpenOptions::new().write(true).open(&path))?;
+            file.map_or(Ok(()), |file| file.sync_all())
+        })?;
+        self.read_file(name)
+    }
+
     /// The file with the slots, created with its full size so that no later write changes its
     /// metadata.
     fn slots(&self) -> io::Result<Arc<File>> {
@@ -143,77 +154,81 @@ impl Disk for SledDisk {
         self.dir.join(name).join("db").try_exists()
     }
 
-    /// Synced first, as the journal.
     fn read_slot(&self, slot: Slot) -> io::Result<Option<Bytes>> {
-        let file = match File::open(self.dir.join(SLOTS)) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        file.sync_all()?;
-        let (start, len) = (offset(slot), file.metadata()?.len());
-        let mut bytes = vec![0; SLOT_BYTES];
-        let there = usize::try_from(len.saturating_sub(start)).unwrap_or(0).min(SLOT_BYTES);
-        file.read_exact_at(&mut bytes[..there], start)?;
+        let Some(both) = self.read_synced(SLOTS)? else { return Ok(None) };
+        let mut bytes = both.get(offset(slot)..).unwrap_or_default().to_vec();
+        bytes.resize(SLOT_BYTES, 0);
         Ok(bytes.iter().any(|&byte| byte != 0).then(|| bytes.into()))
     }
 
     fn write_slot(&self, slot: Slot, bytes: &[u8]) -> io::Result<()> {
-        let file = self.slots()?;
-        file.write_all_at(bytes, offset(slot))?;
-        file.sync_data()
+        naming(&self.dir.join(SLOTS), || {
+            let file = self.slots()?;
+            file.write_all_at(bytes, offset(slot) as u64)?;
+            file.sync_data()
+        })
     }
 
-    /// Synced first: what a killed process wrote and did not sync must not count and then be lost.
     fn read_journal(&self) -> io::Result<Option<Bytes>> {
-        match File::open(self.dir.join(JOURNAL)) {
-            Ok(file) => file.sync_all()?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        }
-        self.read_file(JOURNAL)
+        self.read_synced(JOURNAL)
     }
 
     /// Written in place and not renamed into place: it counts only once a slot was written.
     fn create_journal(&self, content: &[u8]) -> io::Result<()> {
-        let mut file = File::create(self.dir.join(JOURNAL))?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        sync_dir(&self.dir)
+        let path = self.dir.join(JOURNAL);
+        naming(&path, || {
+            let mut file = File::create(&path)?;
+            file.write_all(content)?;
+            file.sync_all()?;
+            sync_dir(&self.dir)
+        })
     }
 
     fn write_journal(&self, offset: usize, bytes: &[u8]) -> io::Result<()> {
-        let file = self.journal()?;
-        file.write_all_at(bytes, offset as u64)?;
-        file.sync_data()?;
-        if bytes.len() >= LARGE_WRITE_BYTES {
-            drop_cached_pages(&file);
-        }
-        Ok(())
+        naming(&self.dir.join(JOURNAL), || {
+            let file = self.journal()?;
+            file.write_all_at(bytes, offset as u64)?;
+            file.sync_data()?;
+            if bytes.len() >= LARGE_WRITE_BYTES {
+                drop_cached_pages(&file);
+            }
+            Ok(())
+        })
     }
 
     fn read_file(&self, name: &str) -> io::Result<Option<Bytes>> {
-        match fs::read(self.dir.join(name)) {
-            Ok(bytes) => Ok(Some(bytes.into())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        let path = self.dir.join(name);
+        Ok(naming(&path, || if_found(fs::read(&path)))?.map(Bytes::from))
     }
 
     fn write_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let (path, new) = (self.dir.join(name), self.dir.join(format!("{name}.new")));
-        let mut file = File::create(&new)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&new, &path)?;
-        sync_dir(&self.dir)
+        naming(&path, || {
+            let mut file = File::create(&new)?;
+            file.write_all(bytes)?;
+            file.sync_all()?;
+            fs::rename(&new, &path)?;
+            sync_dir(&self.dir)
+        })
     }
 }
 
-const fn offset(slot: Slot) -> u64 {
+/// Puts the path in front of an error of the work.
+pub(super) fn naming<T>(path: &Path, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    work().map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+}
+
+pub(super) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+const fn offset(slot: Slot) -> usize {
     match slot {
         Slot::A => 0,
-        Slot::B => SLOT_BYTES as u64,
+        Slot::B => SLOT_BYTES,
     }
 }
 

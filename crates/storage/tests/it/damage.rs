@@ -157,6 +157,20 @@ async fn a_missing_part_is_refused() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_cannot_be_read_is_named() {
+    let (dir, _) = originals().await.remove(0);
+    for file in files(dir.path()).into_iter().filter(|file| !file.ends_with("conf")) {
+        let broken = tempfile::tempdir().unwrap();
+        copy(dir.path(), broken.path());
+        remove(&broken.path().join(&file));
+        std::os::unix::fs::symlink(broken.path().join(&file), broken.path().join(&file)).unwrap();
+        let Err(error) = Store::open(sled_disk(broken.path())) else { panic!("opened") };
+        let name = if file.ends_with("db") { file.parent().unwrap() } else { &file };
+        assert!(error.to_string().contains(name.to_str().unwrap()), "{}: {error}", file.display());
+    }
+}
+
 /// A log as it was some time ago, under a record of today: the whole history is another one.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_log_is_refused() {
