@@ -3,15 +3,10 @@
 use std::num::NonZeroU64;
 
 use anyhow::Result;
-use quorate_client::Error;
-use tonic::Code;
+use quorate_client::{Code, Error};
 
 use super::Context;
-use crate::{
-    args::QuotaCommand,
-    failure::{Exit, Failure},
-    output::quotas::QuotaRow,
-};
+use crate::{args::QuotaCommand, failure::Failure, output::quotas::QuotaRow};
 
 /// Runs a command on quotas.
 pub(super) async fn run(context: &Context, command: QuotaCommand) -> Result<()> {
@@ -49,11 +44,12 @@ async fn set(context: &Context, prefix: &str, bytes_max: Option<NonZeroU64>) -> 
 }
 
 /// A coordinator of an earlier release has no quota service.
-fn explain(context: &Context, error: &Error) -> Failure {
+fn explain(context: &Context, error: &Error) -> anyhow::Error {
     if error.code() != Code::Unimplemented {
         return context.explain(error);
     }
-    let endpoint = error.endpoint().unwrap_or("the endpoint");
-    Failure::new(Exit::Rejected, format!("{endpoint} has no quotas: they need feature level 8"))
+    let endpoint = error.endpoint().map_or("the endpoint".to_owned(), ToString::to_string);
+    Failure::rejected(format!("{endpoint} has no quotas: they need feature level 8"))
         .hint("upgrade all coordinators; `quorate status` shows their versions")
+        .into()
 }

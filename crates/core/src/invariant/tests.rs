@@ -123,7 +123,8 @@ fn with_record(change: impl FnOnce(&mut Versioned<Record>)) -> String {
     change(&mut record);
     state.sum = state.sum.wrapping_add(hash::record(&at, &record));
     state.records.insert(at, Arc::new(record));
-    violation(&state)
+    // The usage is not adjusted.
+    state.check_rules().unwrap_err()[0].to_string()
 }
 
 /// What is said after the newest event was changed.

@@ -43,9 +43,7 @@ async fn dropping_a_node_frees_its_directory_while_handles_live() {
     let _lock = session.lock("held").await.unwrap();
 
     drop(node);
-    for database in ["log", "state"] {
-        std::fs::File::open(rig.dir(0).join(database).join("db")).unwrap().try_lock().unwrap();
-    }
+    std::fs::File::open(rig.dir(0).join("lock")).unwrap().try_lock().unwrap();
     let node = rig.builder(0).start().await.unwrap();
     assert_eq!(node.client().value("k").await.unwrap().unwrap(), "1");
 

@@ -21,6 +21,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::RwLock;
+use quorate_platform::try_lock;
 
 use super::{
     Batch, Database, KeyValue, LOG, STATE, SledOptions, VALUE_BYTES_MAX,
@@ -56,6 +57,7 @@ const SMALL: &str = "small";
 
 /// How often a lock that another process holds is tried.
 pub(super) const LOCK_RETRY: Duration = Duration::from_millis(50);
+const UNLOCK_MAX: Duration = Duration::from_secs(1);
 
 /// What a database is opened for.
 pub(super) enum Role {
@@ -168,6 +170,17 @@ impl SledDatabase {
         naming(&self.path, || fence(what, || use_it(trees)).map_err(io::Error::from))
     }
 
+    /// A writer thread of sled may hold the file a little longer. Its lock would say that the data
+    /// directory is in use.
+    fn await_unlock(&self) {
+        let is_locked =
+            || File::open(self.path.join("db")).and_then(|it| try_lock(&it)).is_ok_and(|got| !got);
+        let began = Instant::now();
+        while is_locked() && began.elapsed() < UNLOCK_MAX {
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+
     fn sync_metadata(&self) -> io::Result<()> {
         self.file.sync_all()?;
         File::open(self.path.join("conf"))?.sync_all()?;
@@ -249,6 +262,9 @@ impl Database for SledDatabase {
         });
         if let Err(fault) = closed {
             tracing::warn!(%fault, "closing a database");
+        }
+        if self.path.ends_with(LOG) || self.path.ends_with(STATE) {
+            self.await_unlock();
         }
         if matches!(self.role, Role::Copy { .. })
             && let Err(error) = remove(&self.path)
