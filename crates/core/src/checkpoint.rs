@@ -3,7 +3,7 @@
 //! Invariant: [`Builder::finish`] gives a state only if it is the one that was taken apart: counts,
 //! revisions, hash and invariants are checked. Must not know how pieces are stored or sent.
 
-use std::{iter, mem, sync::Arc};
+use std::{borrow::Cow, iter, mem, ops::Bound, sync::Arc};
 
 use bytes::Bytes;
 use imbl::ordmap::DiffItem;
@@ -39,6 +39,9 @@ pub struct Summary {
     /// The state's hash.
     pub hash: StateHash,
 }
+
+/// A record of a state, with its key.
+pub type RecordRef<'a> = (Cow<'a, Key>, Cow<'a, Arc<Versioned<Record>>>);
 
 /// The pieces do not make the state that the summary describes.
 #[derive(Debug, thiserror::Error)]
@@ -157,6 +160,21 @@ impl State {
             oldest: self.history.oldest(),
             hash: self.hash(),
         }
+    }
+
+    /// The records from one key on and before another, in key order, of internal kinds too. Internal records
+    /// are built on demand; the others are borrowed.
+    pub fn records_between<'a>(
+        &'a self,
+        from: &'a Key,
+        to: Option<&'a Key>,
+    ) -> impl Iterator<Item = RecordRef<'a>> {
+        let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
+        let records = self.records.range::<_, Key>(bounds);
+        let internal = self.requests.records_from(from).chain(self.quotas.records_from(from));
+        let internal = internal.take_while(move |(key, _)| to.is_none_or(|to| key < to));
+        let internal = internal.map(|(key, record)| (Cow::Owned(key), Cow::Owned(record)));
+        records.map(|(key, record)| (Cow::Borrowed(key), Cow::Borrowed(record))).chain(internal)
     }
 
     /// All records in key order, of internal kinds too. Lets go of each as it is taken, so a copy that is read

@@ -37,6 +37,14 @@ pub struct CheckpointWriter {
     builder: Option<Builder>,
 }
 
+/// Part of the released API.
+impl Drop for CheckpointWriter {
+    /// What was written and not finished becomes garbage.
+    fn drop(&mut self) {
+        self.writing = None;
+    }
+}
+
 impl CheckpointWriter {
     pub(super) fn new(home: Checkpoints) -> Self {
         let unwritten = Unwritten::default();
