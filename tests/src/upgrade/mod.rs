@@ -267,7 +267,11 @@ async fn too_late(
     let ended = cluster.wait_exit(id, ENDS_WITHIN)?;
     ensure!(!ended.success(), "the old release ended well after the level was raised");
     let log = cluster.log(id);
-    let reasons = [format!("written at level {level}"), format!("{level}, this build reads")];
+    let reasons = [
+        format!("written at level {level}"),
+        format!("{level}, this build reads"),
+        "the data directory has an unknown format".to_owned(),
+    ];
     let said = log.lines().rfind(|line| reasons.iter().any(|it| line.contains(it)));
     let said = said.with_context(|| format!("it does not say why: {log}"))?;
     say(format!("back to the old release: {ended}: {}", said.trim()));
