@@ -29,7 +29,7 @@
         },
         {
           "alert": "QuorateMemberDown",
-          "expr": "max(quorate_alerts{check=\"member_unheard\"}) > 0",
+          "expr": "max by (job) (quorate_alerts{check=\"member_unheard\"}) > 0",
           "for": "1m",
           "labels": {
             "severity": "critical"
@@ -41,7 +41,7 @@
         },
         {
           "alert": "QuorateMemberStandsStill",
-          "expr": "max(quorate_alerts{check=\"member_stands_still\"}) > 0",
+          "expr": "max by (job) (quorate_alerts{check=\"member_stands_still\"}) > 0",
           "for": "1m",
           "labels": {
             "severity": "critical"
@@ -65,7 +65,7 @@
         },
         {
           "alert": "QuorateDiskLow",
-          "expr": "max(quorate_alerts{check=\"disk_space\"}) > 0",
+          "expr": "max by (job) (quorate_alerts{check=\"disk_space\"}) > 0",
           "for": "1m",
           "labels": {
             "severity": "warning"
@@ -77,7 +77,7 @@
         },
         {
           "alert": "QuorateStoreNearlyFull",
-          "expr": "max(quorate_alerts{check=\"store_quota\"}) > 0",
+          "expr": "max by (job) (quorate_alerts{check=\"store_quota\"}) > 0",
           "for": "1m",
           "labels": {
             "severity": "warning"
@@ -89,31 +89,31 @@
         },
         {
           "alert": "QuoratePartitionsUnowned",
-          "expr": "sum(max by (network) (quorate_partitions{state=\"unassigned\"})) > 0",
+          "expr": "sum by (job) (max by (job, network) (quorate_partitions{state=\"unassigned\"})) > 0",
           "for": "2m",
           "labels": {
             "severity": "critical"
           },
           "annotations": {
             "summary": "Partitions have no owner",
-            "description": "`quorate health` and `quorate partition explain` show why."
+            "description": "`quorate health` and `quorate partition explain ID` show why."
           }
         },
         {
           "alert": "QuorateWorkersDown",
-          "expr": "max(quorate_workers{state=\"down\"}) > 0",
+          "expr": "max by (job) (quorate_workers{state=\"down\"}) > 0",
           "for": "5m",
           "labels": {
             "severity": "warning"
           },
           "annotations": {
             "summary": "Workers are down",
-            "description": "Start them again, or remove them with `quorate worker leave`."
+            "description": "Start them again, or remove them with `quorate worker leave NAME`."
           }
         },
         {
           "alert": "QuorateAlertCritical",
-          "expr": "max by (check) (quorate_alerts{severity=\"critical\"}) > 0",
+          "expr": "max by (job, check) (quorate_alerts{severity=\"critical\"}) > 0",
           "for": "1m",
           "labels": {
             "severity": "critical"
@@ -125,7 +125,7 @@
         },
         {
           "alert": "QuorateAlertWarning",
-          "expr": "max by (check) (quorate_alerts{severity=\"warning\"}) > 0",
+          "expr": "max by (job, check) (quorate_alerts{severity=\"warning\"}) > 0",
           "for": "10m",
           "labels": {
             "severity": "warning"
@@ -137,7 +137,7 @@
         },
         {
           "alert": "QuorateBarrierSlow",
-          "expr": "histogram_quantile(0.99, sum by (instance, le) (rate(quorate_storage_barrier_seconds_bucket[5m]))) > 0.1",
+          "expr": "histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_storage_barrier_seconds_bucket[5m]))) > 0.1",
           "for": "5m",
           "labels": {
             "severity": "warning"
@@ -149,7 +149,7 @@
         },
         {
           "alert": "QuorateLeaderChanges",
-          "expr": "max(increase(quorate_leader_changes_total[10m])) > 5",
+          "expr": "max by (job) (increase(quorate_leader_changes_total[10m])) > 5",
           "for": "1m",
           "labels": {
             "severity": "warning"
@@ -161,7 +161,7 @@
         },
         {
           "alert": "QuorateHealthCheckFails",
-          "expr": "sum by (check) (increase(quorate_health_checks_total{result=\"failed\"}[10m])) > 3",
+          "expr": "sum by (job, check) (increase(quorate_health_checks_total{result=\"failed\"}[10m])) > 3",
           "for": "5m",
           "labels": {
             "severity": "warning"
@@ -173,7 +173,7 @@
         },
         {
           "alert": "QuoratePanics",
-          "expr": "sum by (instance, ended) (increase(quorate_panics_total[1h])) > 0",
+          "expr": "sum by (job, instance, ended) (increase(quorate_panics_total[1h])) > 0",
           "for": "1m",
           "labels": {
             "severity": "warning"

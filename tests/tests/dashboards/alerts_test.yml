@@ -74,14 +74,43 @@ tests:
       - eval_time: 5m
         alertname: QuorateDiskLow
         exp_alerts:
-          - exp_labels: { severity: warning }
+          - exp_labels: { severity: warning, job: quorate }
             exp_annotations:
               summary: A data directory is running out of space
               description: "`quorate health` shows which one. A coordinator stops when its disk is full."
       - eval_time: 5m
         alertname: QuorateAlertCritical
         exp_alerts:
-          - exp_labels: { severity: critical, check: disk_space }
+          - exp_labels: { severity: critical, job: quorate, check: disk_space }
             exp_annotations:
               summary: "Critical alert: disk_space"
               description: "`quorate health` shows the details."
+
+  - name: clusters with a network of the same name get separate alerts
+    interval: 30s
+    input_series:
+      - series: quorate_partitions{job="east", instance="a", network="orders", state="unassigned"}
+        values: 2x40
+      - series: quorate_partitions{job="west", instance="b", network="orders", state="unassigned"}
+        values: 1x40
+      - series: quorate_partitions{job="north", instance="c", network="orders", state="unassigned"}
+        values: 0x40
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: QuoratePartitionsUnowned
+        exp_alerts:
+          - exp_labels: { severity: critical, job: east }
+            exp_annotations: &unowned
+              summary: Partitions have no owner
+              description: "`quorate health` and `quorate partition explain ID` show why."
+          - { exp_labels: { severity: critical, job: west }, exp_annotations: *unowned }
+
+  - name: failures of two clusters are not added up
+    interval: 1m
+    input_series:
+      - series: quorate_health_checks_total{job="east", instance="a", check="disk_space", result="failed"}
+        values: 0+0.25x30
+      - series: quorate_health_checks_total{job="west", instance="b", check="disk_space", result="failed"}
+        values: 0+0.25x30
+    alert_rule_test:
+      - { eval_time: 25m, alertname: QuorateHealthCheckFails, exp_alerts: [] }

@@ -67,7 +67,10 @@ pub(crate) fn check(expression: &str, named: &BTreeSet<String>, scrape: &Scrape)
         for (label, ..) in &selector.matchers {
             assert!(has(label), "{name} has no label {label}: {expression}");
         }
-        let equal = selector.matchers.iter().filter(|(_, operator, _)| operator == "=");
+        let equal = selector
+            .matchers
+            .iter()
+            .filter(|(label, operator, _)| operator == "=" && !ADDED.contains(&&**label));
         let equal: Vec<_> = equal.map(|(label, _, value)| (label, value)).collect();
         let is = |it: &Labels| equal.iter().all(|(label, value)| it.get(*label) == Some(*value));
         assert!(series.iter().any(|it| is(it)), "{name} has none with {equal:?}: {expression}");
@@ -79,6 +82,20 @@ pub(crate) fn check(expression: &str, named: &BTreeSet<String>, scrape: &Scrape)
             assert!(there, "the result has no label {label}: {expression}");
         }
     }
+}
+
+/// Whether every metric in an expression is restricted to one scrape job.
+pub(crate) fn selects_one_job(expression: &str) -> bool {
+    let is_job =
+        |(label, operator, _): &(String, String, String)| label == "job" && operator == "=";
+    selectors(expression).iter().all(|selector| selector.matchers.iter().any(is_job))
+}
+
+/// Whether every aggregation in an expression keeps the label `job`.
+pub(crate) fn keeps_job(expression: &str) -> bool {
+    let words = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let aggregations = words.filter(|word| ["sum", "max", "min", "avg", "count"].contains(word));
+    aggregations.count() == expression.matches("by (job").count()
 }
 
 /// The labels that a text names: `{{x}}` or `{{ $labels.x }}`.

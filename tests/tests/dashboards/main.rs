@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::{
     exposition::Scrape,
-    expression::{check, named},
+    expression::{check, keeps_job, named, selects_one_job},
 };
 
 fn read(name: &str) -> Value {
@@ -49,6 +49,7 @@ async fn the_dashboard_shows_metrics_that_there_are() {
         for target in targets {
             let text = |field: &str| target[field].as_str().unwrap();
             check(text("expr"), &named(text("legendFormat")), &scrape);
+            assert!(selects_one_job(text("expr")), "it merges clusters: {target}");
         }
     }
     let expected = [
@@ -80,6 +81,7 @@ async fn the_rules_are_about_metrics_that_there_are() {
             labels.extend(named(note));
         }
         check(text("expr"), &labels, &scrape);
+        assert!(keeps_job(text("expr")), "it merges clusters: {rule}");
     }
     assert!(names.contains("QuorateNoLeader") && names.contains("QuorateDiskLow"));
 }
