@@ -79,3 +79,22 @@ fn the_container_listens_to_others_and_runs_what_the_unit_runs() -> Result<()> {
     ensure!(value(&unit, "ExecStart=")?.contains(&words.join(" ")), "{words:?}");
     Ok(())
 }
+
+#[test]
+fn the_unit_runs_as_the_owner_of_its_key() -> Result<()> {
+    let unit = read("systemd/quorate.service")?;
+    let user = value(&unit, "User=")?;
+    ensure!(value(&unit, "DynamicUser=").is_err(), "a dynamic user cannot own a key");
+    ensure!(value(&unit, "#   useradd ")?.ends_with(user));
+    ensure!(value(&unit, "#   install -m 600 -o ")?.starts_with(&format!("{user} ")));
+    Ok(())
+}
+
+#[test]
+fn the_image_has_ca_certificates_and_a_numeric_user() -> Result<()> {
+    let file = read("container/Containerfile")?;
+    let (_, image) = file.rsplit_once("\nFROM ").context("no last stage")?;
+    ensure!(value(image, "RUN apt-get ")?.contains(" ca-certificates "));
+    ensure!(value(image, "USER ")? == "7101:7101");
+    Ok(())
+}
