@@ -29,7 +29,7 @@ fn every_shipped_file_is_loaded() {
     for file in files(&folder) {
         let name = file.strip_prefix(&folder).expect("it is in the folder").to_path_buf();
         let text = fs::read_to_string(&file).expect("a readable file");
-        if name.starts_with("networks") {
+        if name.starts_with("networks") || name.ends_with("sample-network.toml") {
             let spec = network_file::read(&file).expect("a network");
             assert!(!spec.processes.is_empty(), "{} has no processes", name.display());
             assert_eq!(spec.validate(&Settings::default()), Ok(()), "{}", name.display());
@@ -64,6 +64,8 @@ fn every_shipped_file_is_loaded() {
             // Used by that file, and tried by workers.rs.
         } else if name.starts_with("grafana") || name.starts_with("prometheus") {
             // Loaded by the tests in dashboards/.
+        } else if name.starts_with("kubernetes") {
+            // Validated and run by tests/kubernetes.
         } else if name.starts_with("systemd") || name.starts_with("container") {
             // Tried by supervision.rs.
         } else {
