@@ -8,6 +8,7 @@
 use std::{fs, io, io::Write, path::Path};
 
 use quorate_core::MemberId;
+use quorate_platform::private;
 use serde::Deserialize;
 
 use crate::config::{Config, ConfigError};
@@ -53,15 +54,15 @@ impl Rejoin {
     /// # Errors
     /// Of the disk.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
-        fs::create_dir_all(dir)?;
+        private::create_dir_all(dir)?;
         let Self { id, replaces, peer, client, join } = self;
         let text = format!(
-            "# Written by `quorate member rejoin`: member {replaces} was lost, and this data \
+            "# Written by `member rejoin`: member {replaces} was lost, and this data \
              directory is of member\n# {id} in its place, whatever node.id says.\nid = {id}\n\
              replaces = {replaces}\npeer = {peer:?}\nclient = {client:?}\njoin = {join:?}\n"
         );
         let (path, new) = (dir.join(FILE), dir.join(format!("{FILE}.new")));
-        let mut file = fs::File::create(&new)?;
+        let mut file = private::create_file(&new)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&new, &path)?;

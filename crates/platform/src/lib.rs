@@ -11,6 +11,7 @@ pub mod heap;
 mod linux;
 pub mod memory;
 mod portable;
+pub mod private;
 
 use std::{fs::File, io, path::Path, time::Duration};
 

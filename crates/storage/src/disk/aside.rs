@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+use quorate_platform::private;
+
 use super::{
     CHECKPOINTS, STATE,
     locked::{COPIES, lock_all},
@@ -37,7 +39,7 @@ const PARTIAL_ARCHIVE: &str = "removed.partial";
 /// # Errors
 /// Of the disk.
 pub fn begin_archive(dir: &Path) -> io::Result<()> {
-    fs::create_dir_all(dir.join(PARTIAL_ARCHIVE))?;
+    private::create_dir_all(&dir.join(PARTIAL_ARCHIVE))?;
     sync_dir(dir)
 }
 
@@ -87,7 +89,7 @@ pub fn set_aside(dir: &Path, suffix: &str) -> Result<Option<PathBuf>, OpenError>
     }
     fs::rename(&dir, &aside)?;
     sync_with_parent(&aside)?;
-    fs::create_dir(&dir)?;
+    private::create_dir(&dir)?;
     sync_with_parent(&dir)?;
     Ok(Some(aside))
 }

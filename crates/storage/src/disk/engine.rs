@@ -21,7 +21,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quorate_platform::try_lock;
+use quorate_platform::{private, try_lock};
 
 use super::{
     Batch, Database, KeyValue, LOG, STATE, SledOptions, VALUE_BYTES_MAX,
@@ -86,6 +86,8 @@ impl Engine {
         let original = if let Role::Copy { original } = &role { original } else { path };
         let is_in_place = matches!(role, Role::InPlace);
         let is_large = is_in_place || original.ends_with(LOG) || original.ends_with(STATE);
+        // sled creates its files with the default mode, so the directory protects them.
+        private::create_dir_all(path)?;
         let config = sled::Config::new()
             .path(path)
             .segment_size(if is_large { SEGMENT_BYTES } else { SMALL_SEGMENT_BYTES })

@@ -1,7 +1,7 @@
 //! The [`Directory`] of a real disk.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, BufWriter, Write},
     ops::Range,
     os::unix::fs::FileExt,
@@ -16,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};
-use quorate_platform::try_lock;
+use quorate_platform::{private, try_lock};
 
 use super::{
     Database, Directory, LOG, STATE,
@@ -44,9 +44,8 @@ pub(super) struct LockedDirectory {
 impl LockedDirectory {
     /// Waits for the lock, and removes the copies that a crash left.
     pub(super) fn open(dir: &Path, engine: Arc<Engine>, wait: Duration) -> Result<Self, OpenError> {
-        let mut options = OpenOptions::new();
         let lock = dir.join(LOCK);
-        let file = naming(&lock, || options.write(true).create(true).truncate(false).open(&lock))?;
+        let file = naming(&lock, || private::options().open(&lock))?;
         let began = Instant::now();
         while !try_lock(&file)? || lock_files(dir, &[LOG, STATE].map(sled_file))?.is_none() {
             if began.elapsed() >= wait {
@@ -79,9 +78,10 @@ impl Directory for LockedDirectory {
         let _held = self.held()?;
         let (new, path) = (self.dir.join(format!("{path}.new")), self.dir.join(path));
         let folder = path.parent().unwrap_or(&self.dir);
-        fs::create_dir_all(folder)?;
+        private::create_dir_all(folder)?;
         let written = naming(&path, || {
-            let mut buffered = BufWriter::with_capacity(WRITE_BUFFER_BYTES, File::create(&new)?);
+            let mut buffered =
+                BufWriter::with_capacity(WRITE_BUFFER_BYTES, private::create_file(&new)?);
             parts.iter().try_for_each(|part| buffered.write_all(part))?;
             buffered.into_inner()?.sync_all()
         });
@@ -116,7 +116,7 @@ impl Directory for LockedDirectory {
     fn create(&self, name: &str) -> io::Result<Arc<dyn Database>> {
         let _held = self.held()?;
         let path = self.dir.join(name);
-        naming(&path, || fs::create_dir(&path))?;
+        naming(&path, || private::create_dir(&path))?;
         Ok(Arc::new(self.engine.open(&path, Role::AppendOnly).map_err(io::Error::other)?))
     }
 
@@ -172,7 +172,7 @@ fn lock_files(dir: &Path, names: &[String]) -> io::Result<Option<Vec<File>>> {
 }
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir_all(to)?;
+    private::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_platform::{drop_cached_pages, try_lock};
+use quorate_platform::{drop_cached_pages, private, try_lock};
 
 use super::{
     Database, Directory, Disk, SLOT_BYTES, Slot,
@@ -59,14 +59,14 @@ pub struct SledDisk {
 }
 
 impl SledDisk {
-    /// Uses a directory, creating it when it is not there.
+    /// Uses a directory, and creates it with mode 0700 if it is missing.
     ///
     /// # Errors
     /// When it cannot be created.
     pub fn new(dir: impl Into<PathBuf>, options: SledOptions) -> io::Result<Self> {
         fence::keep_quiet();
         let dir = dir.into();
-        fs::create_dir_all(&dir)?;
+        private::create_dir_all(&dir)?;
         sync_with_parent(&dir)?;
         let engine = Arc::new(Engine::new(options));
         Ok(Self { dir, engine, slots: Mutex::default(), journal: Mutex::default() })
@@ -108,8 +108,7 @@ impl SledDisk {
             return Ok(file.clone());
         }
         let path = self.dir.join(SLOTS);
-        let file =
-            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path)?;
+        let file = private::options().read(true).open(&path)?;
         if file.metadata()?.len() == 0 {
             file.write_all_at(&[0; SLOT_BYTES * 2], 0)?;
         }
@@ -177,7 +176,7 @@ impl Disk for SledDisk {
     fn create_journal(&self, content: &[u8]) -> io::Result<()> {
         let path = self.dir.join(JOURNAL);
         naming(&path, || {
-            let mut file = File::create(&path)?;
+            let mut file = private::create_file(&path)?;
             file.write_all(content)?;
             file.sync_all()?;
             sync_dir(&self.dir)
@@ -204,7 +203,7 @@ impl Disk for SledDisk {
     fn write_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let (path, new) = (self.dir.join(name), self.dir.join(format!("{name}.new")));
         naming(&path, || {
-            let mut file = File::create(&new)?;
+            let mut file = private::create_file(&new)?;
             file.write_all(bytes)?;
             file.sync_all()?;
             fs::rename(&new, &path)?;
