@@ -84,23 +84,16 @@ pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
     })
 }
 
-/// The lines for standard error: `error: ...`, then hints.
+/// The note for standard error: `error: ...`, then hints. An error keeps its lines, such as the excerpt that shows
+/// where a file is wrong.
 pub(crate) fn render(error: &anyhow::Error) -> (Exit, String) {
-    let Some(failure) = error.downcast_ref::<Failure>() else {
-        return (Exit::Rejected, format!("error: {}\n", indented(&format!("{error:#}"))));
-    };
     // Context that was added on the way comes first, as anyhow shows it.
-    let mut text = format!("error: {}\n", indented(&format!("{error:#}")));
+    let mut text = format!("error: {error:#}").trim_end().to_owned();
+    let Some(failure) = error.downcast_ref::<Failure>() else { return (Exit::Rejected, text) };
     for hint in &failure.hints {
-        text.push_str(&format!("  hint: {}\n", indented(hint)));
+        text.push_str(&format!("\nhint: {}", hint.trim_end()));
     }
     (failure.exit, text)
-}
-
-/// Errors keep their lines, such as the excerpt that shows where a file is wrong. All but the first are indented, so that
-/// one error does not look like several.
-fn indented(text: &str) -> String {
-    text.trim_end().replace('\n', "\n  ")
 }
 
 #[cfg(test)]
@@ -115,19 +108,16 @@ mod tests {
         let error = Err::<(), _>(failure).context("cannot show it").unwrap_err();
         let (exit, text) = render(&error);
         assert_eq!(exit, Exit::NotFound);
-        assert_eq!(text, "error: cannot show it: no network \"a\"\n  hint: list them\n");
+        assert_eq!(text, "error: cannot show it: no network \"a\"\nhint: list them");
     }
 
     #[test]
-    fn errors_keep_their_lines_and_look_like_one() {
+    fn errors_keep_their_lines() {
         let toml =
             "TOML parse error at line 4, column 1\n  |\n4 | a = 3\n  | ^\nunknown field `a`\n";
         let (exit, text) = render(&anyhow::anyhow!(toml));
         assert_eq!(exit, Exit::Rejected);
-        assert_eq!(
-            text,
-            "error: TOML parse error at line 4, column 1\n    |\n  4 | a = 3\n    | ^\n  unknown field `a`\n"
-        );
+        assert_eq!(text, format!("error: {}", toml.trim_end()));
     }
 
     #[test]

@@ -19,13 +19,11 @@ mod output;
 mod profile;
 mod progress;
 mod signals;
+#[cfg(test)]
+mod source_tests;
 mod txn;
 
-use std::{
-    io::{self, Write},
-    process::ExitCode,
-    time::Duration,
-};
+use std::{io, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result};
 use tokio::runtime::{Builder, Runtime};
@@ -51,8 +49,7 @@ fn main() -> ExitCode {
         Err(error) if failure::is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             let (exit, text) = failure::render(&error);
-            // Nobody may be reading, and there is nobody else to tell.
-            let _ = io::stderr().lock().write_all(text.as_bytes());
+            output::note(&text);
             exit.into()
         }
     }

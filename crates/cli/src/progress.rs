@@ -1,12 +1,13 @@
 //! How far something long is, on standard error.
 
 use std::{
-    io::{self, Write},
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
 use tokio::time::{self, Instant, MissedTickBehavior};
+
+use crate::output;
 
 /// How long it goes on before it says something, and between two reports.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -26,8 +27,7 @@ pub(crate) async fn while_running<T>(
             result = &mut work => return result,
             _ = ticks.tick() => {
                 let done = done.load(Ordering::Relaxed).min(total);
-                // Nobody may be reading; that must not fail the work.
-                let _ = writeln!(io::stderr(), "{what}: {done} of {total}");
+                output::note(&format!("{what}: {done} of {total}"));
             }
         }
     }

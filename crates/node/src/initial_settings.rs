@@ -54,7 +54,7 @@ pub(crate) async fn run(coordinator: Coordinator, initial: InitialSettings, new:
             setting,
             configured,
             in_force,
-            "the cluster has another value than this file: `quorate settings set` changes it"
+            "the cluster has another value than this file: `quorate settings set {setting} {configured}` changes it"
         );
     }
 }

@@ -17,7 +17,7 @@ pub enum OpenError {
     /// Something that was durable is missing or not as it was written.
     #[error(
         "the data directory is damaged: {0}. A vote or entries that this coordinator acknowledged \
-         may be lost, so it must not take part again under its id: run `quorate member rejoin`"
+         may be lost, so it must not take part again under its id: run `quorate member rejoin --config FILE`"
     )]
     Damaged(String),
     /// It belongs to something else than the caller said.

@@ -35,7 +35,7 @@ too long or somebody deleted the lock's key.
 
 When the lock is lost, the command is stopped before another client can get the lock: a guard
 process sends SIGTERM to the process group when a quarter of the TTL is left, and SIGKILL at its
-end. The guard also does this if `quorate lock` itself hangs. If `quorate lock` is killed, the
+end. The guard also does this if `lock` itself hangs. If `lock` is killed, the
 guard sends SIGTERM at once and SIGKILL a quarter of the TTL later. A process that leaves the
 group (setsid, daemons) is not stopped.
 

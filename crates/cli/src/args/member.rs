@@ -125,7 +125,7 @@ Examples:
 const ADD_EXAMPLES: &str = "\
 Start the new coordinator with a configuration file that has node.id = ID and, instead of
 cluster.initial_members, cluster.join = [\"HOST:PORT\", ...] with the peer addresses of some
-members. `quorate member promote` gives it a vote.
+members. `quorate member promote ID` gives it a vote.
 
 Examples:
   quorate member add --peer 10.0.0.4:7204 --client 10.0.0.4:7104

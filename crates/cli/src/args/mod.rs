@@ -91,7 +91,7 @@ Examples:
   quorate status --output json | jq .role   print JSON, one object per line
 
 A profile says where the coordinators are and who you are: a file that QUORATE_PROFILE names, or
-~/.config/quorate/profile.toml. `quorate certificate client` makes one.
+~/.config/quorate/profile.toml. `quorate certificate client NAME` makes one.
 
 Exit codes: 0 success, 1 rejected, 2 wrong usage, 3 not found, 4 unavailable (nothing was
 changed), 5 outcome unknown (the change may have been made), 6 lock lost.";

@@ -117,7 +117,7 @@ pub(crate) enum ConfigCommand {
 }
 
 const CHECK_EXAMPLES: &str = "\
-Applies environment variables such as QUORATE_DATA_DIR, as `quorate serve` does. Lists all
+Applies environment variables such as QUORATE_DATA_DIR, as `serve` does. Lists all
 errors of a file; exit code 2 if there are any.
 
 Examples:

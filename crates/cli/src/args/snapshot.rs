@@ -84,7 +84,7 @@ pub(crate) struct SnapshotRestore {
 
 const RESTORE_EXAMPLES: &str = "\
 Fills the data directories of the new cluster's members, which must be empty or missing. Then
-start the members with `quorate serve`.
+start the members with `quorate serve --config FILE`.
 
 The new cluster has its own cluster id and a higher restore epoch. Sessions of the old cluster
 have ended, partitions have no owners, and clients cannot resume watches of the old cluster.

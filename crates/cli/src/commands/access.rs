@@ -19,7 +19,7 @@ use super::Context;
 use crate::{
     args::{AccountCommand, RoleCommand},
     failure::Failure,
-    output::access::CallerRow,
+    output::{self, access::CallerRow},
 };
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -129,9 +129,7 @@ async fn add_token(
             let text = secret.reveal();
             let row = json!({ "account": account, "id": id, "token": text, "ends_ms": ends_ms });
             context.output.one(&text, &row)?;
-            let note = format!("valid for {days} days; it cannot be shown again\n");
-            // Nobody may be reading.
-            let _ = io::stderr().lock().write_all(note.as_bytes());
+            output::note(&format!("valid for {days} days; it cannot be shown again"));
             Ok(())
         }
     }

@@ -10,7 +10,7 @@ pub(super) async fn run(context: &Context, command: BenchCommand) -> Result<()> 
     let finished = match &command {
         BenchCommand::Failover(args) => {
             let (report, first_error) = bench::failover(context, args).await?;
-            context.output.one(report.lines().trim_end(), &report)?;
+            context.output.lines(report.lines().trim_end(), &report)?;
             return verdict(report.errors, first_error);
         }
         BenchCommand::Put(args) => bench::put(context, args).await?,
@@ -19,7 +19,7 @@ pub(super) async fn run(context: &Context, command: BenchCommand) -> Result<()> 
         BenchCommand::Watch(args) => bench::watch(context, args).await?,
     };
     let report = &finished.report;
-    context.output.one(report.lines().trim_end(), report)?;
+    context.output.lines(report.lines().trim_end(), report)?;
     verdict(report.errors, finished.first_error)
 }
 

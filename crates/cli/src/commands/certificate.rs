@@ -30,7 +30,7 @@ pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> 
             let pair = Pair::of(&place.dir, CA);
             if pair.key.exists() || pair.certificate.exists() {
                 let message = format!("{} has an authority already", place.dir.display());
-                let hint = "`quorate certificate member NAME` makes a certificate with it; another --dir makes another";
+                let hint = "`quorate certificate member NAME --address HOST` makes a certificate with it; another --dir makes another";
                 return Err(Failure::rejected(message).hint(hint).into());
             }
             fs::create_dir_all(&place.dir)?;

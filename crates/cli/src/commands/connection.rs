@@ -40,7 +40,7 @@ async fn show(context: &Context, id: &ConnectionId) -> Result<()> {
     let call = context.client()?.get_connection(id);
     let found = call.await.map_err(|error| context.explain(&error))?.value;
     let row = row_of(&found);
-    context.output.one(&text_of(&row), &row)
+    context.output.lines(&text_of(&row), &row)
 }
 
 #[derive(Serialize)]

@@ -52,7 +52,8 @@ fn advice(error: &Error) -> Option<String> {
         Reason::SessionExpired => Some("`quorate session list` shows the live sessions".to_owned()),
         Reason::LimitExceeded => raise(error.rule()),
         Reason::QuotaExceeded => Some(
-            "`quorate quota list` shows the usage; `quorate quota set` changes a quota".to_owned(),
+            "`quorate quota list` shows the usage; `quorate quota set SIZE` changes a quota"
+                .to_owned(),
         ),
         _ => None,
     }

@@ -89,7 +89,7 @@ async fn get(context: &Context, args: KvGet) -> Result<()> {
     if context.output.is_json() {
         return context.output.one("", &row);
     }
-    context.output.bytes(&[&value[..], b"\n"].concat())
+    context.output.value(&value)
 }
 
 async fn list(context: &Context, args: KvList) -> Result<()> {

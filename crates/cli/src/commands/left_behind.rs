@@ -1,10 +1,7 @@
 //! Warns when a changed network puts saved state or source offsets at risk: both belong to the id of a process, and message
 //! ids follow the path of a message.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io::Write as _,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
 use quorate_client::{
@@ -13,6 +10,8 @@ use quorate_client::{
     entries,
 };
 use quorate_core::Name;
+
+use crate::output;
 
 /// How many processes are looked up concurrently.
 const LOOKUPS_MAX: usize = 32;
@@ -40,8 +39,7 @@ pub(super) async fn warn(
         .collect();
     let mut warnings = stream::iter(lookups).buffered(LOOKUPS_MAX);
     while let Some(warning) = warnings.next().await {
-        // Nobody may be reading.
-        let print = |text: String| drop(writeln!(std::io::stderr(), "warning: {text}"));
+        let print = |text: String| output::note(&format!("warning: {text}"));
         match warning {
             Ok(warning) => warning.into_iter().for_each(print),
             Err(error) => {

@@ -1,6 +1,6 @@
 //! `network` and `partition`.
 
-use std::{io::Write as _, path::Path};
+use std::path::Path;
 
 use anyhow::Result;
 use quorate_client::{
@@ -19,7 +19,7 @@ use crate::{
     args::{Follow, NetworkCommand, NetworkFile, PartitionCommand},
     compat,
     failure::{Exit, Failure},
-    output::{Format, cluster::NetworkRow, text},
+    output::{self, Format, cluster::NetworkRow, text},
 };
 
 /// Runs a command on networks.
@@ -127,18 +127,13 @@ async fn apply(context: &Context, args: NetworkFile) -> Result<()> {
     let applied = client.apply_definition(&name, definition.clone()).or_in_steps().await;
     let applied = applied.map_err(|NotApplied { error, options_stay, .. }| {
         if let Some(why) = options_stay {
-            // Nobody may be there to read it.
-            let _ = writeln!(
-                std::io::stderr(),
-                "warning: workers keep the options of the refused file: {why}"
-            );
+            output::note(&format!("warning: workers keep the options of the refused file: {why}"));
         }
         context.explain(&error)
     })?;
     if !applied.value.atomic {
-        let _ = writeln!(
-            std::io::stderr(),
-            "warning: the cluster is below feature level 8, so the options were written separately"
+        output::note(
+            "warning: the cluster is below feature level 8, so the options were written separately",
         );
     }
     if let Ok(before) = before {
@@ -185,7 +180,7 @@ async fn get(context: &Context, name: &Name) -> Result<()> {
     if context.output.format == Format::Toml {
         let found = context.client()?.get_definition(name).or_in_steps().await;
         let definition = found.map_err(|error| context.explain(&error))?.value;
-        return context.output.text(&network_file::definition_to_toml(&definition));
+        return context.output.bytes(network_file::definition_to_toml(&definition).as_bytes());
     }
     let call = context.client()?.get_network(name);
     let found = call.await.map_err(|error| context.explain(&error))?.value;

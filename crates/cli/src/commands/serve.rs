@@ -19,13 +19,14 @@ use crate::{
 const END_MAX: Duration = Duration::from_secs(10);
 
 /// The command that brings a member back which must not take part any more.
-const REJOIN: &str = "quorate member rejoin";
+const REJOIN: &str = "quorate member rejoin --config FILE";
 
 /// Runs a coordinator until it is asked to stop, or cannot go on.
 pub(super) async fn run(args: Serve) -> Result<()> {
     let mut server = load(&args.config)?;
     let config = &mut server.config;
-    let rejoin = rejoin_command(&args);
+    let options = options_of(&args.config, args.data_dir.as_deref());
+    let rejoin = REJOIN.replace("--config FILE", &options);
     if let Some(dir) = &args.data_dir {
         config.set_data_dir(dir).map_err(|error| Failure::usage(error.to_string()))?;
     }
@@ -93,13 +94,10 @@ fn use_small_pages() {
     }
 }
 
-/// The command that messages name, with the options that it needs here.
-fn rejoin_command(args: &Serve) -> String {
-    let mut command = format!("{REJOIN} --config {}", quoted(&args.config));
-    if let Some(dir) = &args.data_dir {
-        command.push_str(&format!(" --data-dir {}", quoted(dir)));
-    }
-    command
+/// The options that select a coordinator's files, for commands in hints.
+pub(super) fn options_of(config: &Path, data_dir: Option<&Path>) -> String {
+    let data_dir = data_dir.map(|dir| format!(" --data-dir {}", quoted(dir)));
+    format!("--config {}{}", quoted(config), data_dir.unwrap_or_default())
 }
 
 /// A path as a shell takes it.

@@ -3,6 +3,7 @@
 use std::{
     fs::{self, File},
     io::{BufWriter, Write},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering},
 };
@@ -23,6 +24,7 @@ use crate::{
     args::{SnapshotCommand, SnapshotRestore, SnapshotSave},
     failure::Failure,
     output::{
+        self,
         snapshot::{BackupRow, count_kinds},
         text,
     },
@@ -81,7 +83,10 @@ fn beside(file: &Path) -> PathBuf {
 /// Receives a backup, makes it durable and checks what was written.
 async fn save_to(context: &Context, part: &Path, download: SnapshotDownload) -> Result<Backup> {
     let cannot = || format!("cannot write {}", part.display());
-    let file = File::create(part).with_context(cannot)?;
+    // A leftover would keep its mode. If it cannot be removed, creating the file reports that.
+    let _ = fs::remove_file(part);
+    let file = File::options().write(true).create_new(true).mode(0o600).open(part);
+    let file = file.with_context(cannot)?;
     let (done, total) = (AtomicU64::new(0), download.records());
     let receiving = receive(context, file, part, download, &done);
     while_running("records saved", &done, total, receiving).await?;
@@ -181,14 +186,13 @@ async fn restore(context: &Context, args: SnapshotRestore) -> Result<()> {
         missing: ids(&missing),
     };
     if !row.missing.is_empty() {
-        let _ = writeln!(
-            std::io::stderr(),
+        output::note(&format!(
             "warning: {} not restored yet. Before you start the cluster, restore what is missing from \
              the same backup, with --cluster-id {} --restore-epoch {}",
             named(&row.missing),
             row.cluster_id,
             row.restore_epoch
-        );
+        ));
     }
     let line = format!(
         "restored {} at revision {revision} with {records} records: cluster {}, restore \
@@ -204,7 +208,7 @@ async fn restore(context: &Context, args: SnapshotRestore) -> Result<()> {
             ),
         }
     );
-    context.output.one(&line, &row)
+    context.output.lines(&line, &row)
 }
 
 fn named(members: &[u64]) -> String {

@@ -23,10 +23,6 @@ use crate::{
 
 /// How often a terminal is written anew, at most.
 const REDRAW_EVERY: Duration = Duration::from_millis(500);
-/// Goes to the upper left corner; each line is erased before it is written, and what is below at the end.
-const HOME: &str = "\x1b[H";
-const ERASE_LINE: &str = "\x1b[K\n";
-const ERASE_BELOW: &str = "\x1b[J";
 
 /// Shows the processes once, or on a terminal again and again until it is told to stop.
 pub(super) async fn run(context: &Context, name: &Name, once: bool) -> Result<()> {
@@ -119,8 +115,7 @@ async fn show(context: &Context, name: &Name, follows: bool) -> Result<()> {
                 let table = context.output.table(&rows).to_string();
                 let processes = text::count(rows.len() as u64, "process");
                 let lines = format!("network {name}: {processes}\n\n{table}{problems}");
-                let lines: String = lines.lines().flat_map(|line| [line, ERASE_LINE]).collect();
-                context.output.text(&format!("{HOME}{lines}{ERASE_BELOW}"))?;
+                context.output.screen(&lines)?;
             }
         }
     }

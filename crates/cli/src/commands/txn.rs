@@ -50,7 +50,7 @@ pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
     let done = call.await.map_err(|error| context.explain(&error))?;
     let row = row(done.revision().get(), done.value);
     if row.succeeded || has_else {
-        return context.output.one(lines(&row).trim_end(), &row);
+        return context.output.lines(lines(&row).trim_end(), &row);
     }
     if context.output.is_json() {
         context.output.one("", &row)?;

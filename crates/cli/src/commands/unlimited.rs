@@ -1,13 +1,11 @@
 //! Warns of workers that take more of a resource than one would think: what a worker does not declare is not limited.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io::Write as _,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Name, NetworkSpec, Resources};
 
 use super::Context;
+use crate::output;
 
 /// Names under which cores and bytes are stored, and those that are read as them in files and flags. Records that other
 /// programs write may have either, and they are different resources then.
@@ -26,8 +24,7 @@ pub(super) async fn warn_of_cluster(context: &Context, spec: &NetworkSpec) {
 /// Warns on standard error of what these workers do not declare.
 pub(super) fn warn(spec: &NetworkSpec, workers: &[(Name, Resources)]) {
     for warning in warnings(spec, workers) {
-        // Nobody may be there to read it.
-        let _ = writeln!(std::io::stderr(), "warning: {warning}");
+        output::note(&format!("warning: {warning}"));
     }
 }
 

@@ -112,7 +112,7 @@ async fn follow(
         apply_sample(&client, worker_count, READY_TIMEOUT).await?;
     }
     let welcome = Welcome::new(layout, coordinators.pids(), leads, workers.pids());
-    context.output.one(&welcome.text(), &welcome)?;
+    context.output.lines(&welcome.text(), &welcome)?;
 
     let mut counts = time::interval(COUNT_INTERVAL);
     counts.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,4 +1,4 @@
-//! The network that `quorate dev --workers` runs: visits of a shop come in, are parsed, joined with the products, and counted
+//! The network that `quorate dev --workers N` runs: visits of a shop come in, are parsed, joined with the products, and counted
 //! by category.
 //!
 //! What a visit says follows from its number, so that the right counts are known: [`expected`].

@@ -122,7 +122,7 @@ impl Welcome {
             "quorate worker register --name w1    # owns partitions until Ctrl-C",
         ];
         let sample = [
-            "quorate partition list visits",
+            "quorate partition list --network visits",
             "quorate kv list networks/visits/state/count/",
             "echo 'visit=0 product=4' | quorate network send visits parse",
         ];

@@ -6,15 +6,20 @@
 mod writer;
 
 use std::{
+    fmt,
     io::{self, IsTerminal},
     sync::OnceLock,
 };
 
 use anyhow::Result;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::{
+    EnvFilter,
+    field::RecordFields,
+    fmt::format::{DefaultFields, FormatFields, Writer},
+};
 
 use self::writer::LogWriter;
-use crate::{args::LogFormat, failure::Failure};
+use crate::{args::LogFormat, failure::Failure, output::escape};
 
 static WRITER: OnceLock<LogWriter> = OnceLock::new();
 
@@ -36,10 +41,21 @@ pub(crate) fn install(filter: &str, format: LogFormat) -> Result<()> {
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal());
     let installed = match format {
-        LogFormat::Text => builder.try_init(),
+        LogFormat::Text => builder.fmt_fields(EscapedFields).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
     };
     installed.map_err(|error| anyhow::anyhow!("cannot install the log writer: {error}"))
+}
+
+/// Formats the message and fields of an event or span on one line, without control characters.
+struct EscapedFields;
+
+impl<'w> FormatFields<'w> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape::line(&text))
+    }
 }
 
 /// Waits for what was logged to be written, before the process ends.
@@ -58,6 +74,19 @@ fn with_quiet_library(filter: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_event_is_one_line_without_control_characters() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let log = tracing_subscriber::fmt().with_ansi(false).without_time().with_target(false);
+        let log = log.with_writer(file.reopen().unwrap()).fmt_fields(EscapedFields).finish();
+        tracing::subscriber::with_default(log, || {
+            let _span = tracing::warn_span!("call", by = %"a\rb").entered();
+            tracing::warn!(why = %"\x1b[2J", "first{}second", '\n');
+        });
+        let text = std::fs::read_to_string(file.path()).unwrap();
+        assert_eq!(text, " WARN call{by=a·b}: first·second why=·[2J\n");
+    }
 
     #[test]
     fn the_library_is_quiet_unless_named() {

@@ -4,7 +4,7 @@ use quorate_json::values::AlertRow;
 
 use super::{
     Column::{self, Left, Prose},
-    Row, text,
+    Row,
 };
 
 impl Row for AlertRow {
@@ -13,7 +13,6 @@ impl Row for AlertRow {
 
     fn cells(&self) -> Vec<String> {
         let Self { check, subject, severity, since, message, .. } = self;
-        let message = text::cell(message.as_bytes());
-        vec![check.clone(), subject.clone(), (*severity).to_owned(), since.clone(), message]
+        vec![check.clone(), subject.clone(), (*severity).to_owned(), since.clone(), message.clone()]
     }
 }

@@ -44,7 +44,11 @@ pub(crate) fn add_problems(
     let mut lines = String::new();
     for row in rows {
         row.problems.extend(problems.remove(&row.process).unwrap_or_default());
-        lines.extend(row.problems.iter().map(|problem| format!("! {}: {problem}\n", row.process)));
+        lines.extend(
+            row.problems
+                .iter()
+                .map(|problem| format!("! {}: {}\n", row.process, super::escape::line(problem))),
+        );
     }
     if lines.is_empty() { lines } else { format!("\n{lines}") }
 }

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use quorate_core::{Key, Origin, Record, Revision, TypedRecord, Versioned};
 use quorate_json::changes::{Shown, Step};
 
-use super::{pools::allocation_summary, text};
+use super::{escape, pools::allocation_summary, text};
 
 /// One line for people: the first change, how many more there are, who made them and why.
 pub(crate) fn line(step: &Step<'_>) -> String {
@@ -69,10 +69,10 @@ fn write_line(out: &mut String, revision: Revision, shown: &Shown<'_>) {
     // Writing to a String cannot fail.
     let _ = write!(out, "{revision:>8}  {sign} {kind:<10} {key}");
     if let Some(current) = shown.current {
-        let _ = write!(out, "  {}", summary(shown.key, current));
+        let _ = write!(out, "  {}", escape::line(&summary(shown.key, current)));
     }
     if let Some(previous) = shown.previous {
-        let _ = write!(out, "  (was {})", summary(shown.key, previous));
+        let _ = write!(out, "  (was {})", escape::line(&summary(shown.key, previous)));
     }
     out.push('\n');
 }

@@ -68,7 +68,7 @@ impl Shown {
 
     fn cells<R: Row>(&self, row: &R) -> Vec<String> {
         let cells = row.cells();
-        self.columns.iter().map(|(index, _)| cells[*index].clone()).collect()
+        self.columns.iter().map(|(index, _)| super::escape::line(&cells[*index])).collect()
     }
 
     /// Shows what a revision changed.

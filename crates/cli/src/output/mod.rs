@@ -1,8 +1,10 @@
-//! Everything that goes to standard output, through one writer.
+//! Everything that goes to standard output or standard error, except logs.
 //!
 //! Tables for people, or one JSON object a line for programs. What is written at once is written
 //! whole, under the lock of standard output. The submodules are pure: they make text from values
 //! and know neither clients nor commands.
+//!
+//! Invariant: text for people passes through [`escape`]. JSON, files and raw values are byte-exact.
 
 pub(crate) mod access;
 pub(crate) mod alerts;
@@ -10,6 +12,7 @@ pub(crate) mod bench;
 pub(crate) mod busiest;
 pub(crate) mod cluster;
 pub(crate) mod connections;
+pub(crate) mod escape;
 pub(crate) mod events;
 pub(crate) mod failover;
 pub(crate) mod followed;
@@ -27,7 +30,7 @@ pub(crate) mod table;
 pub(crate) mod text;
 pub(crate) mod workers;
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 
 use clap::ValueEnum;
 use serde::Serialize;
@@ -65,7 +68,7 @@ impl Output {
     pub(crate) fn rows<R: Row>(self, rows: &[R]) -> anyhow::Result<()> {
         match self.format {
             Format::Table | Format::Toml => self.text(&self.table(rows).to_string()),
-            Format::Json => self.text(&json_lines(rows)?),
+            Format::Json => self.bytes(json_lines(rows)?.as_bytes()),
         }
     }
 
@@ -78,15 +81,39 @@ impl Output {
 
     /// Writes one result: a line for people, or a JSON object.
     pub(crate) fn one<R: Serialize>(self, line: &str, row: &R) -> anyhow::Result<()> {
+        self.lines(&escape::line(line), row)
+    }
+
+    /// Writes one result: several lines for people, or a JSON object.
+    pub(crate) fn lines<R: Serialize>(self, lines: &str, row: &R) -> anyhow::Result<()> {
         match self.format {
-            Format::Table | Format::Toml => self.text(&format!("{line}\n")),
-            Format::Json => self.text(&json_lines(std::slice::from_ref(row))?),
+            Format::Table | Format::Toml => self.text(&format!("{lines}\n")),
+            Format::Json => self.bytes(json_lines(std::slice::from_ref(row))?.as_bytes()),
         }
     }
 
-    /// Writes text as it is.
+    /// Writes text for people.
     pub(crate) fn text(self, text: &str) -> anyhow::Result<()> {
-        self.bytes(text.as_bytes())
+        self.bytes(escape::lines(text).as_bytes())
+    }
+
+    /// Replaces what the terminal shows.
+    pub(crate) fn screen(self, text: &str) -> anyhow::Result<()> {
+        const HOME: &str = "\x1b[H";
+        const END_LINE: &str = "\x1b[K\n";
+        const ERASE_BELOW: &str = "\x1b[J";
+        let lines: String = escape::lines(text).lines().flat_map(|line| [line, END_LINE]).collect();
+        self.bytes(format!("{HOME}{lines}{ERASE_BELOW}").as_bytes())
+    }
+
+    /// Writes a value and a line break: as text to a terminal, and byte-exact to a pipe or file.
+    pub(crate) fn value(self, value: &[u8]) -> anyhow::Result<()> {
+        let line = [value, b"\n"].concat();
+        if io::stdout().is_terminal() {
+            self.text(&String::from_utf8_lossy(&line))
+        } else {
+            self.bytes(&line)
+        }
     }
 
     /// Writes bytes as they are.
@@ -97,6 +124,14 @@ impl Output {
         out.flush()?;
         Ok(())
     }
+}
+
+/// Writes a warning, an error or progress to standard error. Further lines are indented, so that one note cannot
+/// look like several.
+pub(crate) fn note(text: &str) {
+    let text = escape::lines(text.trim_end()).replace('\n', "\n  ");
+    // Nobody may be reading, and that must not fail the command.
+    let _ = io::stderr().lock().write_all(format!("{text}\n").as_bytes());
 }
 
 /// Something that is shown as a row of a table, or as a JSON object.

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use super::Column;
+use super::{Column, escape};
 
 /// The widest a table gets unless it is asked to be wide, in characters.
 pub(crate) const WIDTH: usize = 80;
@@ -30,10 +30,10 @@ impl Table {
         Self { columns: columns.to_vec(), rows: Vec::new(), limit: WIDTH }
     }
 
-    /// Adds a row with a cell for each column.
+    /// Adds a row with a cell for each column. Control characters are replaced.
     pub(crate) fn push(&mut self, row: Vec<String>) {
         debug_assert_eq!(row.len(), self.columns.len(), "a cell for each column");
-        self.rows.push(row);
+        self.rows.push(row.into_iter().map(|cell| escape::line(&cell)).collect());
     }
 
     /// Folds nothing.

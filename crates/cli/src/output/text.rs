@@ -1,12 +1,14 @@
 //! Text for tables: on one line, and cut when it is long.
 
+use super::escape;
+
 /// The widest a value gets in a table, in characters.
 const CELL_CHARS_MAX: usize = 64;
 
 /// Bytes for a table's cell: whole, without control characters.
 pub(crate) fn cell(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
-        Ok(text) => text.chars().map(printable).collect(),
+        Ok(text) => escape::line(text),
         Err(_) => format!("<{} bytes>", bytes.len()),
     }
 }
@@ -23,10 +25,6 @@ pub(crate) fn shorten(text: &str) -> String {
     }
     let head: String = text.chars().take(CELL_CHARS_MAX - 1).collect();
     format!("{head}…")
-}
-
-fn printable(c: char) -> char {
-    if c.is_control() { '·' } else { c }
 }
 
 /// A number with its noun: `1 key`, `2 keys`, `2 processes`.

@@ -68,3 +68,16 @@ fn a_damaged_store_is_an_error_and_not_an_empty_one() {
     let ran = run(NOWHERE, &["serve", "--config", &file, "--data-dir", path], b"");
     ran.fails(1, &["cannot start", path]);
 }
+
+#[test]
+fn one_file_serves_every_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = config(dir.path(), &CONFIG.replace("[node]\nid = 1", ""));
+    serve(&file).fails(2, &["QUORATE_NODE_ID"]);
+    for id in ["1", "3"] {
+        let mut check = command();
+        let checked = check.env("QUORATE_NODE_ID", id).args(["config", "check", &file]).output();
+        let said = String::from_utf8(checked.unwrap().stdout).unwrap();
+        assert!(said.contains(&format!("valid, for member {id} ")), "{said}");
+    }
+}

@@ -268,7 +268,7 @@ impl Introduction {
         if self.formed() {
             let id = self.storage.identity().map_or(0, |identity| identity.cluster_id.get());
             let message = "its cluster is formed already, so the data of the member that asks was \
-                           lost or replaced by an old copy: run `quorate member rejoin`";
+                           lost or replaced by an old copy: run `quorate member rejoin --config FILE`";
             return Ok(refused(message.to_owned(), id));
         }
         let found =

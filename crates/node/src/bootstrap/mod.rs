@@ -44,7 +44,7 @@ pub enum BootstrapError {
     #[error(
         "member {me} has no record of cluster {cluster}, but member {peer} belongs to that cluster \
          and knows this member: its data was lost or wiped. It must not vote under this id again. \
-         Run `quorate member rejoin` to bring it back as a new member"
+         Run `quorate member rejoin --config FILE` to bring it back as a new member"
     )]
     Wiped {
         /// This member.
@@ -57,7 +57,7 @@ pub enum BootstrapError {
     /// It joined before, and its data was lost or wiped since.
     #[error(
         "member {me} has an empty data directory, but {message}: its data was lost or wiped. It \
-         must not take part under this id again. Run `quorate member rejoin` to bring it back as a \
+         must not take part under this id again. Run `quorate member rejoin --config FILE` to bring it back as a \
          new member"
     )]
     Lost {
@@ -70,7 +70,7 @@ pub enum BootstrapError {
     #[error(
         "member {me} has lost data: {message}. Its data directory was put back from an older copy, or its disk \
          lost writes. Acknowledged writes could be lost if it took part again under this id. Run `quorate \
-         member rejoin` to bring it back as a new member"
+         member rejoin --config FILE` to bring it back as a new member"
     )]
     OlderCopy {
         /// This member.
@@ -81,7 +81,7 @@ pub enum BootstrapError {
     /// It was removed from the cluster.
     #[error(
         "member {me} was removed from its cluster and must not take part again: {message}. To use \
-         this machine again, run `quorate member rejoin`"
+         this machine again, run `quorate member rejoin --config FILE`"
     )]
     Removed {
         /// This member.

@@ -143,7 +143,8 @@ impl File {
         match (self.cluster.seeds.clone(), self.node.id, replace_voters_after_ms) {
             (Some(addresses), ..) => Ok(Some(Seeds { addresses, replace_voters_after_ms })),
             (None, None, _) => {
-                Err(ConfigError::Syntax("missing field `id`: set node.id or cluster.seeds".into()))
+                let message = "missing field `id`: set node.id or cluster.seeds, or the variable QUORATE_NODE_ID";
+                Err(ConfigError::Syntax(message.into()))
             }
             (None, Some(_), Some(delay_ms)) => Err(ConfigError::Invalid(vec![Problem {
                 field: "cluster.replace_voters_after_ms".into(),

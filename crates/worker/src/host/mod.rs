@@ -301,7 +301,7 @@ fn acceptor(security: &Security, secures: Option<bool>) -> Result<Acceptor, Work
             if secures.is_none() && security.is_secured() {
                 tracing::warn!(
                     "anybody can connect to this worker: without a certificate to serve with (`quorate certificate \
-                     worker`), its links are not secured"
+                     worker NAME --address HOST`), its links are not secured"
                 );
             }
             Ok(Acceptor::plain())

@@ -15,14 +15,12 @@ use quorate_core::MemberId;
 use quorate_node::{rejoin::Rejoin as Note, storage};
 use serde::Serialize;
 
-use super::{
-    removal,
-    wait::{step, until_promoted},
-};
+use super::{removal, wait::until_promoted};
 use crate::{
     args::Rejoin,
-    commands::{Context, config::load_with_id},
+    commands::{Context, config::load_with_id, serve},
     failure::Failure,
+    output,
 };
 
 /// How long a member that is taken for lost has to say that it lives.
@@ -78,8 +76,8 @@ async fn bring_back(context: &Context, args: &Rejoin, machine: &Machine) -> Resu
         Some(note) => (note.clone(), None),
         None => machine.begin(context, &client, &members, args.force).await?,
     };
-    let config = args.config.display();
-    step(&format!("start the coordinator, if it is not running: quorate serve --config {config}"));
+    let options = serve::options_of(&args.config, args.data_dir.as_deref());
+    output::note(&format!("start the coordinator, if it is not running: quorate serve {options}"));
     let member = until_promoted(context, &client, note.id).await?;
     let line = format!("member {} is back as member {}, a voter", note.replaces, note.id);
     let row = RejoinedRow {
@@ -148,13 +146,13 @@ impl Machine {
         for id in here {
             let removed = client.remove_member(id, removal(force)).await;
             removed.map_err(|error| context.explain(&error))?;
-            step(&format!("member {id} removed"));
+            output::note(&format!("member {id} removed"));
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let aside = storage::set_aside(&self.dir, &format!(".member-{lost}-{now}"));
         let aside = aside.map_err(|error| self.in_use(&error))?;
         if let Some(aside) = &aside {
-            step(&format!("its old data is kept in {}", aside.display()));
+            output::note(&format!("its old data is kept in {}", aside.display()));
         }
         let added = client.add_member(None, &self.peer, &self.client).await;
         let id = added.map_err(|error| context.explain(&error))?.value.id;
@@ -167,7 +165,7 @@ impl Machine {
             join: others.map(|member| member.peer_address.clone()).collect(),
         };
         note.write(&self.dir).with_context(|| format!("cannot write to {}", self.dir.display()))?;
-        step(&format!("member {id} added in its place"));
+        output::note(&format!("member {id} added in its place"));
         Ok((note, aside))
     }
 

@@ -3,11 +3,8 @@
 use anyhow::Result;
 use quorate_core::MemberId;
 
-use super::{
-    ChangedRow, removal,
-    wait::{step, until_promoted},
-};
-use crate::{args::Replace, commands::Context, failure::Failure};
+use super::{ChangedRow, removal, wait::until_promoted};
+use crate::{args::Replace, commands::Context, failure::Failure, output};
 
 /// Adds, waits, promotes and removes; each step once, however often the command is run.
 pub(super) async fn run(context: &Context, args: Replace) -> Result<()> {
@@ -24,12 +21,12 @@ pub(super) async fn run(context: &Context, args: Replace) -> Result<()> {
     if !listed(id) {
         let others = members.iter().filter(|member| member.id != old);
         let join: Vec<&str> = others.map(|member| member.peer_address.as_str()).collect();
-        step(&format!(
+        output::note(&format!(
             "member {id} added; start it with node.id = {id} and cluster.join = {join:?}"
         ));
     }
     let member = until_promoted(context, &client, id).await?;
-    step(&format!("member {id} is a voter"));
+    output::note(&format!("member {id} is a voter"));
     let removed = client.remove_member(old, removal(args.force)).await;
     removed.map_err(|error| context.explain(&error))?;
     let line = format!("member {old} removed; member {id} replaces it");

@@ -1,9 +1,6 @@
 //! Waits until a learner has caught up, and tells how far it is.
 
-use std::{
-    io::{self, Write},
-    time::Duration,
-};
+use std::time::Duration;
 
 use anyhow::Result;
 use quorate_client::{Client, Error, ErrorKind, Member};
@@ -14,6 +11,7 @@ use tokio::time::Instant;
 use crate::{
     commands::Context,
     failure::{Exit, Failure},
+    output,
 };
 
 /// How often to ask.
@@ -46,7 +44,7 @@ pub(super) async fn until_promoted(
         let due =
             |(at, before): &(Instant, String)| at.elapsed() >= SAY_EVERY && *before != message;
         if said.as_ref().is_none_or(due) {
-            step(&format!("waiting: {message}"));
+            output::note(&format!("waiting: {message}"));
             said = Some((Instant::now(), message));
         }
         tokio::time::sleep(ASK_EVERY).await;
@@ -57,10 +55,4 @@ pub(super) async fn until_promoted(
 fn passes(error: &Error) -> bool {
     error.reason() == Some(Reason::PreconditionFailed)
         || matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown)
-}
-
-/// Tells of a step, to standard error: standard output has the result.
-pub(super) fn step(line: &str) {
-    // Nobody may be listening.
-    let _ = writeln!(io::stderr(), "{line}");
 }

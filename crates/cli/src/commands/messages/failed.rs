@@ -1,7 +1,5 @@
 //! `network failed`: the dead-letter queue.
 
-use std::io::Write as _;
-
 use anyhow::Result;
 use futures::future::try_join_all;
 use quorate_worker::{
@@ -15,6 +13,7 @@ use crate::{
     args::NetworkFailed,
     commands::Context,
     output::{
+        self,
         Column::{self, Left, Prose},
         Row, text,
     },
@@ -66,14 +65,12 @@ pub(in crate::commands) async fn failed(context: &Context, args: NetworkFailed) 
     for overflow in
         overflows.iter().filter(|it| process.as_ref().is_none_or(|one| *one == it.process))
     {
-        // Nobody may be reading.
-        let _ = writeln!(
-            std::io::stderr(),
+        output::note(&format!(
             "warning: process {} discarded {} because its dead-letter queue was full; dead_letter_overflow = \"block\" \
              in the network's [policy] prevents that",
             overflow.process,
             text::count(overflow.discarded, "failed message"),
-        );
+        ));
         if retry || drop {
             overflow.clear(&client).await.map_err(explain)?;
         }

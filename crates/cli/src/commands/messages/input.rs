@@ -1,7 +1,7 @@
 //! The input of `network send`: the lines of a file or of standard input.
 
 use std::{
-    io::{self, Write as _},
+    io,
     ops::ControlFlow,
     os::fd::AsFd as _,
     path::{Path, PathBuf},
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use quorate_worker::{CallerOptions, internal::read_lines};
 use tokio::{fs::File, sync::mpsc};
 
-use crate::failure::Failure;
+use crate::{failure::Failure, output};
 
 /// How many lines are read ahead. The reader waits when the queue is full.
 const QUEUED_MAX: usize = 64;
@@ -38,7 +38,7 @@ pub(super) async fn open(path: &Path, is_keyed: bool) -> Result<mpsc::Receiver<R
             Ok(()) => ControlFlow::Continue(()),
             Err(_) => ControlFlow::Break(()),
         };
-        let warn = |text: &str| drop(writeln!(io::stderr(), "{}: {text}", name.display()));
+        let warn = |text: &str| output::note(&format!("{}: {text}", name.display()));
         let result = read_lines(file, &name, bytes_max, deliver, warn);
         if let Err(error) = result.with_context(|| format!("cannot read {}", name.display())) {
             // The command may have ended for another reason.

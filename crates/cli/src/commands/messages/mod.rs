@@ -48,7 +48,7 @@ pub(super) async fn request(context: &Context, args: NetworkRequest) -> Result<(
         let answer = String::from_utf8_lossy(&answer);
         return context.output.one("", &AnswerRow { answer: &answer });
     }
-    context.output.bytes(&[&answer[..], b"\n"].concat())
+    context.output.value(&answer)
 }
 
 fn explain(error: &RequestError, network: &Name) -> anyhow::Error {

@@ -1,9 +1,6 @@
 //! `network failed --retry`: resends dead letters in the order in which they failed.
 
-use std::{
-    collections::{BTreeMap, btree_map::Entry},
-    io::Write as _,
-};
+use std::collections::{BTreeMap, btree_map::Entry};
 
 use anyhow::Result;
 use futures::future::try_join_all;
@@ -18,7 +15,7 @@ use super::waiting::explain_stalls;
 use crate::{
     commands::Context,
     failure::{Exit, Failure},
-    output::text,
+    output::{self, text},
 };
 
 /// How many letters are in flight at a time.
@@ -84,11 +81,7 @@ pub(super) async fn retry(
     }
     if !excerpts.is_empty() {
         let count = text::count(excerpts.len() as u64, "message");
-        // Nobody may be reading.
-        let _ = writeln!(
-            std::io::stderr(),
-            "warning: {count} cannot be retried: only an excerpt is stored"
-        );
+        output::note(&format!("warning: {count} cannot be retried: only an excerpt is stored"));
     }
     let mut line = format!("{} sent again", text::count(row.messages, "message"));
     if row.failed_again > 0 {

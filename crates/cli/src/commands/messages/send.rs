@@ -1,10 +1,6 @@
 //! `network send`: many messages, one a line.
 
-use std::{
-    collections::VecDeque,
-    io::{self, Write as _},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -16,7 +12,12 @@ use super::{
     caller,
     input::{self, Line},
 };
-use crate::{args::NetworkSend, commands::Context, failure::Failure, output::text};
+use crate::{
+    args::NetworkSend,
+    commands::Context,
+    failure::Failure,
+    output::{self, text},
+};
 
 /// How often progress is told.
 const TELL_EVERY: Duration = Duration::from_secs(3);
@@ -65,8 +66,7 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
                 told(context, result, args.answers, &mut row)?;
             }
             _ = ticks.tick() => {
-                // Nobody may be reading.
-                let _ = writeln!(io::stderr(), "{} sent, {} finished", row.sent, row.done + row.failed);
+                output::note(&format!("{} sent, {} finished", row.sent, row.done + row.failed));
             }
         }
     }
@@ -74,7 +74,7 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
     if let Some(error) = input_error {
         if sent > 0 {
             let messages = text::count(sent, "message");
-            let _ = writeln!(io::stderr(), "{messages} finished before the error, {failed} failed");
+            output::note(&format!("{messages} finished before the error, {failed} failed"));
         }
         return Err(error);
     }
@@ -140,7 +140,7 @@ fn told(
         Ok(answer) => {
             row.done += 1;
             if wants_answers {
-                context.output.bytes(&[&answer.unwrap_or_default()[..], b"\n"].concat())?;
+                context.output.value(&answer.unwrap_or_default())?;
             }
         }
         Err(error) => {
@@ -150,7 +150,7 @@ fn told(
             }
             if row.failed <= TOLD_MAX {
                 let number = row.done + row.failed;
-                let _ = writeln!(io::stderr(), "message {number}: {error}");
+                output::note(&format!("message {number}: {error}"));
             }
         }
     }

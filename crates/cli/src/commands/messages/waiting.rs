@@ -1,12 +1,14 @@
 //! Why messages do not finish, for commands that wait for them.
 
-use std::{io::Write as _, time::Duration};
+use std::time::Duration;
 
 use quorate_client::{Client, Error};
 use quorate_core::Name;
 use quorate_worker::{Caller, internal::reported_problems};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
+
+use crate::output;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 /// An unchanged cause is printed again after this many intervals.
@@ -31,8 +33,7 @@ pub(super) fn explain_stalls(
             let cause = cause.unwrap_or_else(|error| format!("the cluster: {error}"));
             repeats = if cause == printed { repeats + 1 } else { 0 };
             if repeats % REPEAT_EVERY == 0 {
-                // Nobody may be reading.
-                let _ = writeln!(std::io::stderr(), "waiting for {cause}");
+                output::note(&format!("waiting for {cause}"));
             }
             printed = cause;
         }

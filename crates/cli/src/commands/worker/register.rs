@@ -5,7 +5,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::{self, Write as _},
     time::Duration,
 };
 
@@ -22,7 +21,7 @@ use crate::{
     args::{DeclaredWorker, WorkerRegister},
     commands::Context,
     failure::{Exit, Failure},
-    output::workers::WorkerEvent,
+    output::{self, workers::WorkerEvent},
     signals::StopSignal,
 };
 
@@ -88,8 +87,7 @@ impl NameWait {
         }
         let until = *self.until.get_or_insert_with(|| {
             let (why, max) = (error.message(), self.max);
-            // Nobody may be reading, and the worker is there all the same.
-            let _ = writeln!(io::stderr(), "{why}; waiting up to {max:?} for its end");
+            output::note(&format!("{why}; waiting up to {max:?} for its end"));
             Instant::now() + max
         });
         Instant::now() < until

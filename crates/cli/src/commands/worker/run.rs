@@ -39,7 +39,7 @@ pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
     if components.names().next().is_none() {
         let failure = Failure::usage("a worker needs something to run: --components FILE");
         return Err(failure
-            .hint("`quorate worker register` owns partitions and runs nothing")
+            .hint("`quorate worker register --name NAME` owns partitions and runs nothing")
             .into());
     }
     let mut limits = WorkerLimits::default();

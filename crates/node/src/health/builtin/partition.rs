@@ -58,5 +58,7 @@ fn why(state: &State, key: &Key, partition: &Partition) -> Cow<'static, str> {
             return format!("no worker has its components, such as {component}").into();
         }
     }
-    "no worker has room for it; `quorate partition explain` shows what is missing".into()
+    let id = key.text();
+    format!("no worker has room for it; `quorate partition explain {id}` shows what is missing")
+        .into()
 }

@@ -18,9 +18,12 @@ pub(super) fn down(context: &HealthContext, ages: &mut Ages) -> Findings {
         }
         let age_ms = ages.of(context, key, record);
         if age_ms > max {
-            let message = "it is down; start it again, or remove it with `quorate worker leave`";
+            let name = key.text();
+            let message = format!(
+                "it is down; start it again, or remove it with `quorate worker leave {name}`"
+            );
             let finding = Finding { value: age_ms, ..Finding::new(Severity::Warning, message) };
-            findings.insert(key.text().into_owned(), finding);
+            findings.insert(name.into_owned(), finding);
         }
     }
     findings

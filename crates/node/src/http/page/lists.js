@@ -24,7 +24,7 @@ export async function workers(place, signal) {
     { name: "Capacity", value: (row) => pairs(row.capacity) },
     { name: "Runs", value: (row) => row.components.join(" ") || "anything" },
     { name: "Labels", value: (row) => pairs(row.labels) },
-  ], { key: (row) => row.name, version: (row) => `${row.state} ${row.partitions}`, empty: "There are no workers: `quorate worker run` starts one." });
+  ], { key: (row) => row.name, version: (row) => `${row.state} ${row.partitions}`, empty: "There are no workers: `quorate worker run --name NAME --components FILE` starts one." });
   place.append(el("h1", {}, "Workers"), table.element);
   // Their partitions take longer to come.
   const { workers: found } = await call("worker/list", {}, signal);
@@ -54,7 +54,7 @@ export async function pools(place, signal) {
     { name: "Capacity", value: (row) => pairs(row.capacity) },
     { name: "Granted", value: (row) => pairs(row.granted) },
     { name: "Tenants", value: (row) => Object.keys(row.tenants).join(" ") },
-  ], { key: (row) => row.name, version: (row) => pairs(row.granted), empty: "There are no pools: `quorate pool create` makes one." });
+  ], { key: (row) => row.name, version: (row) => pairs(row.granted), empty: "There are no pools: `quorate pool create NAME --capacity cpu=8` makes one." });
   const allocationTable = new Table([
     { name: "Allocation", value: (row) => row.id }, { name: "Tenant", value: (row) => row.tenant },
     { name: "State", value: (row) => row.state }, { name: "Amount", value: (row) => pairs(row.amount) },

@@ -20,7 +20,7 @@ export async function networks(place, signal) {
     { name: "Processes", value: (row) => row.processes, isNumber: true },
     { name: "Partitions", value: (row) => row.partitions, isNumber: true },
     { name: "Strategy", value: (row) => row.strategy },
-  ], { key: (row) => row.name, version: (row) => row.generation, empty: "There are no networks: `quorate network apply` makes one." });
+  ], { key: (row) => row.name, version: (row) => row.generation, empty: "There are no networks: `quorate network apply FILE` makes one." });
   place.append(el("h1", {}, "Networks"), table.element);
   const records = new Records(() => table.update([...records.of("network").values()].map(({ key, value }) => (
     { name: key, processes: value.processes.length, partitions: value.partitions, strategy: value.strategy, generation: value.generation }))));
