@@ -5,8 +5,12 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 3] =
-    ["quorate/v1/definition.proto", "quorate/v1/quota.proto", "quorate/v1/seed.proto"];
+const EXTENSIBLE: [&str; 4] = [
+    "quorate/v1/definition.proto",
+    "quorate/v1/eviction.proto",
+    "quorate/v1/quota.proto",
+    "quorate/v1/seed.proto",
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");

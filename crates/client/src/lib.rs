@@ -29,6 +29,7 @@ pub mod connections;
 pub mod definition;
 mod endpoint_pool;
 pub mod error;
+pub mod evictions;
 mod exactly_once;
 #[doc(hidden)]
 pub mod internal;

@@ -30,8 +30,8 @@ impl Client {
         Call::new(self, ListSessions)
     }
 
-    /// Ends any session with everything that it holds, at one revision. An error with the reason
-    /// `SESSION_EXPIRED` when it has ended before.
+    /// Immediately ends a session of this account, with everything that it holds. Its holder must have stopped;
+    /// otherwise use [`Client::evict_session`]. Fails with the reason `SESSION_EXPIRED` if it has already ended.
     pub fn end_session(&self, id: SessionId) -> Call<EndSession> {
         Call::new(self, EndSession { id })
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     access::AccessChange,
     alert::{AlertContent, AlertId},
-    apply::definition::DefineNetwork,
+    apply::{definition::DefineNetwork, eviction::Eviction},
     codec,
     connection::{ConnectionReport, ConnectionStep},
     described::DescribedPartitions,
@@ -205,6 +205,8 @@ pub enum Command {
     DefineNetwork(Box<DefineNetwork>),
     /// Sets or removes a quota, or reports the memory of a member. Takes no revision.
     SetQuota(SetQuota),
+    /// Stops the renewal of a session, which then expires after its TTL.
+    Evict(Eviction),
 }
 
 /// A network whose partitions the leader splits or merges.

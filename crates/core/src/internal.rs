@@ -2,7 +2,11 @@
 //! they can change in any release.
 
 pub use crate::{
-    apply::definition::{changes_options, define_network},
+    access::isolation::{authorize, authorize_holdings, authorize_renewal, is_visible},
+    apply::{
+        definition::{changes_options, define_network},
+        eviction::{Eviction, is_evicted},
+    },
     definition::validate::{
         ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, TIMEOUT_MS_MAX, parse_options, validate_config,
         validate_options,

@@ -258,7 +258,7 @@ impl fmt::Display for LoadId {
 
 impl LoadId {
     /// What comes before an allocation's id.
-    const ALLOCATION: &'static str = "allocation:";
+    pub(crate) const ALLOCATION: &'static str = "allocation:";
 
     /// Reads a worker's name, or the id of a partition, a connection or an allocation.
     #[must_use]

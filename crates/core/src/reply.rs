@@ -80,6 +80,14 @@ pub enum Reply {
         /// Whether its options changed.
         options_changed: bool,
     },
+    /// Of a session that was evicted.
+    #[non_exhaustive]
+    Evict {
+        /// The session.
+        id: SessionId,
+        /// How long it lives after its last renewal, milliseconds.
+        ttl_ms: u64,
+    },
 }
 
 named_enums! {

@@ -10,7 +10,7 @@
 use std::net::SocketAddr;
 
 use http::{HeaderMap, header::AUTHORIZATION};
-use quorate_core::{AccountName, Attribution, Need, State};
+use quorate_core::{AccountName, Attribution, Need, State, internal::authorize};
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_tls::{Accepted, Certificate, Secret, Stream};
 use tonic::Status;
@@ -142,17 +142,21 @@ impl Identity {
         }
     }
 
-    /// Refuses who may not do all of this.
+    /// The account whose roles limit the caller. None: it may do everything.
+    ///
+    /// # Errors
+    /// As [`Self::attribution`].
+    pub(crate) fn limited_account(&self, state: &State) -> Result<Option<AccountName>, Status> {
+        Ok(self.attribution(state)?.filter(|who| who.is_limited).map(|who| who.account))
+    }
+
+    /// Refuses a caller whose account does not exist, or may not do all of this.
     ///
     /// # Errors
     /// Says what is lacked.
     pub(crate) fn check(&self, state: &State, needs: &[Need]) -> Result<(), Status> {
-        match self.attribution(state)? {
-            Some(who) if who.is_limited => {
-                Ok(state.allows(&who.account, needs).map_err(ErrorDetails::from)?)
-            }
-            _ => Ok(()),
-        }
+        let Some(account) = self.limited_account(state)? else { return Ok(()) };
+        Ok(authorize(state, &account, needs).map_err(ErrorDetails::from)?)
     }
 
     /// When it is not known any more, milliseconds since 1970. None: not by itself.

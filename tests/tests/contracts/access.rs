@@ -30,7 +30,7 @@ async fn allow(admin: &Client, role: &str, permissions: &[&str]) {
 }
 
 /// Makes a token that is valid for so long.
-async fn token(admin: &Client, of: &str, id: &str, valid_for: Duration) -> Secret {
+pub(crate) async fn token(admin: &Client, of: &str, id: &str, valid_for: Duration) -> Secret {
     let secret = Secret::generate(of).unwrap();
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     let ends_ms = u64::try_from((now + valid_for).as_millis()).unwrap();

@@ -3,28 +3,18 @@
 //!
 //! A method that is not listed here fails the test, so that nobody adds one without saying what it needs.
 
-use std::{collections::BTreeMap, fs, path::Path, time::Duration};
+use std::{collections::BTreeMap, fs, path::Path};
 
-use bytes::{Buf as _, BufMut as _, Bytes};
-use hyper_util::client::legacy::connect::HttpConnector;
 use prost::Message;
 use prost_types::FileDescriptorSet;
-use quorate_client::{Client, security::Files};
-use quorate_core::{AccountName, Name, Role};
+use quorate_client::security::Files;
 use quorate_node::config::SecurityMode;
 use quorate_proto::{DESCRIPTORS, v1};
-use quorate_tls::{Certificates, Connector, Expected};
-use tokio::time::timeout;
-use tonic::{
-    Code, Request, Status,
-    client::Grpc,
-    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
-    transport::{Channel, Endpoint},
-};
+use tonic::Code;
 
 use crate::{
-    common::PATIENCE,
-    secured::{client, files_of, of_client, secured_cluster},
+    raw::{call, channel},
+    secured::{client, files_of, grant, of_client, secured_cluster},
 };
 
 /// Services of other addresses.
@@ -81,6 +71,9 @@ fn of_people(all: &mut Requests) {
         "Cluster/Status": StatusRequest {};
         "Cluster/TransferLeader": TransferLeaderRequest { target_id: 99 };
         "Cluster/Vitals": VitalsRequest {};
+        // On the wire, these begin with the same fields as EvictionService's requests.
+        "Eviction/Session": CloseSessionRequest { session: session() };
+        "Eviction/Worker": DrainWorkerRequest { name: n() };
         // Empty on the wire, like those of QuotaService.
         "Quota/List": ListSessionsRequest {};
         "Quota/Set": StatusRequest {};
@@ -169,81 +162,6 @@ fn of_data(all: &mut Requests) {
     }
 }
 
-/// Messages as they are on the wire.
-#[derive(Default)]
-struct Raw;
-
-impl Codec for Raw {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for Raw {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, item: Bytes, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        to.put(item);
-        Ok(())
-    }
-}
-
-impl Decoder for Raw {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(from.copy_to_bytes(from.remaining())))
-    }
-}
-
-/// Calls a method, whatever its shape is: one message there, and at most one back.
-async fn call(channel: &Channel, method: &str, message: Vec<u8>) -> Result<(), Status> {
-    let (service, name) = method.split_once('/').unwrap();
-    let path = format!("/quorate.v1.{service}Service/{name}").parse().unwrap();
-    let mut grpc = Grpc::new(channel.clone());
-    grpc.ready().await.unwrap();
-    let request = Request::new(tokio_stream::iter([Bytes::from(message)]));
-    let mut answers = grpc.streaming(request, path, Raw).await?.into_inner();
-    let first = timeout(PATIENCE, answers.message()).await.expect("an answer in time")?;
-    if method != "Store/Pipeline" {
-        return Ok(());
-    }
-    let answered = v1::PipelineResponse::decode(first.unwrap()).unwrap().answers.remove(0);
-    match answered.answer {
-        Some(v1::pipelined_answer::Answer::Failure(failure)) => {
-            Err(Status::new(Code::from_i32(failure.code), failure.message))
-        }
-        _ => Ok(()),
-    }
-}
-
-async fn channel(address: String, files: Files) -> Channel {
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    let certificates = Certificates::open(files).unwrap();
-    let connector = Connector::secured(tcp, certificates, &Expected::Host, PATIENCE).unwrap();
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-    endpoint.timeout(Duration::from_secs(20)).connect_with_connector(connector).await.unwrap()
-}
-
-async fn give(admin: &Client, account: &str, permission: &str) {
-    let role = Name::new(account).unwrap();
-    let permissions = [permission.parse().unwrap()].into();
-    admin.put_role(&role, Role { permissions }).await.unwrap();
-    admin.put_account(&AccountName::new(account).unwrap(), [role]).await.unwrap();
-}
-
 /// The methods for clients, as `Store/Put`.
 fn methods() -> Vec<String> {
     let files = FileDescriptorSet::decode(DESCRIPTORS).unwrap().file;
@@ -265,8 +183,8 @@ async fn every_call_says_what_it_needs() {
     let clients = ["alice", "reader", "writer"];
     let cluster = secured_cluster(dir.path(), 1, SecurityMode::Tls, &clients).await;
     let admin = client(&cluster, of_client(dir.path(), "alice"));
-    give(&admin, "reader", "read keys:other/*").await;
-    give(&admin, "writer", "write all").await;
+    grant(&admin, "reader", &["read keys:other/*"]).await;
+    grant(&admin, "writer", &["write all"]).await;
     let address = cluster.node(1).client_address().to_string();
     let mut channels = Vec::new();
     for who in CALLERS {
@@ -284,8 +202,9 @@ async fn every_call_says_what_it_needs() {
         let message = requests.remove(method.as_str());
         let message = message.unwrap_or_else(|| panic!("what does {method} need? Add a request"));
         table += &format!("| `{}` |", method.replace('/', "Service."));
+        let path = format!("/quorate.v1.{}", method.replace('/', "Service/"));
         for channel in &channels {
-            let answer = call(channel, &method, message.clone()).await;
+            let answer = call(channel, &path, message.clone()).await;
             let cell = match answer.map_err(|status| status.code()) {
                 Err(Code::Unauthenticated) => "unknown",
                 Err(Code::PermissionDenied) => "refused",

@@ -7,6 +7,7 @@ use quorate_client::{
     Client, ClientConfig,
     security::{Files, Security},
 };
+use quorate_core::{AccountName, Name, Role};
 use quorate_node::{
     Node,
     config::{self, SecurityMode},
@@ -63,6 +64,14 @@ pub(crate) fn client(cluster: &TestCluster, security: Security) -> Client {
     Client::secured(ClientConfig::new(endpoints).with_timeout(2 * PATIENCE), security).unwrap()
 }
 
+/// Gives an account a role of the same name, with exactly these permissions.
+pub(crate) async fn grant(admin: &Client, account: &str, permissions: &[&str]) {
+    let role = Name::new(account).unwrap();
+    let permissions = permissions.iter().map(|text| text.parse().unwrap()).collect();
+    admin.put_role(&role, Role { permissions }).await.unwrap();
+    admin.put_account(&AccountName::new(account).unwrap(), [role]).await.unwrap();
+}
+
 /// Gets a path from a coordinator's HTTP server; the status code and the body.
 pub(crate) async fn get(
     node: &Node,
@@ -99,9 +108,21 @@ pub(crate) async fn ask(
     );
     let (mut stream, mut answer) = (stream.into_inner(), String::new());
     stream.write_all(request.as_bytes()).await.unwrap();
-    stream.read_to_string(&mut answer).await.unwrap();
+    // An event stream does not end, so reading stops after its first data.
+    while !(answer.contains("text/event-stream") && has_event(&answer)) {
+        let mut bytes = vec![0; 1 << 16];
+        match stream.read(&mut bytes).await.unwrap() {
+            0 => break,
+            count => answer += &String::from_utf8_lossy(&bytes[..count]),
+        }
+    }
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
+fn has_event(response: &str) -> bool {
+    let first = ["\ndata:", "\nid:"].iter().filter_map(|field| response.find(field)).min();
+    first.is_some_and(|at| response[at..].contains("\n\n"))
 }
 
 /// A cluster of so many members in one mode, with certificates for them and these clients.

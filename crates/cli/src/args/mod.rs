@@ -269,7 +269,7 @@ pub(crate) enum Command {
     /// Save, inspect and restore backups
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// List sessions
+    /// List and evict sessions
     #[command(subcommand)]
     Session(SessionCommand),
     /// List, change and delete roles: what accounts may do

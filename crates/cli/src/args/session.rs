@@ -1,8 +1,9 @@
 //! Arguments of `session`.
 
 use clap::Subcommand;
+use quorate_core::SessionId;
 
-use super::Follow;
+use super::{Follow, values};
 
 /// What to do with sessions.
 #[derive(Debug, Subcommand)]
@@ -10,6 +11,13 @@ pub(crate) enum SessionCommand {
     /// List live sessions and how many records each holds
     #[command(after_help = LIST_EXAMPLES)]
     List(Follow),
+    /// Stop renewing a session, so that it expires and frees what it holds
+    #[command(after_help = EVICT_EXAMPLES)]
+    Evict {
+        /// Id of the session, as shown by `session list`
+        #[arg(value_name = "ID", value_parser = values::session)]
+        id: SessionId,
+    },
 }
 
 const LIST_EXAMPLES: &str = "\
@@ -20,3 +28,10 @@ Examples:
   quorate session list
   quorate session list --output json
   quorate session list --watch";
+
+const EVICT_EXAMPLES: &str = "\
+The session keeps its locks, partitions and allocations until its TTL has run out, because its
+holder may act until then. The holder can open a new session, unless you revoke its access.
+
+Examples:
+  quorate session evict 0.17 --reason 'stuck deployment'";

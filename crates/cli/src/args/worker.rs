@@ -32,6 +32,13 @@ pub(crate) enum WorkerCommand {
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
     },
+    /// Take the partitions from a worker that does not release them, by letting its session expire
+    #[command(after_help = EVICT_EXAMPLES)]
+    Evict {
+        /// Name of the worker
+        #[arg(value_name = "NAME", value_parser = values::name)]
+        name: Name,
+    },
     /// Preview where a worker's partitions would go if it were lost; changes nothing
     #[command(after_help = LOST_EXAMPLES)]
     WhatIfLost {
@@ -181,6 +188,13 @@ Examples:
 const UNDRAIN_EXAMPLES: &str = "\
 Examples:
   quorate worker undrain w1";
+
+const EVICT_EXAMPLES: &str = "\
+Its partitions move when it releases them or its TTL has run out, so they never have two owners.
+The worker can register again, unless you revoke its access.
+
+Examples:
+  quorate worker evict w1 --reason 'hangs while draining'";
 
 const LOST_EXAMPLES: &str = "\
 Considers what partitions need, what workers have, and the traffic between partitions.

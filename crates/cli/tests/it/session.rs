@@ -34,3 +34,23 @@ fn sessions_are_listed_while_they_are_alive() {
 }
 
 const TTL: Duration = Duration::from_secs(10);
+
+#[test]
+fn an_evicted_session_expires_although_it_is_kept_alive() {
+    let cluster = Cluster::start();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _inside = runtime.enter();
+    let client = Client::new(ClientConfig::new(cluster.endpoints.split(','))).unwrap();
+    let options = SessionOptions::new(Duration::from_secs(5));
+    let session = runtime.block_on(client.open_session(options)).unwrap();
+    let id = session.id().to_string();
+
+    let evicted = cluster.json(&["session", "evict", &id]);
+    assert_eq!(fields(&evicted[0]), ["revision", "session", "ttl_ms"]);
+    assert_eq!(evicted[0]["session"], id);
+    eventually("the session to expire", || {
+        cluster.json(&["session", "list"]).iter().all(|row| row["id"] != id).then_some(())
+    });
+    assert!(!session.is_valid());
+    assert!(cluster.run(&["events"]).text(0).contains("was evicted"));
+}

@@ -11,6 +11,9 @@
 
 mod account;
 mod attribution;
+pub(crate) mod isolation;
+#[cfg(test)]
+mod isolation_tests;
 mod need;
 mod permission;
 #[cfg(test)]
@@ -29,7 +32,7 @@ use crate::{
     command::{Call, Command},
     id::{Revision, SessionId},
     key::{Key, KeyRange},
-    level::WITH_ACCESS,
+    level::{Level, WITH_ACCESS, WITH_ISOLATION},
     name::Name,
     record::{Session, Worker},
     rejection::{Reason, Rejection},
@@ -113,6 +116,12 @@ impl State {
         self.value::<Account>(&Key::of::<Account>(name))
     }
 
+    fn existing_account(&self, name: &AccountName) -> Result<&Account, Rejection> {
+        self.account(name).ok_or_else(|| {
+            denied(format!("there is no account {name}: an administrator can create it"))
+        })
+    }
+
     /// Whether there are any accounts. Without them, nobody is limited.
     #[must_use]
     pub fn has_accounts(&self) -> bool {
@@ -144,9 +153,7 @@ impl State {
         if needs.peek().is_none() {
             return Ok(());
         }
-        let account = self.account(name).ok_or_else(|| {
-            denied(format!("there is no account {name}: an administrator can create it"))
-        })?;
+        let account = self.existing_account(name)?;
         let roles = account.roles.iter().filter_map(|role| self.value(&Key::of::<Role>(role)));
         let permissions: Vec<&Permission> =
             roles.flat_map(|role: &Role| &role.permissions).collect();
@@ -176,16 +183,29 @@ impl State {
         command: &Command,
         call: Option<&Call>,
     ) -> Result<(), Rejection> {
+        self.permits_at(Level::NEWEST, who, command, call)
+    }
+
+    /// [`Self::permits`] by the rules that all members of this feature level know.
+    pub(crate) fn permits_at(
+        &self,
+        level: Level,
+        who: Option<&Attribution>,
+        command: &Command,
+        call: Option<&Call>,
+    ) -> Result<(), Rejection> {
         let (needs, sessions) = command.all_needs();
         let account = who.map(|who| &who.account);
         let sessions = sessions.into_iter().chain(call.map(|call| call.session));
         for session in sessions {
             self.owns_session(account, session)?;
         }
-        match who {
-            Some(who) if who.is_limited => self.allows(&who.account, &needs),
-            _ => Ok(()),
+        let Some(Attribution { account, is_limited: true }) = who else { return Ok(()) };
+        if level < WITH_ISOLATION {
+            return self.allows(account, &needs);
         }
+        isolation::authorize(self, account, &needs)?;
+        isolation::authorize_targets(self, account, command)
     }
 
     /// Whether somebody may use a session. One that was opened without an account belongs to everybody.

@@ -7,6 +7,7 @@ use std::iter;
 
 use super::{Area, Permission, Right};
 use crate::{
+    apply::eviction::Eviction,
     command::{ApplyNetwork, Command, Guard, Operation, ReshapeNetwork, Transaction},
     filter::Filter,
     id::SessionId,
@@ -52,7 +53,7 @@ impl Need {
     }
 
     /// Something is done to one record.
-    fn of(right: Right, key: Key) -> Self {
+    pub(super) fn of(right: Right, key: Key) -> Self {
         Self::new(right, KeyRange::Single(key))
     }
 
@@ -81,14 +82,15 @@ impl Need {
 }
 
 impl Filter {
-    /// What somebody needs who sees what matches.
+    /// What a subscriber needs. A filter by worker alone can match partitions of any network, so the caller must
+    /// also leave out those that the subscriber may not read.
     #[must_use]
     pub fn needs(&self) -> Vec<Need> {
-        match &self.worker {
-            // What it owns is of networks that it may run.
-            Some(worker) => vec![Need::of(Right::Read, Key::worker(worker))],
-            None => self.ranges().map(Need::read).collect(),
-        }
+        let worker = self.worker.iter().map(|name| Need::of(Right::Read, Key::worker(name)));
+        let is_by_worker_alone =
+            self.worker.is_some() && self.network.is_none() && self.partition.is_none();
+        let ranges = self.ranges().filter(|_| !is_by_worker_alone);
+        worker.chain(ranges.map(Need::read)).collect()
     }
 }
 
@@ -155,8 +157,10 @@ impl Command {
             Self::ReleaseAllocation { id, epoch: _ } => one(Write, Key::allocation(id)),
             Self::SetAccess(_) => (vec![Need::of_area(Admin, Area::Access)], vec![]),
             Self::SetQuota(command) => (vec![Need::of_area(Admin, command.id.area())], vec![]),
-            // What coordinators do by themselves.
-            Self::ExpireSession { .. }
+            Self::Evict(Eviction::Worker(name)) => one(Admin, Key::worker(name)),
+            // The rest is what coordinators do automatically.
+            Self::Evict(Eviction::Session(_))
+            | Self::ExpireSession { .. }
             | Self::AssignPartitions { .. }
             | Self::AddMember { .. }
             | Self::RetireMember { .. }

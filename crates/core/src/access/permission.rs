@@ -128,7 +128,7 @@ impl Permission {
 }
 
 /// Whether all that can be in a range begins with these bytes.
-fn is_within(range: &KeyRange, stem: &[u8]) -> bool {
+pub(super) fn is_within(range: &KeyRange, stem: &[u8]) -> bool {
     match range {
         KeyRange::Single(key) => key.bytes.starts_with(stem),
         KeyRange::Prefix(_, bytes) => bytes.starts_with(stem),

@@ -16,7 +16,7 @@ fn permission(text: &str) -> Permission {
     text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-fn account(text: &str) -> AccountName {
+pub(super) fn account(text: &str) -> AccountName {
     AccountName::new(text).unwrap()
 }
 
@@ -146,7 +146,7 @@ fn an_account_stands_before_the_label() {
 }
 
 /// A state with a role `some`, which allows this, and an account `alice` that has it.
-fn state(permissions: &[&str]) -> State {
+pub(super) fn state(permissions: &[&str]) -> State {
     let mut state = empty_state();
     accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
     allow(&mut state, permissions);
@@ -156,13 +156,13 @@ fn state(permissions: &[&str]) -> State {
     state
 }
 
-fn allow(state: &mut State, permissions: &[&str]) {
+pub(super) fn allow(state: &mut State, permissions: &[&str]) {
     let permissions = permissions.iter().map(|text| permission(text)).collect();
     let role = AccessChange::PutRole { name: name("some"), role: Role { permissions } };
     accept(state, &Command::SetAccess(role));
 }
 
-fn ask(state: &mut State, who: &str, command: Command, call: Option<Call>) -> Applied {
+pub(super) fn ask(state: &mut State, who: &str, command: Command, call: Option<Call>) -> Applied {
     let who = Attribution { account: account(who), is_limited: true };
     let origin = Origin::default().by(&who);
     apply_request(state, Stamp::at(1), &Request { command, call, origin })
@@ -230,7 +230,7 @@ fn a_session_belongs_to_who_opened_it() {
 }
 
 /// An entry that ends with a session.
-fn bound(session: SessionId) -> Command {
+pub(super) fn bound(session: SessionId) -> Command {
     let entry = crate::record::Entry { value: "v".into(), session: Some(session) };
     put(Key::entry("bound"), Record::Entry(entry))
 }

@@ -18,6 +18,7 @@ mod clock;
 mod connection;
 pub(crate) mod definition;
 mod draft;
+pub(crate) mod eviction;
 mod exactly_once;
 mod member;
 mod network;
@@ -134,7 +135,7 @@ fn run(
 ) -> Applied {
     let evaluated = validate::origin(state.level(), origin)
         .and_then(|()| match origin.attribution() {
-            Some(who) => state.permits(Some(&who), command, None),
+            Some(who) => state.permits_at(state.level(), Some(&who), command, None),
             None => Ok(()),
         })
         .and_then(|()| evaluate(state, at, command, origin));
@@ -197,6 +198,7 @@ fn evaluate(
         }
         Command::CloseSession { id } => session::close(&mut draft, *id)?,
         Command::ExpireSession { id, term } => session::expire(&mut draft, at, *id, *term)?,
+        Command::Evict(eviction) => eviction::evict(&mut draft, eviction)?,
         Command::RegisterWorker(command) => worker::register(&mut draft, command)?,
         Command::DrainWorker { name, drain } => worker::drain(&mut draft, name, *drain)?,
         Command::LeaveWorker { name, session } => worker::leave(&mut draft, name, *session)?,
@@ -261,6 +263,7 @@ fn is_bounded(command: &Command) -> bool {
         command,
         Command::CloseSession { .. }
             | Command::ExpireSession { .. }
+            | Command::Evict(_)
             | Command::LeaveWorker { .. }
             | Command::ReleasePartition { .. }
             | Command::ReleaseAllocation { .. }

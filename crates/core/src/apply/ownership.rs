@@ -33,7 +33,7 @@ use crate::{
     component,
     id::{Epoch, SessionId},
     key::{Key, KeyRange, Kind, LoadId, PartitionId},
-    level::WITH_COMPONENTS,
+    level::{WITH_COMPONENTS, WITH_ISOLATION},
     mutation::{Mutation, planted},
     name::Name,
     plan::{Basis, counts_on},
@@ -232,6 +232,15 @@ fn may_run(draft: &Draft<'_>, session: SessionId, id: &PartitionId) -> Result<()
     draft.state().session_allows(session, &Need::new(Right::Write, range))
 }
 
+/// The worker may be another tenant's, so its account and roles are not named.
+fn why_not_run(draft: &Draft<'_>, session: SessionId, id: &PartitionId) -> Option<String> {
+    let denied = may_run(draft, session, id).err()?;
+    if draft.state().level() < WITH_ISOLATION {
+        return Some(denied.message);
+    }
+    Some(format!("its account lacks the permission \"write networks:{}\"", id.network))
+}
+
 /// The worker that is to have a partition must be there, take partitions, and have the labels.
 fn takes_partition(
     draft: &Draft<'_>,
@@ -246,8 +255,8 @@ fn takes_partition(
             let component = || lacked_component(draft, id, &worker, partition);
             let lack = label.map(|(label, value)| format!("is not {label}={value}"));
             let lack = lack.or_else(|| Some(format!("has no component {}", component()?)));
-            let denied = || may_run(draft, worker.session?, id).err();
-            let lack = lack.or_else(|| Some(format!("may not run it: {}", denied()?.message)));
+            let denied = || why_not_run(draft, worker.session?, id);
+            let lack = lack.or_else(|| Some(format!("may not run it: {}", denied()?)));
             let Some(lack) = lack else { return Ok(()) };
             Rejection::new(Reason::PreconditionFailed, format!("worker {target} {lack}"))
         }

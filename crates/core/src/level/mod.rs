@@ -63,7 +63,7 @@ pub const LEVELS: &[(Level, &str)] = &[
     (
         Level(8),
         "a network and its options are applied and deleted atomically; writing the options entry needs the permissions that \
-         applying needs; quotas",
+         applying needs; quotas; evictions; allocations and tenants of pools are protected from other accounts",
     ),
 ];
 
@@ -89,6 +89,10 @@ pub const WITH_RESIZED_GRANTS: Level = Level(7);
 pub(crate) const WITH_DEFINITIONS: Level = Level(8);
 /// Since when there are quotas.
 pub(crate) const WITH_QUOTAS: Level = Level(8);
+/// Since when sessions can be evicted.
+pub(crate) const WITH_EVICTIONS: Level = Level(8);
+/// Since when apply checks the rules of `access::isolation`.
+pub(crate) const WITH_ISOLATION: Level = Level(8);
 
 impl Level {
     /// What the first release knows. A member or a client that does not say its level knows this one.

@@ -106,6 +106,8 @@ kinds! {
     RoleChanged = "role_changed",
     /// An account was created, changed or deleted.
     AccountChanged = "account_changed",
+    /// A session was evicted, and expires after its TTL.
+    SessionEvicted = "session_evicted",
 }
 
 impl NoticeKind {

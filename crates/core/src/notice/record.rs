@@ -54,12 +54,16 @@ pub(crate) fn network(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBo
 }
 
 pub(crate) fn session(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBody> {
-    let (Some(session), None) = change.values::<Session>() else { return None };
-    let text = match session.own_label() {
-        "" => "a session ended".to_owned(),
-        label => format!("the session of {label} ended"),
+    let (session, kind, what) = match change.values::<Session>() {
+        (Some(session), None) => (session, NoticeKind::SessionEnded, "ended"),
+        (Some(session), Some(_)) => (session, NoticeKind::SessionEvicted, "was evicted"),
+        (None, _) => return None,
     };
-    Some(body(change, NoticeKind::SessionEnded, text))
+    let text = match session.own_label() {
+        "" => format!("a session {what}"),
+        label => format!("the session of {label} {what}"),
+    };
+    Some(body(change, kind, text))
 }
 
 pub(crate) fn setting(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBody> {

@@ -129,6 +129,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         Command::DeleteNetwork { .. }
         | Command::CloseSession { .. }
         | Command::ExpireSession { .. }
+        | Command::Evict(_)
         | Command::DrainWorker { .. }
         | Command::LeaveWorker { .. }
         | Command::ReportLoads { .. }

@@ -8,6 +8,7 @@
 mod access;
 mod connections;
 mod definition;
+mod eviction;
 mod pools;
 mod quota;
 mod throughput;
@@ -440,6 +441,7 @@ fn stored_bytes_stay_the_same() {
     }
     definition::add(&mut golden);
     quota::add(&mut golden);
+    eviction::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {

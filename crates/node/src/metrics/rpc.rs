@@ -15,7 +15,7 @@ const BUCKETS: [f64; 14] =
 
 /// The methods that are counted by name; any other is counted as `other`, so that callers cannot
 /// make up labels.
-const METHODS: [&str; 66] = [
+const METHODS: [&str; 68] = [
     "/quorate.v1.StoreService/Range",
     "/quorate.v1.StoreService/Put",
     "/quorate.v1.StoreService/Delete",
@@ -80,6 +80,8 @@ const METHODS: [&str; 66] = [
     "/quorate.v1.DefinitionService/Apply",
     "/quorate.v1.DefinitionService/Get",
     "/quorate.v1.DefinitionService/Plan",
+    "/quorate.v1.EvictionService/Session",
+    "/quorate.v1.EvictionService/Worker",
     "/quorate.v1.QuotaService/Set",
     "/quorate.v1.QuotaService/List",
 ];

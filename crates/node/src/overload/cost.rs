@@ -101,6 +101,7 @@ fn is_control(command: &Command) -> bool {
         command,
         Command::OpenSession { .. }
             | Command::CloseSession { .. }
+            | Command::Evict(_)
             | Command::RegisterWorker(_)
             | Command::DrainWorker { .. }
             | Command::LeaveWorker { .. }

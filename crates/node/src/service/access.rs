@@ -134,7 +134,8 @@ impl AccessService for Access {
         request: Request<v1::WhoAmIRequest>,
     ) -> Result<Response<v1::WhoAmIResponse>, Status> {
         let (request, caller) = self.reader.open(request);
-        let (view, header) = self.reader.view(request.read, &caller, &[]).await?;
+        // The holder of a certificate without an account learns which account it needs.
+        let (view, header) = self.reader.unchecked_view(request.read, &caller).await?;
         let who = caller.identity.attribution(&view.state)?;
         let limited = who.as_ref().filter(|who| who.is_limited);
         let account = limited.and_then(|who| view.state.account(&who.account));

@@ -40,3 +40,21 @@ impl Caller {
         (message, Self { identity, deadline })
     }
 }
+
+/// Checks that a caller has an account, if it needs one, and that the sessions are its own.
+///
+/// # Errors
+/// Says which session is another account's.
+pub(super) fn owns_sessions(
+    identity: &Identity,
+    state: &State,
+    sessions: &[SessionId],
+) -> Result<(), Status> {
+    identity.check(state, &[])?;
+    let who = identity.attribution(state)?.map(|who| who.account);
+    if who.is_none() && !state.has_accounts() {
+        return Ok(());
+    }
+    let owned = sessions.iter().try_for_each(|id| state.owns_session(who.as_ref(), *id));
+    Ok(owned.map_err(ErrorDetails::from)?)
+}

@@ -43,7 +43,10 @@ impl ClusterService for Cluster {
         let (_, caller) = self.reader.open(request);
         let status = self.reader.coordinator().status();
         let view = self.reader.coordinator().view();
-        caller.identity.attribution(&view.state)?;
+        if caller.identity.check(&view.state, &[]).is_err() {
+            // The account may be newer than the state here.
+            self.reader.view(None, &caller, &[]).await?;
+        }
         let header = header::of_view(self.reader.coordinator().member_id(), &view);
         let state = &view.state;
         Ok(Response::new(v1::StatusResponse {

@@ -20,6 +20,7 @@ mod cluster;
 mod connections;
 mod definition;
 mod drawing;
+mod evictions;
 mod forming;
 mod health;
 mod load_reports;

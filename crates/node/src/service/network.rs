@@ -1,8 +1,11 @@
 //! `NetworkService`: networks of processes.
 
 use quorate_core::{
-    Command, Key, KeyRange, Kind, Name, Need, NetworkSpec, Record, Reply, Revision, Right, State,
-    WorkerState, definition::NetworkOptions, internal::changes_options,
+    AccountName, Command, Key, KeyRange, Kind, Name, Need, NetworkSpec, Record, Reply, Revision,
+    Right, State, WorkerState,
+    definition::NetworkOptions,
+    internal::{authorize, changes_options},
+    plan::Plan,
 };
 use quorate_plan::cluster::WorkerSpec;
 use quorate_proto::{
@@ -198,11 +201,16 @@ impl Networks {
         let workers = (!workers.is_empty()).then_some(workers);
         let planner = self.reader.coordinator().planner();
         let strategies = planner.strategies();
+        let viewer = caller.identity.limited_account(&view.state)?;
         let plan = move || {
             let changed =
                 options.map(|it| changes_options(&view.state, &name, &spec, &it)).transpose()?;
-            let planned = dry_run(&view.state, &strategies, &name, spec, workers);
-            planned.map(|planned| (planned, changed == Some(true)))
+            dry_run(&view.state, &strategies, &name, spec, workers).map(|mut planned| {
+                if let Some(viewer) = &viewer {
+                    hide_unreadable(&mut planned.plan.placement, &view.state, viewer);
+                }
+                (planned, changed == Some(true))
+            })
         };
         let planned = planner.ask(caller.deadline, plan).await.map_err(status::plan)?;
         let (planned, options_changed) = planned.map_err(ErrorDetails::from)?;
@@ -222,6 +230,19 @@ impl Networks {
 
 pub(super) fn of_network(right: Right, name: &Name) -> Need {
     Need::new(right, KeyRange::Single(Key::network(name)))
+}
+
+/// A placement covers the whole cluster. Removes the records and partitions that an account may not read.
+fn hide_unreadable(plan: &mut Plan, state: &State, account: &AccountName) {
+    let may_read =
+        |key: Key| authorize(state, account, &[Need::read(KeyRange::Single(key))]).is_ok();
+    plan.basis.records.retain(|(key, _)| may_read(key.clone()));
+    plan.rejected.retain(|it| may_read(Key::partition(&it.partition)));
+    for wave in &mut plan.waves {
+        wave.retain(|it| may_read(Key::partition(&it.partition)));
+        wave.iter_mut().for_each(|it| it.waits_for.retain(|id| may_read(Key::partition(id))));
+    }
+    plan.waves.retain(|wave| !wave.is_empty());
 }
 
 /// Maximum number of hypothetical workers.

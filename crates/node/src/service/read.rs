@@ -94,6 +94,18 @@ impl Reader {
         Ok((view, header))
     }
 
+    /// As [`Reader::view`], also for a caller whose account does not exist.
+    pub(super) async fn unchecked_view(
+        &self,
+        options: Option<v1::ReadOptions>,
+        caller: &Caller,
+    ) -> Result<(Arc<View>, Header), Status> {
+        let freshness = freshness(options).map_err(|error| error.within("read"))?;
+        let view = self.read(freshness, caller).await?;
+        let header = header::of_view(self.coordinator.member_id(), &view);
+        Ok((view, header))
+    }
+
     /// As [`Reader::view`], for a read of a range. A heavy read waits for a turn, and keeps it while it
     /// builds its response.
     pub(super) async fn scan(

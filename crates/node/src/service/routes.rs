@@ -9,6 +9,7 @@ use quorate_proto::{
         cluster_service_server::{self, ClusterServiceServer},
         connection_service_server::{self, ConnectionServiceServer},
         definition_service_server::{self, DefinitionServiceServer},
+        eviction_service_server::{self, EvictionServiceServer},
         network_service_server::{self, NetworkServiceServer},
         partition_service_server::{self, PartitionServiceServer},
         quota_service_server::{self, QuotaServiceServer},
@@ -24,8 +25,8 @@ use tonic::service::Routes;
 
 use super::{
     Context, access::Access, admission::Admission, audit::Audit, call::CallLayer, cluster::Cluster,
-    connections::Connections, health, load_reports::LoadReports, network::Networks,
-    partitions::Partitions, pipeline::Pipelines, quotas::Quotas, read::Reader,
+    connections::Connections, evictions::Evictions, health, load_reports::LoadReports,
+    network::Networks, partitions::Partitions, pipeline::Pipelines, quotas::Quotas, read::Reader,
     request_memory::RequestMemory, request_size::network_bytes_max, resources::Pools,
     sessions::Sessions, snapshot::Snapshots, store::Store, workers::Workers, write::Writer,
 };
@@ -35,11 +36,12 @@ use crate::{
 };
 
 /// The services whose health is told, each by its name; the empty name is the whole server.
-const SERVICES: [&str; 14] = [
+const SERVICES: [&str; 15] = [
     "",
     store_service_server::SERVICE_NAME,
     watch_service_server::SERVICE_NAME,
     session_service_server::SERVICE_NAME,
+    eviction_service_server::SERVICE_NAME,
     network_service_server::SERVICE_NAME,
     definition_service_server::SERVICE_NAME,
     partition_service_server::SERVICE_NAME,
@@ -111,12 +113,14 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
     let snapshots = Snapshots::new(context, reader.clone());
     let access = Access { reader: reader.clone(), writer: writer.clone() };
     let quotas = Quotas { reader: reader.clone(), writer: writer.clone() };
+    let evictions = Evictions { writer: writer.clone() };
     let connections = Connections { reader, writer };
 
     let large = network_bytes_max(limits);
     let routes = Routes::new(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
         .add_service(WatchServer::new(watches))
         .add_service(SessionServiceServer::new(sessions).max_decoding_message_size(bytes_max))
+        .add_service(EvictionServiceServer::new(evictions).max_decoding_message_size(bytes_max))
         .add_service(NetworkServiceServer::new(networks.clone()).max_decoding_message_size(large))
         .add_service(DefinitionServiceServer::new(networks).max_decoding_message_size(large))
         .add_service(PartitionServiceServer::new(partitions).max_decoding_message_size(bytes_max))

@@ -2,7 +2,10 @@
 
 use futures::{Stream, StreamExt as _, stream::BoxStream};
 use prometheus::IntGauge;
-use quorate_core::{Command, KeyRange, Kind, Rejection, Reply, SessionId};
+use quorate_core::{
+    Command, KeyRange, Kind, Rejection, Reply, Session, SessionId, State,
+    internal::authorize_holdings,
+};
 use quorate_proto::{
     ErrorDetails,
     convert::write::required_session,
@@ -12,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{
+    caller::owns_sessions,
     read::{Extent, Reader},
     write::{Sender, Writer, wrong_reply},
 };
@@ -117,18 +121,14 @@ impl Sessions {
             let rejection = Rejection::limit("sessions", "sessions in a request", count, most);
             return Err(ErrorDetails::from(rejection).into());
         }
-        let view = self.coordinator.view();
-        if view.state.has_accounts() {
-            let who = identity.attribution(&view.state)?.map(|who| who.account);
-            let mut owned = sessions.iter().map(|id| view.state.owns_session(who.as_ref(), *id));
-            owned.try_for_each(|owned| owned).map_err(ErrorDetails::from)?;
-        }
+        let (refused, sessions) =
+            split_refused(&identity, &self.coordinator.view().state, sessions)?;
         let ended = self.coordinator.keep_alive(sessions).await;
         let ended = ended.map_err(|unanswered| status::read(&unanswered))?;
         self.metrics.requests.inc();
         self.metrics.keep_alives.inc_by(count);
         let header = header::of_view(self.coordinator.member_id(), &self.coordinator.view());
-        let ended = ended.into_iter().map(Into::into).collect();
+        let ended = ended.into_iter().chain(refused).map(Into::into).collect();
         Ok(v1::KeepAliveResponse { header: Some(header.into()), ended })
     }
 
@@ -163,6 +163,22 @@ impl Sessions {
         let message = "contact with a quorum was lost".to_owned();
         status::read(&Unanswered::Unavailable { fate: Fate::NotApplied, leader, message })
     }
+}
+
+/// The caller's sessions that must not be renewed, and the others. The leader checks a session against the
+/// account that opened it. This covers those that were opened before roles limited the caller.
+fn split_refused(
+    identity: &Identity,
+    state: &State,
+    sessions: Vec<SessionId>,
+) -> Result<(Vec<SessionId>, Vec<SessionId>), Status> {
+    owns_sessions(identity, state, &sessions)?;
+    let Some(account) = identity.limited_account(state)? else { return Ok((Vec::new(), sessions)) };
+    Ok(sessions.into_iter().partition(|id| {
+        let opened_by = state.session(*id).and_then(Session::attribution);
+        opened_by.is_some_and(|it| !it.is_limited)
+            && authorize_holdings(state, &account, *id).is_err()
+    }))
 }
 
 fn stopping() -> Status {

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_core::{
-    Call, Command, Level, Need, Origin, Outcome, Rejection, Reply, Request, State, Transaction,
-    TransactionReply, digest,
+    Call, Command, Level, Need, Origin, Outcome, Rejection, Reply, Request, Right, State,
+    Transaction, TransactionReply, digest,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
@@ -16,7 +16,10 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::{Context, caller::Caller};
+use super::{
+    Context,
+    caller::{Caller, owns_sessions},
+};
 use crate::{
     config::Limits,
     coordinator::{Committed, Coordinator, Freshness, Unanswered},
@@ -56,17 +59,21 @@ impl Writer {
         Caller::open(request, &self.limits)
     }
 
-    /// The newest view, on which a write is planned, and the header of an answer from it. For who may do what is
-    /// needed; a repeat gets its answer, whatever its sender may do now.
+    /// The newest view, on which a write is planned, and the header of an answer from it. The sender must have the
+    /// permissions. For a retry it must only be able to read them, since the response describes the current state.
     pub(super) async fn basis(
         &self,
         sender: &Sender,
         needs: &[Need],
     ) -> Result<(Arc<View>, Header), Status> {
         let view = self.newest(sender).await?;
-        if sender.kept(&view.state).is_none() {
-            sender.caller.identity.check(&view.state, needs)?;
+        let mut needs = needs.to_vec();
+        if sender.kept(&view.state).is_some() {
+            needs.iter_mut().for_each(|need| need.right = Right::Read);
         }
+        let Sender { caller: Caller { identity, .. }, call, .. } = sender;
+        owns_sessions(identity, &view.state, call.map(|call| call.session).as_slice())?;
+        identity.check(&view.state, &needs)?;
         let header = header::of_view(self.coordinator.member_id(), &view);
         Ok((view, header))
     }
@@ -184,9 +191,11 @@ impl Sender {
         Ok(Self { caller, call, origin })
     }
 
-    /// What the request came to when it was made before.
+    /// The cached outcome of the request, if it is a retry by the session's own account.
     pub(super) fn kept<'a>(&self, state: &'a State) -> Option<&'a Outcome> {
-        state.kept_reply(self.call.as_ref()?)
+        let call = self.call.as_ref()?;
+        let is_own = |_: &_| owns_sessions(&self.caller.identity, state, &[call.session]).is_ok();
+        state.kept_reply(call).filter(is_own)
     }
 
     /// Who asks, if it may ask for a command.

@@ -13,7 +13,8 @@ use std::{
 
 use async_trait::async_trait;
 use quorate_core::{
-    Command, LogIndex, Origin, Request, SessionId, Term,
+    Command, LogIndex, Origin, Request, SessionId, State, Term,
+    internal::{authorize_renewal, is_evicted},
     mutation::{Mutation, planted},
 };
 use quorate_proto::v1;
@@ -28,6 +29,7 @@ use super::{
     deadlines::Deadlines,
     expiry::Expiry,
     pause::{EVERY, LEAD_TIME, PauseGuard},
+    revocations::Revocations,
 };
 use crate::{
     consensus::{
@@ -56,6 +58,7 @@ pub(crate) struct Keeper {
 struct Shared {
     parts: Arc<Parts>,
     deadlines: Mutex<Deadlines>,
+    revocations: Mutex<Revocations>,
     expired: AtomicU64,
     batches: AtomicU64,
 }
@@ -73,6 +76,7 @@ impl Keeper {
         let shared = Shared {
             parts,
             deadlines: Mutex::default(),
+            revocations: Mutex::default(),
             expired: AtomicU64::new(0),
             batches: AtomicU64::new(0),
         };
@@ -98,6 +102,7 @@ impl Keeper {
     ) -> Result<KeepAliveOutcome, Unanswered> {
         let received = Instant::now();
         let give_up = received + self.shared.parts.wait_max;
+        let (refused, sessions) = self.split_refused(sessions);
         // Counted at once, so that nothing is decided without what has arrived already.
         for chunk in sessions.chunks(CHUNK) {
             let mut deadlines = self.lock();
@@ -110,13 +115,21 @@ impl Keeper {
             committed = self.shared.parts.reads.index_as_leader().await?;
             self.term_applied(committed, give_up).await?;
         }
-        let mut kept = KeepAliveOutcome::default();
+        let mut kept = KeepAliveOutcome { ended: refused, ..KeepAliveOutcome::default() };
         for chunk in sessions.chunks(CHUNK) {
             self.acknowledge(chunk, received, committed, &mut kept)?;
             tokio::task::yield_now().await;
         }
         self.shared.batches.fetch_add(1, Ordering::Relaxed);
         Ok(kept)
+    }
+
+    /// The sessions that must not be renewed, and the others.
+    fn split_refused(&self, sessions: &[SessionId]) -> (Vec<SessionId>, Vec<SessionId>) {
+        let view = self.shared.parts.published.load();
+        let mut revocations =
+            self.shared.revocations.lock().unwrap_or_else(PoisonError::into_inner);
+        sessions.iter().partition(|id| revocations.is_refused(&view.state, **id))
     }
 
     fn acknowledge(
@@ -253,7 +266,8 @@ impl Keeper {
 
     /// Proposes an expiry until it is known what came of it, or another term has begun.
     async fn expire(self, id: SessionId, term: Term) {
-        let origin = Origin { reason: "its keep-alives stopped".into(), ..Origin::default() };
+        let reason = why_expired(&self.shared.parts.published.load().state, id);
+        let origin = Origin::new("", reason);
         let command = Command::ExpireSession { id, term };
         let request = EncodedRequest::new(&Request { command, call: None, origin });
         let mut expiry = Expiry::default();
@@ -284,5 +298,16 @@ impl Keeper {
         let submitted = self.shared.parts.proposer.submit(request, proposer::Origin::Forwarded);
         let unknown = || Err(Unanswered::Stopped { fate: Fate::Unknown });
         submitted?.await.unwrap_or_else(|_| unknown())
+    }
+}
+
+/// The reason that the history shows for an expiry.
+fn why_expired(state: &State, id: SessionId) -> &'static str {
+    if is_evicted(state, id) {
+        "it was evicted"
+    } else if authorize_renewal(state, id).is_err() {
+        "its account lost access"
+    } else {
+        "its keep-alives stopped"
     }
 }

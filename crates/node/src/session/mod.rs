@@ -21,6 +21,8 @@
 //!   taking a keep-alive exclude each other. Once a proposal may be in the log, only the log says
 //!   what came of it.
 //! - An expiry that was proposed in one term and logged in another is rejected by `core`.
+//! - A session that is evicted or has lost access is reported as ended, and is not renewed. Its deadline stays,
+//!   so it outlasts every lease that was acknowledged.
 //!
 //! Must not know what a session holds.
 
@@ -29,6 +31,7 @@ mod expiry;
 mod keep_alives;
 mod keeper;
 mod pause;
+mod revocations;
 
 use std::{sync::Arc, time::Duration};
 
@@ -64,7 +67,7 @@ pub(crate) struct Parts {
 /// What became of sessions whose keep-alives a leader took: all but these are alive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct KeepAliveOutcome {
-    /// They have ended.
+    /// They have ended, or are no longer renewed.
     ended: Vec<SessionId>,
     /// Their expiry is under way, or their opening may not be applied yet.
     undecided: Vec<SessionId>,

@@ -88,7 +88,7 @@ impl Cursor {
     /// What comes next, as of this view.
     pub(super) fn step(&mut self, view: &Arc<View>) -> Step {
         match &mut self.phase {
-            Phase::Walk(walk) => match walk.next(&self.seat.lens().filter, self.seat.member()) {
+            Phase::Walk(walk) => match walk.next(self.seat.lens(), self.seat.member()) {
                 Chunk::Part(frame) => Step::Send(frame),
                 Chunk::Nothing => Step::Again,
                 Chunk::Released => self.lose(view),

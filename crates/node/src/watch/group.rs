@@ -3,8 +3,8 @@
 //! Caught-up subscribers all stand at the same revision, so one slice serves all of them: the
 //! first one takes it, the others are handed the same bytes. Invariants: slices are kept only
 //! while there is somebody to share them with, at most [`SLICES_MAX`] per group and
-//! [`KEPT_BYTES_MAX`] over all groups; a slice is a function of lens and history, so it does not
-//! matter who took it.
+//! [`KEPT_BYTES_MAX`] over all groups; a slice is a function of lens and history (and of the roles of
+//! the lens's viewer), so it does not matter who took it.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -163,6 +163,8 @@ fn name(lens: &Lens) -> Vec<u8> {
     let mut name = v1::WatchFilter::from(lens.filter.clone()).encode_to_vec();
     name.push(u8::from(lens.with_previous));
     name.extend(lens.event_bytes_max.to_be_bytes());
+    let viewer = lens.viewer.as_ref().map_or("", |viewer| viewer.as_str());
+    name.extend(viewer.bytes().chain(viewer.len().to_be_bytes()));
     name
 }
 

@@ -1,7 +1,8 @@
 //! The next piece of history for a filter. Pure.
 
 use quorate_core::{
-    Event, Filter, MemberId, Revision,
+    AccountName, Change, Event, Filter, Key, MemberId, Record, Revision, State,
+    internal::is_visible,
     mutation::{Mutation, planted},
 };
 use quorate_proto::encoded::EncodedEvent;
@@ -26,6 +27,8 @@ pub(super) struct Lens {
     pub(super) with_previous: bool,
     /// The largest event that comes with the records before, bytes.
     pub(super) event_bytes_max: usize,
+    /// Only what this account may read. None: the subscriber may read all that the filter can match.
+    pub(super) viewer: Option<AccountName>,
 }
 
 impl Lens {
@@ -34,13 +37,27 @@ impl Lens {
         // Of no meaning without the records before: all who do without them see the same.
         let accepted = if with_previous { message_bytes_max } else { 0 };
         let event_bytes_max = accepted.max(MESSAGE_BYTES_DEFAULT) - AROUND_EVENT_BYTES;
-        Self { filter, with_previous, event_bytes_max }
+        Self { filter, with_previous, event_bytes_max, viewer: None }
+    }
+
+    /// Whether it sees a record of a snapshot.
+    pub(super) fn shows(&self, key: &Key, record: &Record, state: &State) -> bool {
+        self.filter.matches_record(key, record)
+            && self.viewer.as_ref().is_none_or(|viewer| is_visible(state, viewer, key, record))
+    }
+
+    fn shows_change(&self, change: &Change, state: &State) -> bool {
+        let is_shown_to = |viewer| {
+            let mut records = change.current.iter().chain(&change.previous);
+            records.any(|record| is_visible(state, viewer, &change.key, &record.value))
+        };
+        self.filter.matches(change) && self.viewer.as_ref().is_none_or(is_shown_to)
     }
 
     /// What it sees of an event; None: nothing.
-    fn see(&self, event: &Event) -> Option<EncodedEvent> {
+    fn see(&self, event: &Event, state: &State) -> Option<EncodedEvent> {
         let encode = |with_previous| {
-            EncodedEvent::changes(event, with_previous, |change| self.filter.matches(change))
+            EncodedEvent::changes(event, with_previous, |change| self.shows_change(change, state))
         };
         let seen = encode(self.with_previous)?;
         if !self.with_previous || seen.encoded_len() <= self.event_bytes_max {
@@ -66,7 +83,7 @@ pub(super) fn slice(lens: &Lens, from: Revision, view: &View, member: MemberId) 
     let (mut events, mut bytes, mut scanned) = (Vec::new(), 0, 0);
     let mut through = from;
     for event in view.state.history().from(from) {
-        if let Some(matching) = lens.see(event) {
+        if let Some(matching) = lens.see(event, &view.state) {
             let len = matching.encoded_len();
             if !events.is_empty() && bytes + len > FRAME_BYTES {
                 break;

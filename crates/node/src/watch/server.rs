@@ -61,9 +61,9 @@ impl WatchServer {
         let mut spec = WatchSpec::try_from(message)?;
         spec.filter = spec.filter.at_level(known);
         let interval = interval(spec.progress_interval);
-        let watcher = hub.permit(identity, spec.filter.needs(), deadline).await?;
+        let watcher = hub.permit(identity, &spec.filter, deadline).await?;
         let permit = hub.admit()?;
-        let cursor = hub.place(spec, deadline).await?;
+        let cursor = hub.place(spec, watcher.viewer.clone(), deadline).await?;
         Ok(Subscription::new(permit, watcher, cursor, interval))
     }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::{Identity as ClusterIdentity, Need, Revision};
+use quorate_core::{AccountName, Filter, Identity as ClusterIdentity, Revision};
 use quorate_proto::{
     ErrorDetails, Reason,
     convert::{ResumeToken, Start, WatchSpec},
@@ -38,7 +38,12 @@ impl Hub {
     /// # Errors
     /// The status to answer with: no contact, a wrong token, a revision that is compacted or does
     /// not exist yet.
-    pub(super) async fn place(&self, spec: WatchSpec, deadline: Instant) -> Result<Cursor, Status> {
+    pub(super) async fn place(
+        &self,
+        spec: WatchSpec,
+        viewer: Option<AccountName>,
+        deadline: Instant,
+    ) -> Result<Cursor, Status> {
         if !*self.coordinator.in_contact().borrow() {
             return Err(self.ending(Ended::NoContact));
         }
@@ -59,7 +64,7 @@ impl Hub {
             }
         }
         let lens = Lens::new(spec.filter, spec.with_previous, spec.message_bytes_max);
-        let seat = self.groups.join(lens);
+        let seat = self.groups.join(Lens { viewer, ..lens });
         Ok(match place {
             Place::At(from) => Cursor::follow(seat, on_loss, from),
             Place::Snapshot(view) => Cursor::snapshot(seat, on_loss, view),
@@ -70,14 +75,14 @@ impl Hub {
     pub(super) async fn permit(
         &self,
         identity: Identity,
-        needs: Vec<Need>,
+        filter: &Filter,
         deadline: Instant,
     ) -> Result<Watcher, Status> {
-        let here = Watcher::new(identity.clone(), needs.clone(), &self.coordinator.view().state);
+        let here = Watcher::new(identity.clone(), filter.clone(), &self.coordinator.view().state);
         match here {
             Ok(watcher) => Ok(watcher),
             // The state here may be old: only the newest one counts.
-            Err(_) => Watcher::new(identity, needs, &self.newest(deadline).await?.state),
+            Err(_) => Watcher::new(identity, filter.clone(), &self.newest(deadline).await?.state),
         }
     }
 

@@ -10,7 +10,7 @@ use quorate_core::{Filter, Key, KeyRange, KeyedRecord, MemberId, Revision};
 use quorate_proto::encoded::EncodedEvent;
 use quorate_storage::View;
 
-use super::{frame::Frame, pins::Pin};
+use super::{frame::Frame, pins::Pin, scan::Lens};
 
 /// The size of a chunk, about, bytes of keys and values. A larger record goes alone.
 const CHUNK_BYTES: u64 = 128 << 10;
@@ -46,14 +46,14 @@ impl Walk {
     }
 
     /// The next chunk.
-    pub(super) fn next(&mut self, filter: &Filter, member: MemberId) -> Chunk {
+    pub(super) fn next(&mut self, lens: &Lens, member: MemberId) -> Chunk {
         let Some(view) = self.pin.view() else { return Chunk::Released };
         let revision = view.state.revision();
         let mut events = Vec::new();
         if std::mem::take(&mut self.resync) {
             events.push(EncodedEvent::resync(revision));
         }
-        let records = self.take(&view, filter);
+        let records = self.take(&view, lens);
         if !records.is_empty() {
             events.push(EncodedEvent::snapshot(revision, &records));
         }
@@ -69,12 +69,12 @@ impl Walk {
     }
 
     /// Takes records up to the bounds of a chunk, and shortens the ranges by what was looked at.
-    fn take(&mut self, view: &View, filter: &Filter) -> Vec<KeyedRecord> {
+    fn take(&mut self, view: &View, lens: &Lens) -> Vec<KeyedRecord> {
         let (mut records, mut bytes, mut scanned) = (Vec::new(), 0, 0);
         while let Some(range) = self.ranges.pop_front() {
             for (key, record) in view.state.range(&range) {
                 scanned += 1;
-                if filter.matches_record(key, &record.value) {
+                if lens.shows(key, &record.value, &view.state) {
                     bytes += key.bytes.len() as u64 + record.value.size();
                     if bytes > CHUNK_BYTES && !records.is_empty() {
                         self.ranges.push_front(from(&range, key.bytes.clone()));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_core::{Need, Revision, State};
+use quorate_core::{AccountName, Filter, Revision, State};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -15,8 +15,9 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub(super) struct Watcher {
     identity: Identity,
-    /// What it must be allowed.
-    needs: Vec<Need>,
+    filter: Filter,
+    /// The account whose roles narrow a watch by worker, since a worker can own partitions of any network.
+    pub(super) viewer: Option<AccountName>,
     /// When roles and accounts had changed last, when they were looked at.
     looked_at: Revision,
     /// When its token ends.
@@ -28,11 +29,12 @@ impl Watcher {
     ///
     /// # Errors
     /// When it may not: the state may be older than what allows it.
-    pub(super) fn new(identity: Identity, needs: Vec<Need>, state: &State) -> Result<Self, Status> {
-        identity.check(state, &needs)?;
+    pub(super) fn new(identity: Identity, filter: Filter, state: &State) -> Result<Self, Status> {
+        identity.check(state, &filter.needs())?;
+        let viewer = identity.limited_account(state)?.filter(|_| filter.worker.is_some());
         let left_ms = identity.ends_ms(state).map(|at| at.saturating_sub(SystemClock.unix_ms()));
         let ends_at = left_ms.map(|left| Instant::now() + Duration::from_millis(left));
-        Ok(Self { identity, needs, looked_at: state.access_changed(), ends_at })
+        Ok(Self { identity, filter, viewer, looked_at: state.access_changed(), ends_at })
     }
 
     /// Looks again when roles or accounts have changed, or its token has ended.
@@ -44,8 +46,11 @@ impl Watcher {
         if changed == self.looked_at && !has_ended {
             return Ok(());
         }
-        *self =
-            Self::new(std::mem::take(&mut self.identity), std::mem::take(&mut self.needs), state)?;
+        let renewed = Self::new(self.identity.clone(), self.filter.clone(), state)?;
+        if renewed.viewer != self.viewer {
+            return Err(Status::unavailable("the caller's account has changed: resume the watch"));
+        }
+        *self = renewed;
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use anyhow::Result;
 use quorate_core::Name;
 use serde::Serialize;
 
-use super::{Context, follow, plan};
+use super::{Context, follow, plan, session};
 use crate::{
     args::{Follow, WorkerCommand},
     output::{text, workers::worker_row},
@@ -24,6 +24,9 @@ pub(super) async fn run(context: &Context, command: WorkerCommand) -> Result<()>
         WorkerCommand::List(_) => list(context).await,
         WorkerCommand::Drain { name } => drain(context, &name, true).await,
         WorkerCommand::Undrain { name } => drain(context, &name, false).await,
+        WorkerCommand::Evict { name } => {
+            session::show_eviction(context, context.client()?.evict_worker(&name).await)
+        }
         WorkerCommand::WhatIfLost { name } => plan::what_if_lost(context, &name).await,
         WorkerCommand::Leave { name } => leave(context, &name).await,
     }

@@ -1,0 +1,167 @@
+//! The rules that keep tenants apart and end access, beyond what a command's own needs say.
+//!
+//! Coordinators check them when a request arrives, at any feature level. Apply checks them only from
+//! [`WITH_ISOLATION`](crate::level::WITH_ISOLATION) on, because members of older releases do not know them.
+
+use super::{AccountName, Attribution, Need, Right, Role, permission::is_within};
+use crate::{
+    command::{ApplyNetwork, Command},
+    id::SessionId,
+    key::{AllocationId, Key, KeyRange, Kind, LoadId},
+    name::Name,
+    pool::Holder,
+    record::{Network, Record, Session},
+    rejection::{Reason, Rejection},
+    state::State,
+};
+
+/// Checks that an account exists and may do all of this.
+///
+/// # Errors
+/// [`Reason::PermissionDenied`], with the missing permission.
+pub fn authorize(state: &State, account: &AccountName, needs: &[Need]) -> Result<(), Rejection> {
+    state.existing_account(account)?;
+    state.allows(account, needs)?;
+    let implied: Vec<_> = needs.iter().flat_map(subjects_of_loads).collect();
+    if implied.is_empty() || state.allows(account, [&Need::read(KeyRange::all(Kind::Load))]).is_ok()
+    {
+        return Ok(());
+    }
+    state.allows(account, &implied)
+}
+
+/// [`authorize_holdings`] for the account that opened a session, if roles limited it then. The result changes
+/// only with [`State::access_changed`], or when the session gives something up.
+///
+/// # Errors
+/// [`Reason::PermissionDenied`], with the missing permission.
+pub fn authorize_renewal(state: &State, id: SessionId) -> Result<(), Rejection> {
+    let opened_by = state.session(id).and_then(Session::attribution);
+    let Some(Attribution { account, is_limited: true }) = opened_by else { return Ok(()) };
+    authorize_holdings(state, &account, id)
+}
+
+/// Checks that an account exists, and may write everything that a session holds.
+///
+/// # Errors
+/// [`Reason::PermissionDenied`], with the missing permission.
+pub fn authorize_holdings(
+    state: &State,
+    account: &AccountName,
+    id: SessionId,
+) -> Result<(), Rejection> {
+    // The leader grants a partition's allocation to the owner, who needs no permission for that.
+    let is_of_partition = |key: &Key| {
+        let allocation = key.as_allocation().and_then(|id| state.allocation(&id));
+        allocation.is_some_and(|it| matches!(it.holder, Holder::Partition(_)))
+    };
+    let held = state.bound_to(id).into_iter().flatten().filter(|key| !is_of_partition(key));
+    let needs: Vec<_> = held.map(|key| Need::of(Right::Write, key.clone())).collect();
+    authorize(state, account, &needs)
+}
+
+/// Whether an account may see a record that a watch by worker matched. An owner always sees its partitions, so
+/// a worker misses no change while its roles change.
+#[must_use]
+pub fn is_visible(state: &State, account: &AccountName, key: &Key, record: &Record) -> bool {
+    let holder = record.session().and_then(|id| state.session(id)).and_then(Session::account);
+    holder == Some(account.as_str())
+        || state.allows(account, [&Need::of(Right::Read, key.clone())]).is_ok()
+}
+
+/// Checks what a command needs because of the records that it refers to.
+pub(super) fn authorize_targets(
+    state: &State,
+    account: &AccountName,
+    command: &Command,
+) -> Result<(), Rejection> {
+    match command {
+        Command::RequestAllocation(it) => may_use_tenant(state, account, &it.pool, &it.tenant),
+        Command::ReleaseAllocation { id, epoch: _ } => may_release(state, account, id),
+        Command::ApplyNetwork(network) => may_charge(state, account, network),
+        Command::ReshapeNetwork(it) => may_charge(state, account, &it.network),
+        Command::DefineNetwork(it) => may_charge(state, account, &it.network),
+        _ => Ok(()),
+    }
+}
+
+/// A network may keep the tenant that it has, whoever chose it.
+fn may_charge(
+    state: &State,
+    account: &AccountName,
+    network: &ApplyNetwork,
+) -> Result<(), Rejection> {
+    let stored = state.value::<Network>(&Key::network(&network.name));
+    let stored = stored.and_then(|it| it.spec.policy.source());
+    match network.spec.policy.source() {
+        Some((pool, tenant)) if stored != Some((pool, tenant)) => {
+            may_use_tenant(state, account, pool, tenant)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A tenant with the name of an account or a role is reserved for that account and the holders of that role.
+fn may_use_tenant(
+    state: &State,
+    account: &AccountName,
+    pool: &Name,
+    tenant: &Name,
+) -> Result<(), Rejection> {
+    let is_reserved = state.get(&Key::of::<Role>(tenant)).is_some()
+        || AccountName::parse(tenant.as_str()).is_some_and(|it| state.account(&it).is_some());
+    let is_member = account.as_str() == tenant.as_str()
+        || state.account(account).is_some_and(|it| it.roles.contains(tenant));
+    if !is_reserved || is_member {
+        return Ok(());
+    }
+    let why = format!("tenant {tenant} is reserved for the account or role of that name");
+    administers(state, account, pool, &why)
+        .map_err(|denied| Rejection { field: "tenant".into(), ..denied })
+}
+
+fn may_release(state: &State, account: &AccountName, id: &AllocationId) -> Result<(), Rejection> {
+    let is_own = match state.allocation(id).map(|it| &it.holder) {
+        None => true,
+        Some(Holder::Session(session)) => state.owns_session(Some(account), *session).is_ok(),
+        Some(Holder::Partition(partition)) => {
+            state.allows(account, [&Need::of(Right::Write, Key::partition(partition))]).is_ok()
+        }
+    };
+    if is_own {
+        return Ok(());
+    }
+    administers(state, account, &id.pool, &format!("allocation {id} belongs to another account"))
+}
+
+/// A pool's administrators may act for all of its tenants. `why` says why that is needed.
+fn administers(
+    state: &State,
+    account: &AccountName,
+    pool: &Name,
+    why: &str,
+) -> Result<(), Rejection> {
+    state.allows(account, [&Need::of(Right::Admin, Key::pool(pool))]).map_err(|denied| {
+        let message = format!("{why}, and {}", denied.message);
+        Rejection { rule: denied.rule, ..Rejection::new(Reason::PermissionDenied, message) }
+    })
+}
+
+/// The loads of workers and allocations share their keys with those of networks: `networks:a*` also matches
+/// the worker `a1` and `allocation:pool/7`. Reading those needs the permission for their subjects.
+fn subjects_of_loads(need: &Need) -> Vec<Need> {
+    let reads_loads = |range: &&KeyRange| range.kind() == Kind::Load && !need.is_of_nothing();
+    let Some(range) = need.range.as_ref().filter(reads_loads) else { return Vec::new() };
+    let start = match range {
+        KeyRange::Single(key) => &key.bytes,
+        KeyRange::Prefix(_, start) | KeyRange::Bounds { start, .. } => start,
+    };
+    let first_allocation = Key { kind: Kind::Load, bytes: LoadId::ALLOCATION.into() };
+    let has_allocations =
+        start.starts_with(&first_allocation.bytes) || range.contains(&first_allocation);
+    let network = start.iter().position(|byte| *byte == b'/').map(|slash| &start[..=slash]);
+    let has_workers = !network.is_some_and(|network| is_within(range, network));
+    let subjects = [(has_allocations, Kind::Allocation), (has_workers, Kind::Worker)];
+    let subjects = subjects.into_iter().filter(|(has, _)| *has);
+    subjects.map(|(_, kind)| Need::read(KeyRange::all(kind))).collect()
+}

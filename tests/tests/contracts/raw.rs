@@ -1,0 +1,109 @@
+//! Calls of any method by its path, without the client library's retries and good behavior.
+
+use std::{sync::LazyLock, time::Duration};
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use hyper_util::client::legacy::connect::HttpConnector;
+use prost::Message as _;
+use quorate_client::security::Files;
+use quorate_json::messages::Methods;
+use quorate_proto::v1;
+use quorate_tls::{Certificates, Connector, Expected};
+use serde_json::Value;
+use tokio::time::timeout;
+use tonic::{
+    Code, Request, Status,
+    client::Grpc,
+    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    transport::{Channel, Endpoint},
+};
+
+use crate::common::PATIENCE;
+
+/// The methods for clients, from the descriptors.
+pub(crate) static METHODS: LazyLock<Methods> = LazyLock::new(Methods::default);
+
+/// Messages as they are on the wire.
+#[derive(Default)]
+struct Raw;
+
+impl Codec for Raw {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Raw {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, item: Bytes, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        to.put(item);
+        Ok(())
+    }
+}
+
+impl Decoder for Raw {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(from.copy_to_bytes(from.remaining())))
+    }
+}
+
+/// Sends one message to a method of any shape, and returns the first response.
+pub(crate) async fn call(channel: &Channel, path: &str, message: Vec<u8>) -> Result<Bytes, Status> {
+    let mut grpc = Grpc::new(channel.clone());
+    grpc.ready().await.unwrap();
+    let request = Request::new(tokio_stream::iter([Bytes::from(message)]));
+    let mut answers = grpc.streaming(request, path.parse().unwrap(), Raw).await?.into_inner();
+    let first = timeout(PATIENCE, answers.message()).await.expect("a response in time")?;
+    let first = first.unwrap_or_default();
+    if !path.ends_with("/Pipeline") {
+        return Ok(first);
+    }
+    match v1::PipelineResponse::decode(first.clone()).unwrap().answers.remove(0).answer {
+        Some(v1::pipelined_answer::Answer::Failure(failure)) => {
+            Err(Status::new(Code::from_i32(failure.code), failure.message))
+        }
+        _ => Ok(first),
+    }
+}
+
+/// Calls a method such as `store/put` over gRPC, with its request as in the HTTP API.
+pub(crate) async fn send(
+    channel: &Channel,
+    method: &str,
+    request: &Value,
+) -> Result<Bytes, Status> {
+    let found = METHODS.get(method).unwrap_or_else(|| panic!("there is no method {method}"));
+    let message = found.request(request).unwrap_or_else(|error| panic!("{method}: {error}"));
+    call(channel, &found.grpc_path(), message).await
+}
+
+/// [`send`] for a unary call that must succeed. Returns the response as JSON.
+pub(crate) async fn must(channel: &Channel, method: &str, request: Value) -> Value {
+    let response = send(channel, method, &request).await;
+    let response = response.unwrap_or_else(|status| panic!("{method} {request}: {status}"));
+    let parts = METHODS.get(method).unwrap().answer(&response).unwrap();
+    serde_json::from_str(&parts[0].json).unwrap()
+}
+
+pub(crate) async fn channel(address: String, files: Files) -> Channel {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    let certificates = Certificates::open(files).unwrap();
+    let connector = Connector::secured(tcp, certificates, &Expected::Host, PATIENCE).unwrap();
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
+    endpoint.timeout(Duration::from_secs(20)).connect_with_connector(connector).await.unwrap()
+}

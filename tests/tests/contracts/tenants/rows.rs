@@ -1,0 +1,222 @@
+//! The requests that aim at `payroll`, and who may make each. `payroll` finally sends its own in this order, so
+//! those that destroy something come last.
+
+use quorate_core::Kind;
+use serde_json::{Value, json};
+
+use self::Access::{Accounts, Filtered, Operators, Owner, Public};
+use super::world::{World, spec};
+
+/// Who may make a request. No response may show `shop` what is `payroll`'s.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    /// `payroll`, and not `shop`.
+    Owner,
+    /// Neither tenant.
+    Operators,
+    /// Both tenants.
+    Accounts,
+    /// It depends on the request; the response is still checked.
+    Filtered,
+    /// Also a caller without an account.
+    Public,
+}
+
+pub(super) struct Row {
+    pub(super) method: &'static str,
+    pub(super) request: Value,
+    pub(super) access: Access,
+}
+
+/// Each HTTP route with a path that it serves. The calls below `/v1/` are the rows of the RPCs.
+pub(super) const ROUTES: [(&str, &str, Access); 8] = [
+    ("/", "/", Public),
+    ("/page/{file}", "/page/main.js", Public),
+    ("/live", "/live", Public),
+    ("/ready", "/ready", Public),
+    ("/v1", "/v1", Public),
+    ("/v1/{*call}", "/v1/network/list", Operators),
+    ("/health", "/health", Operators),
+    ("/metrics", "/metrics", Operators),
+];
+
+macro_rules! rows {
+    ($($access:ident $method:literal $request:tt)+) => {
+        vec![$(Row { method: $method, request: json!($request), access: $access }),+]
+    };
+}
+
+pub(super) fn all(world: &World) -> Vec<Row> {
+    let kinds = Kind::ALL.into_iter().flat_map(of_kind);
+    let parts = [of_cluster(), of_watches(), of_store(world), of_pools(world), of_plans()];
+    let last = [of_networks(world), of_workers(world)];
+    kinds.chain(parts.into_iter().chain(last).flatten()).collect()
+}
+
+/// Every way to read all records of a kind.
+fn of_kind(kind: Kind) -> Vec<Row> {
+    let kind = kind.as_str();
+    let all = json!({ "kind": kind, "prefix": "" });
+    rows! {
+        Filtered "store/range" { "selector": all }
+        Filtered "store/transaction" { "success": [{ "get": { "selector": all } }] }
+        Filtered "watch" { "snapshot": true, "filter": { "kinds": [kind] } }
+        Accounts "watch" { "snapshot": true, "filter": { "kinds": [kind], "worker": "wb" } }
+    }
+}
+
+fn of_cluster() -> Vec<Row> {
+    let token = json!({ "sha256": "0123456789abcdef0123456789abcdef", "ends_ms": 1_u64 << 50 });
+    rows! {
+        Operators "access/add-token" { "account": "payroll", "id": "t", "token": token }
+        Operators "access/delete-account" { "name": "payroll" }
+        Operators "access/delete-role" { "name": "payroll" }
+        Operators "access/list" {}
+        Operators "access/put-account" { "name": "shop", "roles": ["payroll"] }
+        Operators "access/put-role" { "name": "shop", "role": { "permissions": ["admin all"] } }
+        Operators "access/revoke-token" { "account": "payroll", "id": "t" }
+        Public "access/who-am-i" {}
+        Operators "cluster/add-member" { "peer_address": "127.0.0.1:1", "client_address": "127.0.0.1:1" }
+        Operators "cluster/list-alerts" {}
+        Operators "cluster/members" {}
+        Operators "cluster/promote-member" { "id": 9 }
+        Operators "cluster/remove-member" { "id": 9 }
+        Accounts "cluster/status" {}
+        Operators "cluster/transfer-leader" {}
+        Operators "cluster/vitals" {}
+        Operators "quota/list" {}
+        Operators "quota/set" { "prefix": "payroll/", "bytes_max": 1 }
+        Operators "snapshot/save" {}
+    }
+}
+
+fn of_watches() -> Vec<Row> {
+    rows! {
+        Operators "watch" { "from_revision": 1 }
+        Owner "watch" { "from_revision": 1, "filter": { "kinds": ["entry"], "key_prefix": "payroll/" } }
+        Owner "watch" { "from_revision": 1, "filter": { "network": "payroll" } }
+        Owner "watch" { "from_revision": 1, "filter": { "partition": "payroll/0" } }
+        Owner "watch" { "snapshot": true, "filter": { "worker": "wb", "network": "payroll" } }
+        Owner "watch" { "snapshot": true, "filter": { "worker": "wb", "partition": "payroll/0" } }
+        Accounts "watch" { "from_revision": 1, "with_previous": true, "filter": { "worker": "wb" } }
+        Accounts "watch" { "snapshot": true, "filter": { "worker": "wb", "key_prefix": "p" } }
+        Accounts "watch" { "snapshot": true, "filter": { "network": "shop", "partition": "payroll/0" } }
+        Accounts "watch" { "from_revision": 1, "filter": { "network": "shop" } }
+    }
+}
+
+fn of_store(world: &World) -> Vec<Row> {
+    let (session, epoch) = (&world.payroll.session, &world.epoch);
+    let key = json!({ "selector": "payroll/key" });
+    rows! {
+        Owner "store/range" { "selector": "payroll/key" }
+        Owner "store/range" { "selector": { "prefix": "networks/payroll/" }, "count_only": true }
+        Operators "store/range" { "selector": { "bounds": { "start": "a", "end": "shop/z" } } }
+        Owner "store/pipeline" { "calls": [{ "id": 1, "timeout_ms": 9_000, "range": key }] }
+        Owner "store/transaction" { "success": [{ "get": key }] }
+        Owner "store/transaction" { "failure": [{ "get": key }] }
+        Owner "store/transaction" { "preconditions": [{ "target": "payroll/key", "exists": true }] }
+        Owner "store/transaction" { "guards": [{ "session": session }] }
+        Owner "store/transaction" { "guards": [{ "partition": { "partition": "payroll/0", "epoch": epoch } }] }
+        Accounts "store/transaction" {}
+        Operators "store/put" { "key": "shop/key", "session": session }
+        Owner "store/put" { "key": "payroll/key", "value": "v", "return_previous": true }
+        Owner "store/delete" { "selector": "networks/payroll/state/k", "return_previous": true }
+    }
+}
+
+fn of_pools(world: &World) -> Vec<Row> {
+    let request = |tenant: &str, holder: Value| json!({ "pool": "shared", "tenant": tenant, "amount": { "gpu": 2 }, "holder": holder });
+    let [own, foreign] = [&world.shop, &world.payroll].map(|it| json!({ "session": it.session }));
+    let partition = json!({ "partition": "payroll/0" });
+    let mut charged = spec("p");
+    charged["policy"] = json!({ "pool": "shared", "tenant": "payroll" });
+    rows! {
+        Operators "resource/list-pools" {}
+        Owner "resource/list-pools" { "name": "payroll" }
+        Operators "resource/list-allocations" {}
+        Owner "resource/list-allocations" { "pool": "payroll" }
+        Operators "resource/request" (request("payroll", own))
+        Operators "resource/request" (request("shop", foreign.clone()))
+        Operators "resource/request" (request("shop", partition))
+        Owner "resource/request" (request("payroll", foreign))
+        Operators "network/apply" { "name": "shop-charged", "spec": charged }
+        Operators "definition/apply" { "name": "shop-charged", "spec": charged }
+        Owner "resource/release" { "allocation": world.allocations[0] }
+        Owner "resource/release" { "allocation": world.allocations[1] }
+        Operators "resource/put-pool" { "name": "shared", "pool": {} }
+        Owner "resource/put-pool" { "name": "payroll", "pool": {} }
+        Owner "resource/delete-pool" { "name": "payroll" }
+    }
+}
+
+/// Plans are computed from the whole cluster.
+fn of_plans() -> Vec<Row> {
+    rows! {
+        Owner "network/plan" { "name": "payroll", "spec": spec("p") }
+        Accounts "network/plan" { "name": "shop-new", "spec": spec("p") }
+        Owner "definition/plan" { "name": "payroll", "spec": spec("p") }
+        Accounts "definition/plan" { "name": "shop-new", "spec": spec("p") }
+        Owner "network/plan-scale" { "name": "payroll" }
+        Accounts "network/plan-scale" { "name": "shop" }
+        Owner "partition/explain" { "partition": "payroll/0" }
+        Accounts "partition/explain" { "partition": "shop/0" }
+        Owner "partition/plan-split" { "partition": "payroll/0", "into": 2 }
+        Owner "partition/plan-merge" { "partitions": ["payroll/0", "payroll/1"] }
+        Operators "partition/plan-balance" {}
+        Operators "partition/balance" {}
+        Operators "worker/what-if-lost" { "name": "wb" }
+    }
+}
+
+fn of_networks(world: &World) -> Vec<Row> {
+    let (connection, epoch) = ("payroll/0->payroll/1", &world.epoch);
+    let report =
+        json!({ "connection": connection, "from_epoch": epoch, "to_epoch": epoch, "up": true });
+    rows! {
+        Operators "network/list" {}
+        Owner "network/get" { "name": "payroll" }
+        Owner "network/draw" { "name": "payroll" }
+        Owner "definition/get" { "name": "payroll" }
+        Operators "connection/list" { "partition": "payroll/0" }
+        Owner "connection/list" { "network": "payroll" }
+        Accounts "connection/list" { "network": "shop", "partition": "payroll/0" }
+        Owner "connection/get" { "connection": connection }
+        Owner "connection/report" { "session": world.payroll.session, "reports": [report] }
+        Operators "connection/report" { "session": world.shop.session, "reports": [report] }
+        Owner "connection/retry" { "connection": connection }
+        Operators "partition/list" {}
+        Owner "partition/list" { "network": "payroll" }
+        Accounts "partition/move" { "partitions": ["shop/0"], "target": "wb" }
+        Owner "partition/move" { "partitions": ["payroll/1"] }
+        Owner "partition/release" { "partition": "payroll/0", "epoch": epoch }
+        Owner "partition/merge" { "partitions": ["payroll/0", "payroll/1"] }
+        Owner "partition/split" { "partition": "payroll/0", "into": 2 }
+        Owner "network/scale" { "name": "payroll" }
+        Owner "network/apply" { "name": "payroll", "spec": spec("p") }
+        Owner "definition/apply" { "name": "payroll", "spec": spec("q") }
+        Owner "network/delete" { "name": "payroll" }
+    }
+}
+
+fn of_workers(world: &World) -> Vec<Row> {
+    let [own, foreign] = [&world.shop.session, &world.payroll.session];
+    rows! {
+        Accounts "worker/list" {}
+        Operators "worker/register" { "name": "wb", "session": own, "address": "a:1" }
+        Operators "worker/register" { "name": "wa", "session": foreign, "address": "a:1" }
+        Owner "worker/report" { "session": foreign, "loads": [{ "of": "wb", "load_ppm": 1 }] }
+        Operators "worker/report" { "session": own, "loads": [{ "of": "payroll/0", "load_ppm": 1 }] }
+        Operators "worker/report" { "session": own, "throughput": [{ "partition": "payroll/0" }] }
+        Owner "worker/drain" { "name": "wb" }
+        Operators "session/list" {}
+        Accounts "session/open" { "ttl_ms": 600_000 }
+        Owner "session/keep-alive" { "sessions": [foreign] }
+        Operators "session/keep-alive" { "sessions": [world.deleted.session] }
+        Operators "session/close" { "session": world.deleted.session }
+        Operators "eviction/session" { "session": foreign }
+        Owner "eviction/worker" { "name": "wb" }
+        Owner "worker/leave" { "name": "wb", "session": foreign }
+        Owner "session/close" { "session": foreign }
+    }
+}

@@ -1,0 +1,131 @@
+//! The cluster of the two tenants. All that is `payroll`'s has that word in its name, or `secret` in its content. The
+//! exception is its worker `wb`, which `read workers` shows to every tenant.
+
+use std::{path::Path, time::Duration};
+
+use quorate_client::security::Security;
+use quorate_core::{AccountName, PartitionId};
+use quorate_node::config::SecurityMode;
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+
+use crate::{
+    common::{PATIENCE, TestCluster},
+    raw::{channel, must},
+    secured::{client, files_of, grant, of_client, secured_cluster},
+};
+
+pub(super) struct World {
+    pub(super) cluster: TestCluster,
+    pub(super) shop: Caller,
+    pub(super) payroll: Caller,
+    /// Its account could do everything.
+    pub(super) deleted: Caller,
+    /// A second session of `payroll`, for sequence numbers.
+    pub(super) retry_session: String,
+    /// The epoch of `payroll/0`.
+    pub(super) epoch: String,
+    /// `payroll`'s allocations of the shared pool: of its session, and of its partition.
+    pub(super) allocations: Vec<String>,
+}
+
+pub(super) struct Caller {
+    pub(super) name: &'static str,
+    pub(super) channel: Channel,
+    pub(super) security: Security,
+    /// It holds the caller's worker.
+    pub(super) session: String,
+}
+
+/// A network of four processes in two partitions.
+pub(super) fn spec(process: &str) -> Value {
+    let id = |at: u32| format!("{process}{at}");
+    let process =
+        |at| json!({ "id": id(at), "component": "c", "parallelism_min": 1, "parallelism_max": 2 });
+    let edge = |at| json!({ "from": id(at), "to": id(at + 1), "rate": 1 });
+    let (processes, connections) = ([0, 1, 2, 3].map(process), [0, 1, 2].map(edge));
+    json!({ "processes": processes, "connections": connections, "policy": { "partitions": 2 } })
+}
+
+async fn open_session(channel: &Channel, label: &str) -> String {
+    let opened = must(channel, "session/open", json!({ "ttl_ms": 600_000, "label": label })).await;
+    opened["session"].as_str().unwrap().to_owned()
+}
+
+impl Caller {
+    async fn new(cluster: &TestCluster, dir: &Path, name: &'static str) -> Self {
+        let address = cluster.node(1).client_address().to_string();
+        let channel = channel(address, files_of(dir, name)).await;
+        let session = open_session(&channel, name).await;
+        Self { name, channel, security: of_client(dir, name), session }
+    }
+
+    /// Creates the tenant's worker, key, pool and networks, one of which no worker can run.
+    async fn move_in(&self, worker: &str, content: &str) {
+        let Self { name, channel, session, .. } = self;
+        let mut unplaced = spec(content);
+        unplaced["processes"][0]["requires"] = json!({ "zone": content });
+        let pool = json!({ "capacity": { "gpu": 1 }, "tenants": { content: { "weight": 1 } } });
+        for (method, request) in [
+            ("worker/register", json!({ "name": worker, "session": session, "address": "a:1" })),
+            ("store/put", json!({ "key": format!("{name}/key"), "value": content })),
+            ("store/put", json!({ "key": format!("networks/{name}/state/k"), "value": content })),
+            ("resource/put-pool", json!({ "name": name, "pool": pool })),
+            ("network/apply", json!({ "name": name, "spec": spec(content) })),
+            ("network/apply", json!({ "name": format!("{name}-unplaced"), "spec": unplaced })),
+        ] {
+            must(channel, method, request).await;
+        }
+    }
+}
+
+impl World {
+    pub(super) async fn new(dir: &Path) -> Self {
+        let clients = ["alice", "shop", "payroll", "deleted"];
+        let cluster = secured_cluster(dir, 1, SecurityMode::Tls, &clients).await;
+        let admin = client(&cluster, of_client(dir, "alice"));
+        for (tenant, worker) in [("shop", "wa"), ("payroll", "wb")] {
+            let own = ["keys:{}/*", "networks:{}*", "pools:{}"];
+            let own = own.map(|it| format!("admin {}", it.replace("{}", tenant)));
+            let worker = format!("admin workers:{worker}");
+            let all = [&own[0], &own[1], &own[2], &worker, "read workers", "write pools:shared"];
+            grant(&admin, tenant, &all).await;
+        }
+        grant(&admin, "deleted", &["admin all"]).await;
+        let shop = Caller::new(&cluster, dir, "shop").await;
+        let payroll = Caller::new(&cluster, dir, "payroll").await;
+        let deleted = Caller::new(&cluster, dir, "deleted").await;
+        let tenants = json!({ "shop": { "weight": 1 }, "payroll": { "weight": 1 } });
+        let pool = json!({ "capacity": { "gpu": 1 }, "tenants": tenants });
+        must(&deleted.channel, "resource/put-pool", json!({ "name": "shared", "pool": pool }))
+            .await;
+        admin.delete_account(&AccountName::new("deleted").unwrap()).await.unwrap();
+        shop.move_in("wa", "p").await;
+        payroll.move_in("wb", "secret").await;
+
+        let mut allocations = Vec::new();
+        for holder in [json!({ "session": payroll.session }), json!({ "partition": "payroll/0" })] {
+            // They exceed the capacity, so they keep waiting and are released without an epoch.
+            let request = json!({
+                "pool": "shared", "tenant": "payroll", "amount": { "gpu": 2 }, "holder": holder
+            });
+            let requested = must(&payroll.channel, "resource/request", request).await;
+            allocations.push(requested["allocation"].as_str().unwrap().to_owned());
+        }
+        let epoch = timeout(3 * PATIENCE, epoch_of(&cluster, "payroll/0")).await.unwrap();
+        let retry_session = open_session(&payroll.channel, "secret").await;
+        Self { cluster, shop, payroll, deleted, retry_session, epoch, allocations }
+    }
+}
+
+async fn epoch_of(cluster: &TestCluster, partition: &str) -> String {
+    let id = PartitionId::parse(partition).unwrap();
+    loop {
+        let epoch = cluster.node(1).coordinator().view().state.partition(&id).unwrap().epoch;
+        match epoch {
+            Some(epoch) => return epoch.to_string(),
+            None => sleep(Duration::from_millis(20)).await,
+        }
+    }
+}
