@@ -142,7 +142,7 @@ fn of_data(all: &mut Requests) {
         "Resource/ListPools": ListPoolsRequest {};
         "Resource/PutPool": PutPoolRequest { name: n(), pool: Some(v1::Pool::default()) };
         "Resource/Release": ReleaseAllocationRequest { allocation: "n/1".into() };
-        "Resource/Request": RequestAllocationRequest { pool: n(), tenant: n(), holder: holder() };
+        "Resource/Request": RequestAllocationRequest { pool: n(), tenant: "unreserved".into(), holder: holder() };
         "Store/Delete": DeleteRequest { selector: selector() };
         "Store/Pipeline": PipelineRequest { calls: vec![v1::PipelinedCall {
             id: 1, timeout_ms: 5_000, request: Some(v1::pipelined_call::Request::Put(put()))

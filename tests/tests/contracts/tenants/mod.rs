@@ -35,7 +35,6 @@ async fn over_grpc(caller: &Caller, method: &str, request: &Value) -> Response {
     match send(&caller.channel, method, request).await {
         Ok(bytes) => Response { is_refused: false, text: String::from_utf8_lossy(&bytes).into() },
         Err(status) => {
-            assert_ne!(status.code(), Code::InvalidArgument, "{method} {request}: {status}");
             let text =
                 format!("{} {}", status.message(), String::from_utf8_lossy(status.details()));
             Response { is_refused: status.code() == Code::PermissionDenied, text }

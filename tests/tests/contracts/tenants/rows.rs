@@ -98,7 +98,7 @@ fn of_watches() -> Vec<Row> {
         Owner "watch" { "from_revision": 1, "filter": { "partition": "payroll/0" } }
         Owner "watch" { "snapshot": true, "filter": { "worker": "wb", "network": "payroll" } }
         Owner "watch" { "snapshot": true, "filter": { "worker": "wb", "partition": "payroll/0" } }
-        Accounts "watch" { "from_revision": 1, "with_previous": true, "filter": { "worker": "wb" } }
+        Accounts "watch" { "from_revision": 1, "with_previous": true, "filter": { "worker": "wb", "kinds": ["partition"] } }
         Accounts "watch" { "snapshot": true, "filter": { "worker": "wb", "key_prefix": "p" } }
         Accounts "watch" { "snapshot": true, "filter": { "network": "shop", "partition": "payroll/0" } }
         Accounts "watch" { "from_revision": 1, "filter": { "network": "shop" } }
@@ -207,7 +207,7 @@ fn of_workers(world: &World) -> Vec<Row> {
         Operators "worker/register" { "name": "wa", "session": foreign, "address": "a:1" }
         Owner "worker/report" { "session": foreign, "loads": [{ "of": "wb", "load_ppm": 1 }] }
         Operators "worker/report" { "session": own, "loads": [{ "of": "payroll/0", "load_ppm": 1 }] }
-        Operators "worker/report" { "session": own, "throughput": [{ "partition": "payroll/0" }] }
+        Operators "worker/report" { "session": own, "throughput": [{ "partition": "payroll/0", "throughput": {} }] }
         Owner "worker/drain" { "name": "wb" }
         Operators "session/list" {}
         Accounts "session/open" { "ttl_ms": 600_000 }

@@ -1,5 +1,5 @@
 //! The cluster of the two tenants. All that is `payroll`'s has that word in its name, or `secret` in its content. The
-//! exception is its worker `wb`, which `read workers` shows to every tenant.
+//! exception is its worker `wb`, which `read workers` shows to every tenant, with the authors of its changes.
 
 use std::{path::Path, time::Duration};
 
