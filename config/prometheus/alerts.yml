@@ -172,6 +172,18 @@
           }
         },
         {
+          "alert": "QuorateCertificateExpires",
+          "expr": "quorate_certificate_valid_until_seconds - time() < clamp_max(quorate_certificate_lifetime_seconds / 8, 14 * 86400)",
+          "for": "1m",
+          "labels": {
+            "severity": "warning"
+          },
+          "annotations": {
+            "summary": "The certificate chain of {{ $labels.instance }} expires soon",
+            "description": "`quorate health` shows which certificate to renew. Its connections end when it expires."
+          }
+        },
+        {
           "alert": "QuoratePanics",
           "expr": "sum by (job, instance, ended) (increase(quorate_panics_total[1h])) > 0",
           "for": "1m",

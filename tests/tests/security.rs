@@ -23,9 +23,9 @@ fn a_secured_cluster_from_nothing() -> Result<()> {
 }
 
 /// Makes a certificate for this machine, and returns whom to trust, and what to show.
-fn issue(dir: &Path, authority: &Authority, name: &str) -> Result<Files> {
+fn issue(dir: &Path, authority: &Authority, name: &str, valid: Duration) -> Result<Files> {
     let here = Ipv4Addr::LOCALHOST.to_string();
-    let made = authority.sign(Purpose::Member, name, &[here], DAY)?;
+    let made = authority.sign(Purpose::Member, name, &[here], valid)?;
     let file = |end: &str| dir.join(format!("{name}.{end}"));
     fs::write(file("ca"), authority.issued().certificate)?;
     fs::write(file("pem"), made.certificate)?;
@@ -37,9 +37,9 @@ fn issue(dir: &Path, authority: &Authority, name: &str) -> Result<Files> {
 async fn an_alert_is_posted_by_https_to_whom_the_system_trusts() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-    let hook = issue(dir.path(), &Authority::new("public", DAY)?, "hook")?;
-    // Its own certificate ends in a day: that is what the alert is about.
-    let member = issue(dir.path(), &Authority::new("cluster", DAY)?, "node1")?;
+    let hook = issue(dir.path(), &Authority::new("public", DAY)?, "hook", DAY)?;
+    // The CA expires long before the certificate: that is what the alert is about.
+    let member = issue(dir.path(), &Authority::new("cluster", DAY)?, "node1", DAY * 365)?;
     let (certificate, key) = member.own.context("it has one")?;
     let settings = format!(
         "[health]\nwebhook_url = \"https://{}/alerts\"\n\n[security]\nmode = \"both\"\nca = {:?}\n\
@@ -66,6 +66,6 @@ async fn an_alert_is_posted_by_https_to_whom_the_system_trusts() -> Result<()> {
     }
     stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await?;
     ensure!(post.starts_with("POST /alerts HTTP/1.1\r\n"), "{post}");
-    ensure!(post.contains("the certificate ends in 0 days"), "{post}");
+    ensure!(post.contains(r#"the CA certificate \"cluster\" expires at"#), "{post}");
     Ok(())
 }

@@ -395,6 +395,11 @@ impl Coordinator {
         self.parts.reads_asked.load(Ordering::Relaxed)
     }
 
+    /// Where the newest view is found.
+    pub(crate) fn published(&self) -> Arc<Published> {
+        self.published.clone()
+    }
+
     /// The newest view here.
     #[must_use]
     pub fn view(&self) -> Arc<View> {

@@ -7,12 +7,12 @@
 //!
 //! Invariant: who shows nothing may do nothing where TLS is required, unless an administrator has said what.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use http::{HeaderMap, header::AUTHORIZATION};
 use quorate_core::{AccountName, Attribution, Need, State, internal::authorize};
 use quorate_proto::{ErrorDetails, Reason};
-use quorate_tls::{Accepted, Certificate, Secret, Stream};
+use quorate_tls::{Accepted, Secret, internal::Holder};
 use tonic::Status;
 
 use crate::{
@@ -24,8 +24,8 @@ use crate::{
 /// The other side of a connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Visitor {
-    /// The holder of the certificate that it showed.
-    pub(crate) account: Option<AccountName>,
+    /// The holder of the certificate that it presented.
+    pub(crate) holder: Option<Arc<Holder>>,
     /// Whether nobody else can read what is sent.
     pub(crate) is_secured: bool,
     /// What the configuration says of visitors.
@@ -37,15 +37,18 @@ pub(crate) struct Visitor {
 impl Visitor {
     /// Who has connected.
     pub(crate) fn new(accepted: &Accepted, gate: Gate, from: Option<SocketAddr>) -> Self {
-        let holder = accepted.certificate.as_ref().and_then(Certificate::holder);
-        let account = holder.and_then(|name| AccountName::new(name).ok());
-        let is_secured = matches!(accepted.stream, Stream::Tls(_));
-        Self { account, is_secured, gate, from }
+        let holder = accepted.stream.peer_certificate().map(|it| Arc::new(gate.naming.holder(it)));
+        Self { holder, is_secured: accepted.stream.is_tls(), gate, from }
+    }
+
+    /// The account that its certificate names.
+    pub(crate) fn account(&self) -> Option<AccountName> {
+        self.gate.account(self.holder.as_ref()?)
     }
 
     /// Whether nobody knows yet who it is, where that must be known.
     pub(crate) fn is_stranger(&self) -> bool {
-        self.account.is_none() && !self.gate.is_open
+        self.account().is_none() && !self.gate.is_open
     }
 
     /// Who makes a call with these headers.
@@ -54,7 +57,15 @@ impl Visitor {
     /// When its token is none, or should not have been sent there.
     pub(crate) fn identify(&self, headers: &HeaderMap) -> Result<Identity, Status> {
         let Some(token) = headers.get(AUTHORIZATION) else {
-            return Ok(self.shown(self.account.clone(), None));
+            let account = self.account();
+            let is_nameless = account.is_none() && self.holder.is_some() && !self.gate.is_open;
+            if is_nameless && !self.gate.has_account(&AccountName::anonymous()) {
+                return Err(unknown(&format!(
+                    "the certificate names no account: the field that security.name_from selects must have {}",
+                    AccountName::RULE
+                )));
+            }
+            return Ok(self.shown(account, None));
         };
         if !self.is_secured {
             return Err(unknown(

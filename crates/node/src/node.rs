@@ -159,8 +159,7 @@ impl Node {
         let server = ServerConfig { config, ..server };
         let told = server.clone();
         let (security, environment) = blocking(move || {
-            let security =
-                Security::open(&told.security, &told.config.listen).map_err(security_error)?;
+            let security = Security::open(&told).map_err(security_error)?;
             if let Some(exposure) = security.exposure() {
                 tracing::warn!("{exposure}");
             }
@@ -360,7 +359,7 @@ impl Environment {
 
     fn of_secured(config: &Config, security: &Security) -> Result<Self, StartError> {
         let timing = Timing::of(config.raft.election_max());
-        let transport = GrpcTransport::secured(timing, security).map_err(security_error)?;
+        let transport = GrpcTransport::secured(timing, security);
         Ok(Self {
             disk: disk_of(config)?,
             executor: Executor::Threads,

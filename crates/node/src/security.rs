@@ -1,21 +1,25 @@
-//! How the connections of a coordinator are secured: one set of credentials for all of them, which is read again
-//! when it changes.
+//! How a coordinator's connections are secured: one set of credentials for all of them, reloaded when it changes.
 //!
-//! Owns who may connect as what, and the certificate's end. Invariant: credentials that are not valid as a
-//! whole replace nothing.
+//! Owns who may connect as which account, and when the certificate chain expires.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::{Duration, SystemTime},
+};
 
 use hyper_util::client::legacy::connect::HttpConnector;
-use parking_lot::Mutex;
 use quorate_core::AccountName;
-use quorate_tls::{Acceptor, Certificate, Certificates, Connector, Expected, Mode, TlsError};
+use quorate_storage::Published;
+use quorate_tls::{
+    Acceptor, Certificate, Connector, Mode, TlsError,
+    internal::{Holder, Members, Naming},
+};
 use tokio::time::sleep;
 
-use crate::config;
+use crate::config::ServerConfig;
 
-/// How often files are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// How often the files are read without a TLS connection, which would read them every second.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// See the module. A clone is a handle to the same.
 #[derive(Debug, Clone, Default)]
@@ -28,11 +32,8 @@ pub(crate) struct Security {
 #[derive(Debug)]
 struct Secured {
     mode: Mode,
-    certificates: Certificates,
-    members: Vec<String>,
-    admin: Option<AccountName>,
-    /// Why the files are not in force, as they are now.
-    refused: Mutex<Option<String>>,
+    members: Members,
+    gate: Gate,
 }
 
 /// Who may do what on a connection, as the configuration says.
@@ -42,12 +43,38 @@ pub(crate) struct Gate {
     pub(crate) is_open: bool,
     /// The account that may do everything.
     pub(crate) admin: Option<AccountName>,
+    /// How a certificate names its account.
+    pub(crate) naming: Naming,
+    /// Where the accounts are, once this coordinator has a cluster.
+    pub(crate) published: Arc<OnceLock<Arc<Published>>>,
+}
+
+/// When one certificate of this coordinator's chain expires.
+#[derive(Debug)]
+pub(crate) struct Expiry {
+    pub(crate) at: SystemTime,
+    /// Its lifetime, or the coordinator's certificate's if that is longer: a renewal on schedule would come too late.
+    pub(crate) lifetime: Duration,
+    /// The CA's name. None: it is the coordinator's own certificate.
+    pub(crate) ca: Option<String>,
 }
 
 impl Gate {
     /// Everybody may do everything.
     pub(crate) fn open() -> Self {
-        Self { is_open: true, admin: None }
+        Self { is_open: true, admin: None, naming: Naming::Auto, published: Arc::default() }
+    }
+
+    /// The account of a certificate's holder. None: it has no valid account name.
+    pub(crate) fn account(&self, holder: &Holder) -> Option<AccountName> {
+        let name = holder.name(|name| AccountName::new(name).is_ok_and(|it| self.has_account(&it)));
+        AccountName::new(name?).ok()
+    }
+
+    /// Whether this account exists.
+    pub(crate) fn has_account(&self, name: &AccountName) -> bool {
+        let stored = |published: &Arc<Published>| published.load().state.account(name).is_some();
+        self.admin.as_ref() == Some(name) || self.published.get().is_some_and(stored)
     }
 }
 
@@ -56,25 +83,25 @@ impl Security {
     ///
     /// # Errors
     /// What is wrong with them.
-    pub(crate) fn open(
-        config: &config::Security,
-        listen: &config::Listen,
-    ) -> Result<Self, TlsError> {
-        let Some(files) = config.files() else {
+    pub(crate) fn open(server: &ServerConfig) -> Result<Self, TlsError> {
+        let (config, listen) = (&server.security, &server.config.listen);
+        let Some((members, warnings)) = server.open_certificates()? else {
             let beyond = [listen.client, listen.peer].iter().any(|it| !it.ip().is_loopback());
             return Ok(Self { secured: None, is_exposed: beyond && config.mode.is_none() });
         };
-        let certificates = Certificates::open(files)?;
-        let (mode, members, refused) = (config.mode(), config.members.clone(), Mutex::default());
-        let admin = config.admin();
-        let secured = Arc::new(Secured { mode, certificates, members, admin, refused });
-        let security = Self { secured: Some(secured), is_exposed: false };
-        security.of_peers()?.check_own().map_err(|error| {
-            TlsError::Invalid(format!(
-                "this coordinator cannot be one of security.members: {error}"
-            ))
-        })?;
-        Ok(security)
+        for warning in warnings {
+            tracing::warn!("{warning}");
+        }
+        let (mode, admin, naming) = (config.mode(), config.admin(), config.naming());
+        let gate = Gate { is_open: mode != Mode::Tls, admin, naming, ..Gate::open() };
+        Ok(Self { secured: Some(Arc::new(Secured { mode, members, gate })), is_exposed: false })
+    }
+
+    /// Makes the cluster's accounts known, for [`Gate::account`].
+    pub(crate) fn use_accounts(&self, published: Arc<Published>) {
+        if let Some(it) = &self.secured {
+            it.gate.published.get_or_init(|| published);
+        }
     }
 
     /// What is wrong when anybody who reaches this coordinator may do everything. None: nothing is.
@@ -90,77 +117,63 @@ impl Security {
     /// # Errors
     /// None for credentials that were read.
     pub(crate) fn of_clients(&self) -> Result<(Acceptor, Gate), TlsError> {
-        let gate = match &self.secured {
-            None => Gate::open(),
-            Some(it) => Gate { is_open: it.mode != Mode::Tls, admin: it.admin.clone() },
-        };
-        let acceptor = match &self.secured {
-            None => Acceptor::plain(),
-            Some(it) => Acceptor::of_anybody(it.mode, it.certificates.clone())?,
-        };
-        Ok((acceptor, gate))
+        let Some(it) = &self.secured else { return Ok((Acceptor::plain(), Gate::open())) };
+        Ok((Acceptor::of_anybody(it.mode, it.members.certificates().clone())?, it.gate.clone()))
     }
 
     /// Lets other coordinators in.
     ///
     /// # Errors
-    /// When a name in the list of members is none.
+    /// None for credentials that were read.
     pub(crate) fn of_peers(&self) -> Result<Acceptor, TlsError> {
         match &self.secured {
             None => Ok(Acceptor::plain()),
-            Some(it) => Acceptor::of(it.mode, it.certificates.clone(), &it.members),
+            Some(it) => it.members.acceptor(it.mode),
         }
     }
 
     /// Connects to other coordinators. A handshake may take this long.
-    ///
-    /// # Errors
-    /// When a name in the list of members is none.
-    pub(crate) fn to_peers(
-        &self,
-        tcp: HttpConnector,
-        handshake_max: Duration,
-    ) -> Result<Connector, TlsError> {
-        let Some(it) = &self.secured else { return Ok(Connector::plain(tcp)) };
-        let expected = Expected::AnyOf(it.members.clone());
-        let connector = Connector::secured(tcp, it.certificates.clone(), &expected, handshake_max)?;
-        Ok(if it.mode == Mode::Both { connector.or_plain() } else { connector })
+    pub(crate) fn to_peers(&self, tcp: HttpConnector, handshake_max: Duration) -> Connector {
+        let Some(it) = &self.secured else { return Connector::plain(tcp) };
+        let connector = it.members.connector(tcp, handshake_max);
+        if it.mode == Mode::Both { connector.or_plain() } else { connector }
     }
 
     /// This coordinator's certificate. None: it has none.
     pub(crate) fn certificate(&self) -> Option<Certificate> {
-        self.secured.as_ref()?.certificates.now().certificate().cloned()
+        self.secured.as_ref()?.members.certificates().now().certificate().cloned()
     }
 
-    /// Why the files are not in force, as they are now.
-    pub(crate) fn refused(&self) -> Option<String> {
-        self.secured.as_ref()?.refused.lock().clone()
+    /// The expiries of this coordinator's certificate and of the CAs above it.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        let Some(it) = &self.secured else { return Vec::new() };
+        let credentials = it.members.certificates().now();
+        let chain = credentials.chain();
+        let lifetime =
+            |it: &Certificate| it.valid_until.duration_since(it.valid_from).unwrap_or_default();
+        let expiry = |(at, it): (usize, &Certificate)| Expiry {
+            at: it.valid_until,
+            lifetime: lifetime(it).max(lifetime(&chain[0])),
+            ca: (at > 0).then(|| it.common_name.clone().unwrap_or_default()),
+        };
+        chain.iter().enumerate().map(expiry).collect()
     }
 
-    /// Reads the files again, and takes what they hold when it is valid as a whole.
+    /// Why the current files are ignored.
+    pub(crate) fn refused(&self) -> Option<TlsError> {
+        self.secured.as_ref()?.members.certificates().rejection()
+    }
+
+    /// Reloads the files if they are valid. The outcome is logged, and kept for [`Self::refused`].
     pub(crate) async fn read_again(&self) {
         let Some(it) = self.secured.clone() else { return };
-        let read = tokio::task::spawn_blocking(move || (it.certificates.read_again(), it));
-        let Ok((read, it)) = read.await else { return };
-        let refused = match read {
-            Ok(changed) => {
-                if changed {
-                    tracing::info!("new certificates are in force");
-                }
-                None
-            }
-            Err(error) => Some(error.to_string()),
-        };
-        let before = std::mem::replace(&mut *it.refused.lock(), refused.clone());
-        if let Some(error) = refused.filter(|_| before != *it.refused.lock()) {
-            tracing::warn!(error, "changed certificates are not valid: those before stay in force");
-        }
+        drop(tokio::task::spawn_blocking(move || it.members.certificates().read_again()).await);
     }
 
-    /// Reads the files again and again.
+    /// Reloads the files periodically.
     pub(crate) async fn keep_up(self) {
         while self.secured.is_some() {
-            sleep(LOOK_EVERY).await;
+            sleep(RELOAD_INTERVAL).await;
             self.read_again().await;
         }
         std::future::pending().await

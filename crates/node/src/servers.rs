@@ -148,6 +148,7 @@ impl Servers {
         let limits = self.config.metrics.clone();
         let collector = StateCollector::new(coordinator.clone(), limits);
         self.metrics.add(collector).map_err(metrics_error)?;
+        self.security.use_accounts(coordinator.published());
         self.site.shown.coordinator.get_or_init(|| coordinator.clone());
         let tasks = TaskTracker::new();
         let context = Context {

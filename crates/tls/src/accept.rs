@@ -2,19 +2,31 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use rustls::{
-    ServerConfig,
-    client::verify_server_name,
-    pki_types::{CertificateDer, ServerName},
-    server::ParsedCertificate,
+use rustls::pki_types::CertificateDer;
+use tokio::{
+    io::{AsyncWriteExt as _, copy, sink},
+    net::TcpStream,
+    time::timeout,
 };
-use tokio::{net::TcpStream, time::timeout};
-use tokio_rustls::{TlsAcceptor, TlsStream};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use crate::{
-    certificate::Certificate, credentials::Certificates, derived::Derived, error::TlsError,
+    allowlist::Allowlist,
+    certificate::Certificate,
+    error::TlsError,
+    handshake::{Handshake, Peer},
+    monitored::Monitored,
+    reload::Certificates,
+    renewal::{self, server::Connections},
     stream::Stream,
+    trust::Usage,
 };
+
+/// HTTP/2 first: gRPC has nothing else, and browsers and Prometheus may use either.
+const PROTOCOLS: [&[u8]; 3] = [b"h2", b"http/1.1", renewal::PROTOCOL];
+
+/// How long a refused client has to read the alert.
+const LINGER_MAX: Duration = Duration::from_secs(1);
 
 /// How long somebody who connects may take to say who it is.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -39,13 +51,11 @@ pub enum Mode {
 #[derive(Debug, Clone)]
 pub struct Acceptor {
     mode: Mode,
-    certificates: Option<Certificates>,
+    pub(crate) certificates: Option<Certificates>,
     /// Whether who connects must show a certificate.
     requires: bool,
-    /// For one of these names. Empty: whatever its name is.
-    names: Arc<[ServerName<'static>]>,
-    /// How to serve with the credentials in force.
-    server: Derived<ServerConfig>,
+    allowlist: Allowlist,
+    connections: Connections,
 }
 
 /// A connection that was accepted.
@@ -63,8 +73,8 @@ impl Acceptor {
     /// Accepts everything, without TLS.
     #[must_use]
     pub fn plain() -> Self {
-        let (names, server) = (Arc::default(), Derived::default());
-        Self { mode: Mode::Plain, certificates: None, requires: false, names, server }
+        let (allowlist, connections) = (Allowlist::Any, Connections::default());
+        Self { mode: Mode::Plain, certificates: None, requires: false, allowlist, connections }
     }
 
     /// Accepts connections of anybody; who shows a certificate is known by it.
@@ -72,7 +82,7 @@ impl Acceptor {
     /// # Errors
     /// When there is no certificate to show.
     pub fn of_anybody(mode: Mode, certificates: Certificates) -> Result<Self, TlsError> {
-        Self::new(mode, certificates, false, Arc::default())
+        Self::new(mode, certificates, false, Allowlist::Any)
     }
 
     /// Accepts connections with TLS only of those who show a certificate.
@@ -80,27 +90,28 @@ impl Acceptor {
     /// # Errors
     /// When there is no certificate to show.
     pub fn of_known(mode: Mode, certificates: Certificates) -> Result<Self, TlsError> {
-        Self::new(mode, certificates, true, Arc::default())
+        Self::new(mode, certificates, true, Allowlist::Any)
     }
 
-    /// Accepts connections with TLS only of those who show a certificate for one of these names.
+    /// Accepts connections with TLS only of those who show a certificate for one of these names: host names,
+    /// IP addresses, wildcards (`*.example.org`) or URIs.
     ///
     /// # Errors
     /// When there is no certificate to show, or one of the names is none.
     pub fn of(mode: Mode, certificates: Certificates, names: &[String]) -> Result<Self, TlsError> {
-        let names: Result<Arc<[_]>, _> = names.iter().map(|name| server_name(name)).collect();
-        Self::new(mode, certificates, true, names?)
+        let allowlist = if names.is_empty() { Allowlist::Any } else { Allowlist::of(names)? };
+        Self::new(mode, certificates, true, allowlist)
     }
 
-    fn new(
+    pub(crate) fn new(
         mode: Mode,
         certificates: Certificates,
         requires: bool,
-        names: Arc<[ServerName<'static>]>,
+        allowlist: Allowlist,
     ) -> Result<Self, TlsError> {
-        let (certificates, server) = (Some(certificates), Derived::default());
-        let acceptor = Self { mode, certificates, requires, names, server };
-        acceptor.server().map(|_| acceptor)
+        certificates.now().key().ok_or_else(TlsError::no_certificate)?;
+        let (certificates, connections) = (Some(certificates), Connections::default());
+        Ok(Self { mode, certificates, requires, allowlist, connections })
     }
 
     /// Whether it takes every connection as it is, without waiting for a word.
@@ -109,19 +120,57 @@ impl Acceptor {
         self.mode == Mode::Plain
     }
 
-    /// Finds out what a connection is. Ends within a time limit.
+    /// Finds out what a connection is. Ends within a time limit. Unlike with [`Self::accept_all`], the peer's
+    /// certificate is checked only during the handshake.
     ///
     /// # Errors
     /// When the other side is refused, refuses this one, or says nothing.
     pub async fn accept(&self, stream: TcpStream) -> Result<Accepted, TlsError> {
+        self.accept_as(stream, |tls, _, _| Ok(Stream::Tls(Box::new(tls.into())))).await
+    }
+
+    /// Like [`Self::accept`], and closes the connection when the peer's certificate is no longer valid.
+    pub(crate) async fn accept_monitored(&self, stream: TcpStream) -> Result<Accepted, TlsError> {
+        let monitored = |tls: TlsStream<TcpStream>, peer, certificates| {
+            let binding = renewal::binding(tls.get_ref().1)?;
+            let monitor = self.connections.monitor(binding, peer, certificates);
+            Ok(Stream::Monitored(Box::new(Monitored::new(tls.into(), monitor))))
+        };
+        self.accept_as(stream, monitored).await
+    }
+
+    /// Checks that others with the same list of names let this side in.
+    ///
+    /// # Errors
+    /// Whose name is not in the list.
+    pub fn check_own(&self) -> Result<(), TlsError> {
+        let Some(now) = self.certificates.as_ref().map(Certificates::now) else { return Ok(()) };
+        let checked = now.presented().first().map_or(Ok(()), |own| self.allowlist.check(own));
+        checked.map_err(|refusal| TlsError::Refused(format!("its certificate {}", refusal.why)))
+    }
+
+    /// Checks that the holder of this chain could connect now.
+    #[expect(dead_code, reason = "for signatures")]
+    pub(crate) fn verify_peer(&self, chain: &[CertificateDer<'_>]) -> Result<(), TlsError> {
+        let now = self.certificates.as_ref().ok_or_else(TlsError::no_certificate)?.now();
+        let verified = now.trust().verify(chain, Usage::Client);
+        let checked = verified.and_then(|_| self.allowlist.check(&chain[0]));
+        checked.map_err(|refusal| TlsError::Refused(refusal.of_peer()))
+    }
+
+    async fn accept_as(
+        &self,
+        stream: TcpStream,
+        wrap: impl FnOnce(TlsStream<TcpStream>, Option<Peer>, Certificates) -> io::Result<Stream>,
+    ) -> Result<Accepted, TlsError> {
         let plain = |stream, is_refused| Accepted {
             stream: Stream::Plain(stream),
             certificate: None,
             is_refused,
         };
-        if self.is_plain() {
+        let Some(certificates) = self.certificates.as_ref().filter(|_| !self.is_plain()) else {
             return Ok(plain(stream, false));
-        }
+        };
         let failed = |error: io::Error| TlsError::handshake(&error);
         let accepted = timeout(HANDSHAKE_MAX, async {
             let mut first = [0];
@@ -130,11 +179,14 @@ impl Acceptor {
                 _ if first[0] != HANDSHAKE => return Ok(plain(stream, self.mode == Mode::Tls)),
                 _ => {}
             }
-            let secured = TlsAcceptor::from(self.server()?).accept(stream).await.map_err(failed)?;
-            let shown = secured.get_ref().1.peer_certificates().and_then(|all| all.first());
-            self.check(shown)?;
-            let certificate = shown.and_then(Certificate::read);
-            let stream = Stream::Tls(Box::new(TlsStream::Server(secured)));
+            let (tls, peer) = self.handshake(stream, certificates).await?;
+            if tls.get_ref().1.alpn_protocol() == Some(renewal::PROTOCOL) {
+                // A failure is the client's to report. Either way, there is nothing to serve.
+                drop(self.connections.renew(tls, peer).await);
+                return Err(TlsError::Left);
+            }
+            let certificate = peer.as_ref().and_then(|peer| Certificate::read(peer.leaf()));
+            let stream = wrap(tls, peer, certificates.clone()).map_err(failed)?;
             Ok(Accepted { stream, certificate, is_refused: false })
         });
         let late = |_| {
@@ -144,47 +196,26 @@ impl Acceptor {
         accepted.await.map_err(late).and_then(|it| it)
     }
 
-    /// Checks that others with the same list of names let this side in.
-    ///
-    /// # Errors
-    /// Whose name is not in the list.
-    pub fn check_own(&self) -> Result<(), TlsError> {
-        let now = self.certificates.as_ref().map(Certificates::now);
-        let own = now.as_ref().and_then(|now| now.key()?.cert.first());
-        self.check(own)
-    }
-
-    /// How to serve with the credentials in force.
-    fn server(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        let Some(certificates) = &self.certificates else {
-            return Err(TlsError::Invalid("there is no certificate to serve with".into()));
-        };
-        self.server.of(&certificates.now(), |now| now.server(self.requires))
-    }
-
-    /// Whether the holder of a certificate that is trusted may connect.
-    fn check(&self, shown: Option<&CertificateDer<'_>>) -> Result<(), TlsError> {
-        if self.names.is_empty() {
-            return Ok(());
+    async fn handshake(
+        &self,
+        stream: TcpStream,
+        certificates: &Certificates,
+    ) -> Result<(TlsStream<TcpStream>, Option<Peer>), TlsError> {
+        let credentials = certificates.fresh().await;
+        let handshake = Handshake::new(credentials, self.allowlist.clone(), self.requires);
+        let acceptor = TlsAcceptor::from(Arc::new(handshake.server(&PROTOCOLS)?));
+        match acceptor.accept(stream).into_fallible().await {
+            Ok(tls) => Ok((tls, handshake.peer())),
+            Err((error, stream)) => {
+                drop(timeout(LINGER_MAX, linger(stream)).await);
+                Err(handshake.explain(&error))
+            }
         }
-        let refused = |error| TlsError::handshake(&io::Error::other(error));
-        let shown = shown.ok_or_else(|| refused(rustls::Error::NoCertificatesPresented))?;
-        let parsed = ParsedCertificate::try_from(shown).map_err(refused)?;
-        let known = self.names.iter().any(|name| verify_server_name(&parsed, name).is_ok());
-        if known {
-            return Ok(());
-        }
-        let held = Certificate::read(shown).and_then(|it| it.holder().map(str::to_owned));
-        let held = held.unwrap_or_else(|| "nobody".into());
-        Err(TlsError::Refused(format!(
-            "its certificate is for {held}, who is not in the list of names that may connect here"
-        )))
     }
 }
 
-/// A name as certificates have it: a host or an IP address.
-pub(crate) fn server_name(name: &str) -> Result<ServerName<'static>, TlsError> {
-    let invalid =
-        |_| TlsError::Invalid(format!("{name:?} is neither a host name nor an IP address"));
-    ServerName::try_from(name.to_owned()).map_err(invalid)
+/// Closing a socket with unread data resets the connection, and the client would lose the alert.
+async fn linger(mut stream: TcpStream) -> io::Result<u64> {
+    stream.shutdown().await?;
+    copy(&mut stream, &mut sink()).await
 }

@@ -1,13 +1,24 @@
 //! A small authority: signs the certificates of a cluster's coordinators and clients.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    path::Path,
+    time::{Duration, SystemTime},
+};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType,
 };
 
-use crate::error::TlsError;
+use rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use x509_parser::x509::X509Name;
+
+use crate::{
+    certificate::{AltName, Certificate, NameKind, alt_names, parse},
+    credentials::{certificates, trust},
+    error::TlsError,
+    naming::is_same_holder,
+};
 
 /// Clocks differ: certificates are valid a little before they are made.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(60 * 60);
@@ -34,7 +45,10 @@ pub struct Issued {
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     key: String,
+    /// The whole CA file.
     certificate: String,
+    /// The signing certificate if it is an intermediate, which holders present after their own; else empty.
+    intermediate: String,
 }
 
 impl Authority {
@@ -51,15 +65,29 @@ impl Authority {
         Self::of(Issued { certificate, key: key.serialize_pem() })
     }
 
-    /// One that was made before.
+    /// One that was made before. Of several certificates, the one that belongs to the key signs.
     ///
     /// # Errors
-    /// When the certificate is not one of an authority, or the key is none.
+    /// When the key is invalid, or belongs to no CA certificate.
     pub fn of(Issued { certificate, key }: Issued) -> Result<Self, TlsError> {
-        let no_key = |_| TlsError::Invalid("the authority's key is no private key in PEM".into());
-        let pair = KeyPair::from_pem(&key).map_err(no_key)?;
-        let issuer = Issuer::from_ca_cert_pem(&certificate, pair).map_err(invalid)?;
-        Ok(Self { issuer, key, certificate })
+        let pair = KeyPair::from_pem(&key).map_err(|_| {
+            invalid(
+                "the CA's key is not an unencrypted PKCS#8 key of a supported algorithm \
+                 (`openssl pkey` converts other formats)",
+            )
+        })?;
+        let own = certificate.split_inclusive("-----END CERTIFICATE-----").filter_map(|pem| {
+            let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+            let ca = parse(&der)?;
+            let is_own = *ca.public_key().subject_public_key.data == *pair.public_key_raw();
+            let is_root = ca.subject() == ca.issuer();
+            is_own.then_some((ca.validity().not_after, is_root, pem.trim()))
+        });
+        let unmatched = || invalid("the CA's key belongs to no certificate in the CA file");
+        let (_, is_root, own) = own.max().ok_or_else(unmatched)?;
+        let intermediate = if is_root { String::new() } else { format!("{own}\n") };
+        let issuer = Issuer::from_ca_cert_pem(own, pair).map_err(invalid)?;
+        Ok(Self { issuer, key, certificate, intermediate })
     }
 
     /// Its own certificate, which others trust, and its key.
@@ -80,7 +108,10 @@ impl Authority {
         addresses: &[String],
         valid: Duration,
     ) -> Result<Issued, TlsError> {
-        let mut params = params(name, addresses, valid)?;
+        self.issue(purpose, params(name, addresses, valid)?)
+    }
+
+    fn issue(&self, purpose: Purpose, mut params: CertificateParams) -> Result<Issued, TlsError> {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = match purpose {
@@ -91,8 +122,69 @@ impl Authority {
         };
         let key = KeyPair::generate().map_err(invalid)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(invalid)?;
-        Ok(Issued { certificate: certificate.pem(), key: key.serialize_pem() })
+        Ok(Issued { certificate: certificate.pem() + &self.intermediate, key: key.serialize_pem() })
     }
+}
+
+/// Signs a certificate with a new key, and with the subject, names and purpose of the first one in `old` (PEM).
+///
+/// # Errors
+/// When that is a CA's, or its names cannot be kept.
+pub fn renew(authority: &Authority, old: &[u8], valid: Duration) -> Result<Issued, TlsError> {
+    let none = || invalid("it has no certificate in PEM");
+    let der = CertificateDer::from_pem_slice(old).map_err(|_| none())?;
+    let (old, read) = parse(&der).zip(Certificate::read(&der)).ok_or_else(none)?;
+    if old.is_ca() {
+        return Err(invalid("it is a CA certificate"));
+    }
+    let mut params = valid_for(valid);
+    params.distinguished_name = subject(old.subject());
+    let names = alt_names(&old).unwrap_or_default().into_iter().map(san);
+    params.subject_alt_names = names.collect::<Result<_, _>>()?;
+    let purpose = if read.is_server { Purpose::Member } else { Purpose::Client };
+    let issued = authority.issue(purpose, params)?;
+    let new = CertificateDer::from_pem_slice(issued.certificate.as_bytes()).map_err(invalid)?;
+    let changed = || invalid("its names cannot be kept");
+    is_same_holder(&der, &new).then_some(issued).ok_or_else(changed)
+}
+
+/// Verifies a certificate (PEM) against the authority's CA file, and returns its chain up to the CA.
+///
+/// # Errors
+/// Why it would be refused.
+pub fn verify(authority: &Authority, pem: &[u8]) -> Result<Vec<Certificate>, TlsError> {
+    let trust = trust(Path::new("the CA file"), authority.certificate.as_bytes())?;
+    let chain = certificates(Path::new("the certificate"), pem)?;
+    trust.verify_any(&chain).map_err(|refusal| invalid(format!("the certificate {}", refusal.why)))
+}
+
+/// Whether the first certificate in PEM is a CA's.
+#[must_use]
+pub fn is_ca(pem: &[u8]) -> bool {
+    CertificateDer::from_pem_slice(pem).is_ok_and(|der| parse(&der).is_some_and(|it| it.is_ca()))
+}
+
+/// rcgen holds one value of each attribute: the first is kept.
+fn subject(old: &X509Name<'_>) -> DistinguishedName {
+    let mut name = DistinguishedName::new();
+    for attribute in old.iter_attributes() {
+        let oid: Vec<_> = attribute.attr_type().iter().into_iter().flatten().collect();
+        let kind = DnType::from_oid(&oid);
+        if let (None, Ok(value)) = (name.get(&kind), attribute.as_str()) {
+            name.push(kind, value);
+        }
+    }
+    name
+}
+
+fn san(AltName { kind, text }: AltName) -> Result<SanType, TlsError> {
+    let ascii = || text.as_str().try_into().map_err(invalid);
+    Ok(match kind {
+        NameKind::Dns => SanType::DnsName(ascii()?),
+        NameKind::Email => SanType::Rfc822Name(ascii()?),
+        NameKind::Uri => SanType::URI(ascii()?),
+        NameKind::Ip => SanType::IpAddress(text.parse().map_err(invalid)?),
+    })
 }
 
 fn params(
@@ -102,14 +194,18 @@ fn params(
 ) -> Result<CertificateParams, TlsError> {
     let names = std::iter::once(name).chain(addresses.iter().map(String::as_str));
     let names: Result<Vec<_>, _> = names.map(alternative).collect();
-    let mut params = CertificateParams::default();
+    let mut params = valid_for(valid);
     params.subject_alt_names = names?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    let now = SystemTime::now();
+    Ok(params)
+}
+
+fn valid_for(valid: Duration) -> CertificateParams {
+    let (mut params, now) = (CertificateParams::default(), SystemTime::now());
     params.not_before = (now - CLOCKS_DIFFER).into();
     params.not_after = (now + valid).into();
-    Ok(params)
+    params
 }
 
 /// A name as certificates have it: an IP address, an address of mail, or a host name.
@@ -128,6 +224,6 @@ fn alternative(name: &str) -> Result<SanType, TlsError> {
     Ok(if name.contains('@') { SanType::Rfc822Name(text) } else { SanType::DnsName(text) })
 }
 
-fn invalid(error: rcgen::Error) -> TlsError {
+fn invalid(error: impl ToString) -> TlsError {
     TlsError::Invalid(error.to_string())
 }

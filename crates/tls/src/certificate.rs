@@ -27,14 +27,10 @@ impl Certificate {
     /// Reads a certificate; None: it is none.
     #[must_use]
     pub fn read(der: &CertificateDer<'_>) -> Option<Self> {
-        let (_, read) = X509Certificate::from_der(der).ok()?;
-        let alternatives = read.subject_alternative_name().ok()?;
-        let names = alternatives.iter().flat_map(|it| &it.value.general_names).filter_map(text);
-        let common_name = read.subject().iter_common_name().next();
-        let common_name = common_name.and_then(|name| name.as_str().ok()).map(str::to_owned);
+        let read = parse(der)?;
         Some(Self {
-            names: names.collect(),
-            common_name,
+            names: alt_names(&read)?.into_iter().map(|name| name.text).collect(),
+            common_name: common_name(&read),
             valid_from: time(read.validity().not_before.timestamp()),
             valid_until: time(read.validity().not_after.timestamp()),
             is_server: read.extended_key_usage().ok()?.is_none_or(|usage| usage.value.server_auth),
@@ -47,25 +43,57 @@ impl Certificate {
         Self::read(&CertificateDer::from_pem_slice(pem).ok()?)
     }
 
-    /// Who its holder is: the first alternative name, or else the common name.
+    /// The first alternative name, or else the common name. Coordinators name accounts by `security.name_from` instead.
     #[must_use]
     pub fn holder(&self) -> Option<&str> {
         self.names.first().or(self.common_name.as_ref()).map(String::as_str)
     }
 }
 
-fn text(name: &GeneralName<'_>) -> Option<String> {
-    match name {
-        GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => {
-            Some((*name).to_owned())
-        }
+/// A subject alternative name (SAN).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct AltName {
+    pub(crate) kind: NameKind,
+    pub(crate) text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NameKind {
+    Dns,
+    Email,
+    Uri,
+    Ip,
+}
+
+pub(crate) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
+}
+
+pub(crate) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
+    let name = certificate.subject().iter_common_name().next()?.as_str().ok()?;
+    (!name.is_empty()).then(|| name.to_owned())
+}
+
+/// The SANs without empty ones, which cfssl writes for `"hosts": [""]`. None: the extension is malformed.
+pub(crate) fn alt_names(certificate: &X509Certificate<'_>) -> Option<Vec<AltName>> {
+    let extension = certificate.subject_alternative_name().ok()?;
+    let names = extension.iter().flat_map(|it| &it.value.general_names).filter_map(alt_name);
+    Some(names.filter(|name| !name.text.is_empty()).collect())
+}
+
+fn alt_name(name: &GeneralName<'_>) -> Option<AltName> {
+    let (kind, text) = match name {
+        GeneralName::DNSName(name) => (NameKind::Dns, (*name).to_owned()),
+        GeneralName::RFC822Name(name) => (NameKind::Email, (*name).to_owned()),
+        GeneralName::URI(name) => (NameKind::Uri, (*name).to_owned()),
         GeneralName::IPAddress(bytes) => {
             let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
             let address = v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
-            address.ok().map(|address| address.to_string())
+            (NameKind::Ip, address.ok()?.to_string())
         }
-        _ => None,
-    }
+        _ => return None,
+    };
+    Some(AltName { kind, text })
 }
 
 /// From seconds since 1970.

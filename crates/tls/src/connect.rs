@@ -1,6 +1,7 @@
 //! Connections to others: that they are who they should be.
 
 use std::{
+    io,
     path::PathBuf,
     pin::Pin,
     sync::Arc,
@@ -10,26 +11,25 @@ use std::{
 
 use http::Uri;
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
-use rustls::{
-    ClientConfig, DigitallySignedStruct, SignatureScheme,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    },
-    pki_types::{CertificateDer, ServerName, UnixTime},
-    sign::SingleCertAndKey,
-};
+use rustls::pki_types::ServerName;
 use tokio::{net::TcpStream, time::timeout};
-use tokio_rustls::{TlsConnector, TlsStream};
+use tokio_rustls::{TlsConnector, client::TlsStream};
 use tower::Service;
 
 use crate::{
-    accept::server_name,
-    credentials::{Certificates, Credentials, Files, provider},
-    derived::Derived,
+    allowlist::{Allowlist, server_name},
+    credentials::Files,
     error::TlsError,
+    handshake::Handshake,
+    monitored::Monitored,
+    reload::Certificates,
+    renewal::{self, client::Monitor},
     stream::Stream,
 };
+
+/// The ALPN protocols: of coordinators and workers, and of other servers.
+const HTTP_2: &[u8] = b"h2";
+const HTTP_1: &[u8] = b"http/1.1";
 
 /// Who the other side should be.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -54,11 +54,9 @@ pub struct Connector {
 #[derive(Debug, Clone)]
 struct Secured {
     certificates: Certificates,
-    names: Option<Arc<[ServerName<'static>]>>,
-    /// What is spoken.
+    /// None: the host that is dialed.
+    allowlist: Option<Allowlist>,
     protocol: &'static [u8],
-    /// How to connect with the credentials in force.
-    client: Derived<ClientConfig>,
 }
 
 impl Connector {
@@ -75,7 +73,8 @@ impl Connector {
         Self { or_plain: true, ..self }
     }
 
-    /// Connects with TLS. A handshake may take this long.
+    /// Connects with TLS. A handshake may take this long. A connection survives the renewal of either side's
+    /// certificate, and is closed when the server has no valid one.
     ///
     /// # Errors
     /// When one of the expected names is none.
@@ -85,17 +84,21 @@ impl Connector {
         expected: &Expected,
         handshake_max: Duration,
     ) -> Result<Self, TlsError> {
-        let names = match expected {
+        let allowlist = match expected {
             Expected::Host => None,
-            Expected::AnyOf(names) => {
-                let names: Result<Arc<[_]>, _> =
-                    names.iter().map(|name| server_name(name)).collect();
-                Some(names?)
-            }
+            Expected::AnyOf(names) => Some(Allowlist::of(names)?),
         };
-        let tls = Secured { certificates, names, protocol: b"h2", client: Derived::default() };
-        tls.client()?;
-        Ok(Self { handshake_max, tls: Some(tls), ..Self::plain(tcp) })
+        Ok(Self::of(tcp, certificates, allowlist, handshake_max))
+    }
+
+    pub(crate) fn of(
+        tcp: HttpConnector,
+        certificates: Certificates,
+        allowlist: Option<Allowlist>,
+        handshake_max: Duration,
+    ) -> Self {
+        let tls = Secured { certificates, allowlist, protocol: HTTP_2 };
+        Self { handshake_max, tls: Some(tls), ..Self::plain(tcp) }
     }
 
     /// Connects with TLS to others than coordinators and workers, who speak HTTP/1.1 and are trusted by the authorities
@@ -105,55 +108,39 @@ impl Connector {
     /// When the system trusts no authority.
     pub fn of_system(tcp: HttpConnector, handshake_max: Duration) -> Result<Self, TlsError> {
         let certificates = Certificates::open(Files { ca: PathBuf::new(), own: None })?;
-        let (names, client) = (None, Derived::default());
-        let tls = Secured { certificates, names, protocol: b"http/1.1", client };
-        tls.client()?;
+        let tls = Secured { certificates, allowlist: None, protocol: HTTP_1 };
         Ok(Self { handshake_max, tls: Some(tls), ..Self::plain(tcp) })
     }
 }
 
 impl Secured {
-    /// How to connect with the credentials in force.
-    fn client(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        let make = |now: &Credentials| {
-            self.client_of(now).map_err(|error| TlsError::Invalid(error.to_string()))
-        };
-        self.client.of(&self.certificates.now(), make)
-    }
-
-    fn client_of(
-        &self,
-        credentials: &Credentials,
-    ) -> Result<ClientConfig, Box<dyn std::error::Error>> {
-        let roots = credentials.roots().clone();
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?;
-        let builder = match &self.names {
-            None => builder.with_root_certificates(roots),
-            Some(names) => {
-                let verifier =
-                    WebPkiServerVerifier::builder_with_provider(roots, provider()).build()?;
-                let any = AnyOf { verifier, names: names.clone() };
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(any))
-            }
-        };
-        let mut config = match credentials.key() {
-            Some(key) => {
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key.clone())))
-            }
-            None => builder.with_no_client_auth(),
-        };
-        config.alpn_protocols = vec![self.protocol.to_vec()];
-        Ok(config)
-    }
-
     async fn secure(&self, tcp: TcpStream, host: &str) -> Result<Stream, TlsError> {
-        self.certificates.refresh().await;
-        let name = server_name(host.trim_start_matches('[').trim_end_matches(']'))?;
-        let secured = TlsConnector::from(self.client()?).connect(name, tcp).await;
-        let secured = secured.map_err(|error| TlsError::handshake(&error))?;
-        Ok(Stream::Tls(Box::new(TlsStream::Client(secured))))
+        let (host, presented) = (server_name(host)?, self.certificates.fresh().await);
+        let allowlist = self.allowlist.clone().unwrap_or_else(|| Allowlist::Host(host.clone()));
+        let handshake = Handshake::new(presented.clone(), allowlist.clone(), true);
+        let failed = |error| handshake.explain(&error);
+        let address = tcp.peer_addr().map_err(failed)?;
+        let tls = start(&handshake, self.protocol, host.clone(), tcp).await.map_err(failed)?;
+        let Some(server) = handshake.peer().filter(|_| self.protocol == HTTP_2) else {
+            return Ok(Stream::Tls(Box::new(tls.into())));
+        };
+        let binding = renewal::binding(tls.get_ref().1).map_err(failed)?;
+        let certificates = self.certificates.clone();
+        let monitor =
+            Monitor { certificates, allowlist, host, address, binding, server, presented };
+        Ok(Stream::Monitored(Box::new(Monitored::new(tls.into(), monitor.run()))))
     }
+}
+
+/// Runs the client's side of a handshake.
+pub(crate) async fn start(
+    handshake: &Arc<Handshake>,
+    protocol: &[u8],
+    host: ServerName<'static>,
+    tcp: TcpStream,
+) -> io::Result<TlsStream<TcpStream>> {
+    let config = handshake.client(protocol).map_err(io::Error::other)?;
+    TlsConnector::from(Arc::new(config)).connect(host, tcp).await
 }
 
 /// An error of a connector.
@@ -186,54 +173,5 @@ impl Service<Uri> for Connector {
                 secured => Ok(TokioIo::new(secured?)),
             }
         })
-    }
-}
-
-/// Trusts whoever shows a certificate of these authorities for one of these names, wherever it is.
-#[derive(Debug)]
-struct AnyOf {
-    verifier: Arc<WebPkiServerVerifier>,
-    names: Arc<[ServerName<'static>]>,
-}
-
-impl ServerCertVerifier for AnyOf {
-    fn verify_server_cert(
-        &self,
-        holder: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let mut refused = rustls::Error::General("no name is expected here".into());
-        for name in &*self.names {
-            match self.verifier.verify_server_cert(holder, between, name, ocsp, now) {
-                Ok(verified) => return Ok(verified),
-                Err(error) => refused = error,
-            }
-        }
-        Err(refused)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.verifier.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.verifier.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.verifier.supported_verify_schemes()
     }
 }

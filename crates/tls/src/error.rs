@@ -34,6 +34,11 @@ impl TlsError {
         Self::File { file: file.display().to_string(), why: why.to_string() }
     }
 
+    /// Credentials without a certificate were given to a server.
+    pub(crate) fn no_certificate() -> Self {
+        Self::Invalid("there is no certificate to serve with".into())
+    }
+
     /// A handshake failed. Says which side refused whom.
     pub(crate) fn handshake(error: &io::Error) -> Self {
         match error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
@@ -57,30 +62,29 @@ fn ended(kind: io::ErrorKind) -> bool {
 
 /// What a failed handshake means for whoever runs one of the two sides.
 fn explain(error: &rustls::Error) -> String {
-    use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
-    match error {
-        // Another authority of the same name.
-        Error::InvalidCertificate(Bad::UnknownIssuer | Bad::BadSignature) => {
-            "the other side's certificate was not signed by an authority that is trusted here (wrong CA)".into()
+    use rustls::{AlertDescription as Alert, Error};
+    let alert = match error {
+        Error::AlertReceived(alert) => alert,
+        Error::NoCertificatesPresented => return "the other side presented no certificate".into(),
+        error => return format!("the TLS handshake failed: {error}"),
+    };
+    let why = match alert {
+        Alert::UnknownCA => {
+            "it does not trust the issuer (wrong CA, or an intermediate certificate is missing)"
         }
-        Error::InvalidCertificate(Bad::Expired | Bad::ExpiredContext { .. }) => {
-            format!("the other side's certificate has expired: {error}")
+        Alert::CertificateExpired => {
+            "by its clock, the certificate or one of its CAs has expired or is not valid yet"
         }
-        Error::InvalidCertificate(Bad::NotValidForName | Bad::NotValidForNameContext { .. }) => {
-            format!("the other side's certificate is for another name: {error}")
+        Alert::UnsupportedCertificate => {
+            "its extended key usage lacks clientAuth (for a client) or serverAuth (for a server)"
         }
-        Error::InvalidCertificate(_) => format!("the other side's certificate is refused: {error}"),
-        Error::NoCertificatesPresented => "the other side showed no certificate".into(),
-        Error::AlertReceived(Alert::UnknownCA) => {
-            "the other side does not trust the authority that signed this side's certificate (wrong CA)".into()
+        Alert::AccessDenied => "none of its names is in security.members there",
+        Alert::BadCertificate => "it is for another name, malformed, or not X.509 version 3",
+        Alert::DecryptError => "its signature is invalid or uses an unsupported algorithm",
+        Alert::CertificateRequired => {
+            return "the other side requires a certificate, and this side has none".into();
         }
-        Error::AlertReceived(Alert::CertificateExpired) => {
-            "the other side says that this side's certificate has expired".into()
-        }
-        Error::AlertReceived(Alert::CertificateRequired) => {
-            "the other side requires a certificate, and this side has none".into()
-        }
-        Error::AlertReceived(alert) => format!("the other side refused this one: {alert:?}"),
-        error => format!("the TLS handshake failed: {error}"),
-    }
+        alert => return format!("the other side ended the TLS handshake with the alert {alert:?}"),
+    };
+    format!("the other side refused this side's certificate: {why}")
 }

@@ -10,28 +10,49 @@
 //! Owns what is read from certificates and keys, who is trusted, how a connection is secured, a small authority that
 //! signs certificates, and tokens. All cryptography is that of rustls and ring.
 //!
-//! Invariants: credentials are replaced as a whole, and only by a whole that is valid. A handshake has a time
-//! limit. No key is ever part of a message.
+//! Invariants: credentials are replaced as a whole, and only by valid ones. A handshake has a time limit. A connection
+//! ends with the validity of its peer's certificate, unless that is renewed (see `renewal`). No message contains a key.
 //!
 //! Must not know what is sent, or what a name may do.
 
 mod accept;
+mod allowlist;
 mod authority;
 mod certificate;
 mod connect;
 mod credentials;
-mod derived;
 mod error;
+mod handshake;
 mod incoming;
+mod members;
+mod monitored;
+mod naming;
+mod refusal;
+mod reload;
+mod renewal;
 mod secret;
 mod stream;
+mod trust;
+
+/// For the other crates of Quorate. Not part of the released API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        authority::{is_ca, renew, verify},
+        members::Members,
+        naming::{Holder, Naming},
+        refusal::utc,
+    };
+}
 
 pub use accept::{Accepted, Acceptor, Mode};
 pub use authority::{Authority, Issued, Purpose};
 pub use certificate::Certificate;
 pub use connect::{Connector, Expected};
-pub use credentials::{Certificates, Credentials, Files};
+pub use credentials::{Credentials, Files};
 pub use error::TlsError;
+pub use monitored::Monitored;
+pub use reload::Certificates;
 pub use secret::Secret;
 pub use stream::Stream;
 

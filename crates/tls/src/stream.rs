@@ -14,6 +14,8 @@ use tokio::{
 use tokio_rustls::TlsStream;
 use tonic::transport::server::Connected;
 
+use crate::monitored::Monitored;
+
 /// A connection.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -22,6 +24,27 @@ pub enum Stream {
     Plain(TcpStream),
     /// Secured by TLS.
     Tls(Box<TlsStream<TcpStream>>),
+    /// Secured by TLS, and closed when the peer's certificate expires or its CA is no longer trusted.
+    Monitored(Box<Monitored>),
+}
+
+impl Stream {
+    /// Whether it is secured by TLS.
+    #[must_use]
+    pub fn is_tls(&self) -> bool {
+        !matches!(self, Self::Plain(_))
+    }
+
+    /// The certificate that the other side presented in the handshake, DER.
+    #[must_use]
+    pub fn peer_certificate(&self) -> Option<&[u8]> {
+        let tls = match self {
+            Self::Plain(_) => return None,
+            Self::Tls(tls) => &**tls,
+            Self::Monitored(monitored) => &monitored.tls,
+        };
+        tls.get_ref().1.peer_certificates()?.first().map(AsRef::as_ref)
+    }
 }
 
 /// The same call on whichever it is.
@@ -30,6 +53,7 @@ macro_rules! on {
         match $stream.get_mut() {
             Stream::Plain(stream) => Pin::new(stream).$method($($argument),*),
             Stream::Tls(stream) => Pin::new(&mut **stream).$method($($argument),*),
+            Stream::Monitored(stream) => Pin::new(&mut **stream).$method($($argument),*),
         }
     };
 }
@@ -78,6 +102,7 @@ impl AsyncWrite for Stream {
         match self {
             Self::Plain(stream) => stream.is_write_vectored(),
             Self::Tls(stream) => stream.is_write_vectored(),
+            Self::Monitored(stream) => stream.is_write_vectored(),
         }
     }
 

@@ -14,7 +14,7 @@ use quorate_tls::{Authority, Purpose};
 use tokio::task::JoinHandle;
 
 use crate::{
-    common::TestCluster,
+    common::{PATIENCE, TestCluster},
     secured::{DAY, MEMBERS, client, issue, of_client, of_member},
 };
 
@@ -104,6 +104,45 @@ async fn certificates_and_their_authority_are_replaced_while_they_are_used() {
         cluster.stop(2).await;
         cluster.restart(2).await;
     }
+    ends(writing).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_ca_ends_only_the_connections_that_were_not_renewed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (old, new) = (Authority::new("old", DAY).unwrap(), Authority::new("new", DAY).unwrap());
+    let issue_all = |authority: &Authority, trusted: &[&Authority]| {
+        for name in MEMBERS {
+            issue(dir.path(), authority, Purpose::Member, name, trusted);
+        }
+        issue(dir.path(), authority, Purpose::Client, "alice", trusted);
+    };
+    issue_all(&old, &[&old, &new]);
+    let copy = tempfile::tempdir().unwrap();
+    issue(copy.path(), &old, Purpose::Client, "alice", &[&old, &new]);
+    let mut cluster = TestCluster::start(3).await;
+    for id in 1..=3 {
+        cluster.stop(id).await;
+        cluster.secure(id, of_member(dir.path(), id, SecurityMode::Tls));
+    }
+    cluster.restart_all().await;
+    let renewed = client(&cluster, of_client(dir.path(), "alice"));
+    let stale = client(&cluster, of_client(copy.path(), "alice"));
+    stale.put("stale", "1").await.unwrap();
+    let writing = write(renewed.clone());
+
+    issue_all(&new, &[&new]);
+    let refused = async {
+        loop {
+            match stale.get("stale").timeout(Duration::from_secs(1)).await {
+                Err(error) if error.to_string().contains("does not trust the issuer") => break,
+                _ => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        }
+    };
+    tokio::time::timeout(2 * PATIENCE, refused).await.expect("the old certificate is refused");
+    renewed.put("renewed", "1").await.unwrap();
     ends(writing).await;
     cluster.shutdown().await;
 }

@@ -114,3 +114,21 @@ tests:
         values: 0+0.25x30
     alert_rule_test:
       - { eval_time: 25m, alertname: QuorateHealthCheckFails, exp_alerts: [] }
+
+  - name: a certificate for 24 hours is reported only in its last three
+    interval: 1m
+    input_series:
+      - series: quorate_certificate_valid_until_seconds{job="quorate", instance="a"}
+        values: 86400x1440
+      - series: quorate_certificate_lifetime_seconds{job="quorate", instance="a"}
+        values: 86400x1440
+    alert_rule_test:
+      - eval_time: 20h
+        alertname: QuorateCertificateExpires
+      - eval_time: 22h
+        alertname: QuorateCertificateExpires
+        exp_alerts:
+          - exp_labels: { severity: warning, job: quorate, instance: a }
+            exp_annotations:
+              summary: The certificate chain of a expires soon
+              description: "`quorate health` shows which certificate to renew. Its connections end when it expires."

@@ -1,21 +1,22 @@
 //! `certificate`: files, without a cluster.
 
 use std::{
-    fs::{self, OpenOptions},
-    io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
+    fs::{self, File, OpenOptions, Permissions},
+    io::{self, Write as _},
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
 
-use anyhow::Result;
-use quorate_tls::{Authority, Certificate, Issued, Purpose};
+use anyhow::{Context as _, Result};
+use quorate_tls::{Authority, Certificate, Issued, Purpose, internal};
 use serde_json::json;
 
 use super::Context;
 use crate::{
     args::{CertificateCommand, ServingCertificate},
     failure::Failure,
+    output::note,
     profile,
 };
 
@@ -43,7 +44,7 @@ pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> 
         CertificateCommand::Client { name, place, days } => {
             let (what, purpose, addresses) = ("client", Purpose::Client, Vec::new());
             let made = Made { what, purpose, name, addresses, days };
-            made.write(context, &place.dir, false)?;
+            made.write(context, &place.dir)?;
             let file = profile::write(&place.dir, &made.name, &context.global.endpoints)?;
             let file = file.display().to_string();
             let line = format!("profile for commands: export QUORATE_PROFILE={file}");
@@ -53,7 +54,7 @@ pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> 
         }
         CertificateCommand::Renew { names, place, days } => {
             let names = if names.is_empty() { all(&place.dir)? } else { names };
-            names.iter().try_for_each(|name| renew(context, &place.dir, name, days))
+            renew(context, &place.dir, &names, days)
         }
     }
 }
@@ -61,7 +62,7 @@ pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> 
 fn serving(context: &Context, what: &'static str, args: ServingCertificate) -> Result<()> {
     let ServingCertificate { name, address, place, days } = args;
     let made = Made { what, purpose: Purpose::Member, name, addresses: address, days };
-    made.write(context, &place.dir, false)
+    made.write(context, &place.dir)
 }
 
 /// A certificate to be made.
@@ -75,18 +76,17 @@ struct Made {
 }
 
 impl Made {
-    fn write(&self, context: &Context, dir: &Path, renews: bool) -> Result<()> {
+    fn write(&self, context: &Context, dir: &Path) -> Result<()> {
         let Self { what, purpose, name, addresses, days } = self;
-        if name == CA || name.contains(['/', '\\']) || name.starts_with('.') {
-            return Err(wrong(format!("{name:?} is no name for a certificate's files")).into());
-        }
-        let pair = Pair::of(dir, name);
-        if !renews && (pair.key.exists() || pair.certificate.exists()) {
+        let pair = Pair::of_holder(dir, name)?;
+        if pair.key.exists() || pair.certificate.exists() {
             let message = format!("{} has a certificate of {name} already", dir.display());
             let hint = format!("`quorate certificate renew {name}` makes a new one");
             return Err(Failure::rejected(message).hint(hint).into());
         }
-        let made = authority(dir)?.sign(*purpose, name, addresses, DAY * *days).map_err(wrong)?;
+        let authority = authority(dir)?;
+        let made = authority.sign(*purpose, name, addresses, DAY * *days).map_err(wrong)?;
+        verify(&authority, name, &made)?;
         pair.write(&made)?;
         tell(context, what, name, &pair, &made)
     }
@@ -106,26 +106,51 @@ impl Pair {
         Self { certificate: dir.join(format!("{name}.pem")), key: dir.join(format!("{name}.key")) }
     }
 
-    /// Writes both beside the old ones, and puts them in their place then. Nobody else may read the key.
+    fn of_holder(dir: &Path, name: &str) -> Result<Self, Failure> {
+        if name == CA || name.contains(['/', '\\']) || name.starts_with('.') {
+            return Err(wrong(format!("{name:?} is no name for a certificate's files")));
+        }
+        Ok(Self::of(dir, name))
+    }
+
+    /// Writes both under temporary names, then renames them. A new key is private to its owner.
     ///
     /// # Errors
     /// When they cannot be written.
     pub(crate) fn write(&self, made: &Issued) -> Result<()> {
         let files = [(&self.key, &made.key, 0o600), (&self.certificate, &made.certificate, 0o644)];
-        let beside = |file: &Path| PathBuf::from(format!("{}.new", file.display()));
-        for (file, text, mode) in files {
-            let mut options = OpenOptions::new();
-            let new = beside(file);
-            drop(fs::remove_file(&new));
-            let mut new = options.write(true).create_new(true).mode(mode).open(new)?;
-            new.write_all(text.as_bytes())?;
-            new.sync_all()?;
+        let staged = |file: &Path| PathBuf::from(format!("{}.new", file.display()));
+        let written = files.iter().try_for_each(|(file, text, mode)| {
+            stage(file, &staged(file), text, *mode).with_context(|| file.display().to_string())
+        });
+        let renamed = written.and_then(|()| {
+            files.iter().try_for_each(|(file, ..)| {
+                fs::rename(staged(file), file).with_context(|| file.display().to_string())
+            })
+        });
+        if renamed.is_err() {
+            for (file, ..) in files {
+                drop(fs::remove_file(staged(file)));
+            }
         }
-        for (file, ..) in files {
-            fs::rename(beside(file), file)?;
-        }
-        Ok(())
+        renamed?;
+        let dir = self.key.parent().filter(|dir| !dir.as_os_str().is_empty());
+        Ok(File::open(dir.unwrap_or(Path::new(".")))?.sync_all()?)
     }
+}
+
+/// Writes the replacement of `file`. It keeps the owner and the group's access, so that a service can still read it.
+fn stage(file: &Path, staged: &Path, text: &str, mode: u32) -> io::Result<()> {
+    drop(fs::remove_file(staged));
+    let mut new = OpenOptions::new().write(true).create_new(true).mode(mode).open(staged)?;
+    // Only root may give a file away.
+    if let Ok(old) = fs::metadata(file)
+        && fchown(&new, Some(old.uid()), Some(old.gid())).is_ok()
+    {
+        new.set_permissions(Permissions::from_mode(mode | (old.mode() & 0o040)))?;
+    }
+    new.write_all(text.as_bytes())?;
+    new.sync_all()
 }
 
 fn authority(dir: &Path) -> Result<Authority> {
@@ -137,10 +162,11 @@ fn authority(dir: &Path) -> Result<Authority> {
         })
     };
     let issued = Issued { certificate: read(&pair.certificate)?, key: read(&pair.key)? };
-    Ok(Authority::of(issued).map_err(wrong)?)
+    let (certificate, key) = (pair.certificate.display(), pair.key.display());
+    Ok(Authority::of(issued).map_err(|why| wrong(format!("{certificate} and {key}: {why}")))?)
 }
 
-/// The names of all certificates in a directory but the authority's.
+/// The names of all certificates in a directory but those of CAs.
 fn all(dir: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for file in fs::read_dir(dir)? {
@@ -149,6 +175,7 @@ fn all(dir: &Path) -> Result<Vec<String>> {
             path.file_stem().and_then(|name| name.to_str()),
             path.extension().and_then(|it| it.to_str()),
         ) && name != CA
+            && !fs::read(&path).is_ok_and(|pem| internal::is_ca(&pem))
         {
             names.push(name.to_owned());
         }
@@ -157,18 +184,45 @@ fn all(dir: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-fn renew(context: &Context, dir: &Path, name: &str, days: u32) -> Result<()> {
-    let file = Pair::of(dir, name).certificate;
-    let old = fs::read(&file)
-        .map_err(|error| Failure::not_found(format!("{}: {error}", file.display())))?;
-    let old = Certificate::read_pem(&old);
-    let old = old.ok_or_else(|| wrong(format!("{} has no certificate", file.display())))?;
-    let (what, purpose) = match old.is_server {
-        true => ("member", Purpose::Member),
-        false => ("client", Purpose::Client),
+/// Writes nothing unless all new certificates are valid.
+fn renew(context: &Context, dir: &Path, names: &[String], days: u32) -> Result<()> {
+    let read = |name: &String| {
+        let pair = Pair::of_holder(dir, name)?;
+        let missing =
+            |error| Failure::not_found(format!("{}: {error}", pair.certificate.display()));
+        let old = fs::read(&pair.certificate).map_err(missing)?;
+        Ok::<_, Failure>((pair, old))
     };
-    let addresses = old.names.iter().skip(1).cloned().collect();
-    Made { what, purpose, name: name.to_owned(), addresses, days }.write(context, dir, true)
+    let (old, mut renewed) = (names.iter().map(read).collect::<Result<Vec<_>, _>>()?, Vec::new());
+    let authority = authority(dir)?;
+    for (name, (pair, old)) in names.iter().zip(old) {
+        let made = internal::renew(&authority, &old, DAY * days).map_err(|why| {
+            wrong(format!("nothing was renewed: {}: {why}", pair.certificate.display()))
+        })?;
+        verify(&authority, name, &made)?;
+        renewed.push((name, pair, made));
+    }
+    for (name, pair, made) in renewed {
+        pair.write(&made)?;
+        let is_server =
+            Certificate::read_pem(made.certificate.as_bytes()).is_some_and(|it| it.is_server);
+        tell(context, if is_server { "member" } else { "client" }, name, &pair, &made)?;
+    }
+    Ok(())
+}
+
+/// Checks a new certificate as a coordinator with this CA file would.
+fn verify(authority: &Authority, name: &str, made: &Issued) -> Result<(), Failure> {
+    let chain = internal::verify(authority, made.certificate.as_bytes())
+        .map_err(|why| wrong(format!("nothing was written: for {name}, {why}")))?;
+    let until = chain.iter().map(|it| it.valid_until).min();
+    if let Some(until) = until.filter(|until| *until < chain[0].valid_until) {
+        note(&format!(
+            "warning: {name} is valid only until its CA expires, at {}",
+            internal::utc(until)
+        ));
+    }
+    Ok(())
 }
 
 fn tell(context: &Context, what: &str, name: &str, pair: &Pair, made: &Issued) -> Result<()> {

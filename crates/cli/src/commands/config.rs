@@ -3,12 +3,15 @@
 use std::{iter, path::Path};
 
 use anyhow::Result;
-use quorate_node::config::{Config, ConfigError, Security, ServerConfig};
-use quorate_tls::{Certificates, TlsError};
+use quorate_node::{
+    config::{Config, ConfigError, ServerConfig},
+    internal::open_certificates,
+};
+use quorate_tls::internal::Members;
 use serde_json::json;
 
 use super::Context;
-use crate::{args::ConfigCommand, failure::Failure};
+use crate::{args::ConfigCommand, failure::Failure, output::note};
 
 /// A complete file, in which everything is explained.
 const DEFAULT: &str = include_str!("../../../../config/full.toml");
@@ -16,7 +19,10 @@ const DEFAULT: &str = include_str!("../../../../config/full.toml");
 /// Runs a command on configuration files.
 pub(super) fn run(context: &Context, command: ConfigCommand) -> Result<()> {
     match command {
-        ConfigCommand::Check { files } => files.iter().try_for_each(|file| check(context, file)),
+        ConfigCommand::Check { files } => {
+            let mut checked = Vec::new();
+            files.iter().try_for_each(|file| check(context, file, &mut checked))
+        }
         ConfigCommand::Default => context.output.text(DEFAULT),
     }
 }
@@ -45,21 +51,53 @@ pub(super) fn load_with_id(file: &Path, instead: &str) -> Result<Config, Failure
     Ok(server.config)
 }
 
-/// Checks them if they are on this machine.
-fn check_certificates(security: &Security) -> Result<(), TlsError> {
-    let Some(files) = security.files() else { return Ok(()) };
-    let own = files.own.iter().flat_map(|(certificate, key)| [certificate, key]);
-    if iter::once(&files.ca).chain(own).any(|file| !file.exists()) {
-        return Ok(());
-    }
-    Certificates::open(files).map(drop)
+/// A file whose certificates were checked.
+struct Checked {
+    name: String,
+    server: ServerConfig,
+    members: Members,
 }
 
-fn check(context: &Context, file: &Path) -> Result<()> {
+/// Checks the certificates if they are on this machine, also against the files of the same cluster in `checked`.
+fn check_certificates(name: &str, server: &ServerConfig, checked: &mut Vec<Checked>) -> Result<()> {
+    let Some(files) = server.security.files() else { return Ok(()) };
+    let own = files.own.iter().flat_map(|(certificate, key)| [certificate, key]);
+    if let Some(missing) = iter::once(&files.ca).chain(own).find(|file| !file.exists()) {
+        note(&format!(
+            "warning: {name}: certificates not checked: {} does not exist",
+            missing.display()
+        ));
+        return Ok(());
+    }
+    let opened = open_certificates(server);
+    let opened = opened.map_err(|why| Failure::usage(format!("{name}: security: {why}")))?;
+    let Some((members, warnings)) = opened else { return Ok(()) };
+    for warning in warnings {
+        note(&format!("warning: {name}: {warning}"));
+    }
+    let this = Checked { name: name.to_owned(), server: server.clone(), members };
+    for other in checked.iter().filter(|other| are_peers(&other.server, server)) {
+        for (one, other) in [(&this, other), (other, &this)] {
+            one.members.accepts(&other.members).map_err(|why| {
+                Failure::usage(format!("{} would refuse {}: {why}", one.name, other.name))
+            })?;
+        }
+    }
+    checked.push(this);
+    Ok(())
+}
+
+/// Whether two files are for different members of one cluster.
+fn are_peers(one: &ServerConfig, other: &ServerConfig) -> bool {
+    let has_seeds = one.seeds.as_ref().is_some_and(|seeds| seeds.addresses.len() > 1);
+    (&one.config.cluster, &one.seeds) == (&other.config.cluster, &other.seeds)
+        && (has_seeds || one.config.node.id != other.config.node.id)
+}
+
+fn check(context: &Context, file: &Path, checked: &mut Vec<Checked>) -> Result<()> {
     let (name, server) = (file.display(), load(file)?);
     let config = &server.config;
-    check_certificates(&server.security)
-        .map_err(|why| Failure::usage(format!("{name}: security: {why}")))?;
+    check_certificates(&name.to_string(), &server, checked)?;
     let (member, cluster) = (config.node.id, &config.cluster.name);
     let mut row = json!({
         "file": name.to_string(), "member_id": member.get(), "cluster": cluster.to_string(),

@@ -38,7 +38,7 @@ pub use section::{
     Advertise, Cluster, Health, Limits, Listen, Log, LogFormat, Member, Metrics, Node, Raft,
     Storage,
 };
-pub use security::{Security, SecurityMode};
+pub use security::{NameSource, Security, SecurityMode};
 pub use seeds::Seeds;
 pub use server::ServerConfig;
 pub use validate::Problem;

@@ -3,10 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use quorate_core::AccountName;
-use quorate_tls::{Files, Mode};
+use quorate_tls::{
+    Files, Mode, TlsError,
+    internal::{Members, Naming},
+};
 use serde::Deserialize;
 
-use super::{ConfigError, home, validate::Check};
+use super::{ConfigError, ServerConfig, home, validate::Check};
 
 /// `[security]`. Without it, everything is plain.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -25,6 +28,27 @@ pub struct Security {
     pub members: Vec<String>,
     /// The account that may do everything, whatever roles it has: who gives others theirs. Empty: none.
     pub admin: String,
+    /// Which field of a client's certificate is its account name.
+    pub name_from: NameSource,
+}
+
+/// The field of a certificate that names its holder.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum NameSource {
+    /// The common name if it is also a subject alternative name (SAN), else the first SAN that is not an IP address,
+    /// a wildcard or `localhost`, else the common name. An existing account named after the first SAN still matches.
+    #[default]
+    Auto,
+    /// The subject's common name. `members` then also match common names.
+    CommonName,
+    /// The first DNS SAN other than `localhost` or a wildcard.
+    Dns,
+    /// The first URI SAN, such as a SPIFFE id.
+    Uri,
+    /// The first email SAN.
+    Email,
 }
 
 /// What a coordinator accepts.
@@ -64,6 +88,16 @@ impl Security {
         (self.mode() != Mode::Plain).then(|| Files { ca: self.ca.clone(), own })
     }
 
+    pub(crate) fn naming(&self) -> Naming {
+        match self.name_from {
+            NameSource::Auto => Naming::Auto,
+            NameSource::CommonName => Naming::CommonName,
+            NameSource::Dns => Naming::Dns,
+            NameSource::Uri => Naming::Uri,
+            NameSource::Email => Naming::Email,
+        }
+    }
+
     /// With the paths that begin with `~/` below the home directory.
     pub(super) fn at_home(self, home: Option<&str>) -> Result<Self, ConfigError> {
         let at = |field, path: &Path| home::expand(field, path, home);
@@ -90,5 +124,40 @@ impl Security {
         let rule =
             "the names in the certificates of all coordinators, unless security.mode is plain";
         check.require(!self.members.is_empty(), "security.members", rule, "[]");
+        let rule = "a host name, an IP address, a wildcard (*.example.org) or a complete URI";
+        for (at, name) in self.members.iter().enumerate() {
+            let is_valid = Members::is_name(name, self.naming());
+            check.require(is_valid, format!("security.members[{at}]"), rule, name);
+        }
+    }
+}
+
+impl ServerConfig {
+    /// Reads the certificate files, and checks that a cluster can form with them. Also returns warnings.
+    /// None: there is no TLS. Blocks.
+    pub(crate) fn open_certificates(&self) -> Result<Option<(Members, Vec<String>)>, TlsError> {
+        let Some(files) = self.security.files() else { return Ok(None) };
+        let names = (&self.security.members[..], self.security.naming());
+        let members = Members::open(files, names, self.has_peers())?;
+        let mut warnings = Vec::new();
+        if let Err(error) = members.accepts(&members) {
+            warnings.push(format!("no second coordinator can join this one: {error}"));
+        }
+        if let Some(address) = self.config.own_address().client
+            && let Some((host, _)) = address.rsplit_once(':')
+            && !members.is_valid_for(host)
+        {
+            warnings.push(format!(
+                "clients cannot connect to {address}: the certificate has no subject alternative name for {host}"
+            ));
+        }
+        Ok(Some((members, warnings)))
+    }
+
+    fn has_peers(&self) -> bool {
+        let (cluster, me) = (&self.config.cluster, self.config.node.id);
+        let mut seeds = self.seeds.iter().flat_map(|seeds| &seeds.addresses);
+        seeds.any(|seed| *seed != self.config.peer_address())
+            || cluster.peers().iter().any(|(id, _)| *id != Some(me))
     }
 }

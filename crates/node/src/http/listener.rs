@@ -100,7 +100,7 @@ impl Listener for SecuredListener {
 
     fn local_addr(&self) -> io::Result<OtherSide> {
         let (gate, from) = (self.gate.clone(), Some(self.address));
-        Ok(other_side(Visitor { account: None, is_secured: false, gate, from }))
+        Ok(other_side(Visitor { holder: None, is_secured: false, gate, from }))
     }
 }
 

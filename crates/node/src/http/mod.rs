@@ -167,7 +167,7 @@ fn check(shown: &Shown, visitor: &Visitor, headers: &HeaderMap) -> Result<(), St
             identity.check(&coordinator.view().state, &needs)
         }
         // Accounts are part of the state, which is not there yet.
-        None if visitor.gate.is_open || visitor.account.is_some() => Ok(()),
+        None if visitor.gate.is_open || visitor.account().is_some() => Ok(()),
         None => Err(Status::unauthenticated(
             "this coordinator waits for its cluster: show a certificate",
         )),

@@ -27,7 +27,7 @@ impl Rules {
     /// # Errors
     /// Says why not, and what to do about it.
     pub(super) fn check(&self, visitor: &Visitor, headers: &HeaderMap) -> Result<(), Status> {
-        let is_known = !visitor.gate.is_open || visitor.account.is_some();
+        let is_known = !visitor.gate.is_open || visitor.account().is_some();
         if !is_known && !self.is_local && !self.is_open {
             return Err(refused(
                 "this address serves only metrics and probes: secure the cluster (docs/security.md), or set \
@@ -94,8 +94,8 @@ mod tests {
         is_secured: bool,
         headers: &[(header::HeaderName, &str)],
     ) -> Result<(), String> {
-        let gate = Gate { is_open: !is_secured, admin: None };
-        let visitor = Visitor { account: None, is_secured, gate, from: None };
+        let gate = Gate { is_open: !is_secured, ..Gate::open() };
+        let visitor = Visitor { holder: None, is_secured, gate, from: None };
         let headers = headers.iter().map(|(name, value)| (name.clone(), value.parse().unwrap()));
         rules.check(&visitor, &headers.collect()).map_err(|status| status.message().to_owned())
     }

@@ -12,7 +12,7 @@ use crate::security::Security;
 
 const UNTIL: (&str, &str) = (
     "quorate_certificate_valid_until_seconds",
-    "When this coordinator's certificate ends, in seconds since 1970.",
+    "When this coordinator's certificate or one of its CAs expires, in seconds since 1970.",
 );
 
 /// Shows when a certificate ends.
@@ -34,13 +34,19 @@ impl Collector for CertificateCollector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let until = self.security.certificate().map(|it| it.valid_until.duration_since(UNIX_EPOCH));
+        let first = self.security.expiries().into_iter().min_by_key(|it| it.at);
+        let until = first.as_ref().map(|it| it.at.duration_since(UNIX_EPOCH));
         let refused = f64::from(u8::from(self.security.refused().is_some()));
         vec![
             gauge(UNTIL.0, UNTIL.1, until.and_then(Result::ok).unwrap_or_default().as_secs_f64()),
             gauge(
+                "quorate_certificate_lifetime_seconds",
+                "The lifetime that expiry alerts scale with: of the certificate that expires first, and at least this coordinator's.",
+                first.map_or(0.0, |it| it.lifetime.as_secs_f64()),
+            ),
+            gauge(
                 "quorate_certificate_refused",
-                "1 while changed certificate files are not valid, so that those before stay in force.",
+                "1 while the changed certificate files are invalid and ignored.",
                 refused,
             ),
         ]

@@ -1,6 +1,7 @@
 //! What the `quorate` crate needs to embed a coordinator, and the simulation to run one with seeds.
 //! Not part of the released API.
 
+use quorate_tls::{TlsError, internal::Members};
 use tokio::{net::TcpListener, runtime::Handle, sync::watch};
 use tonic::service::Routes;
 
@@ -52,6 +53,16 @@ pub async fn serve(
     waits_for: watch::Sender<String>,
 ) -> Result<Node, StartError> {
     Node::serve_sockets(server, sockets, services, waits_for, |environment| environment).await
+}
+
+/// Checks the certificate files as a starting coordinator does. Also returns warnings. None: there is no TLS. Blocks.
+///
+/// # Errors
+/// Why no cluster can form with them.
+pub fn open_certificates(
+    server: &ServerConfig,
+) -> Result<Option<(Members, Vec<String>)>, TlsError> {
+    server.open_certificates()
 }
 
 /// The node's gRPC client services. A call through them has the identity of this process, which

@@ -288,7 +288,7 @@ mod tests {
 
     fn caller(port: u16) -> Identity {
         let from = Some(SocketAddr::from(([127, 0, 0, 1], port)));
-        Visitor { account: None, is_secured: false, gate: Gate::open(), from }.shown(None, None)
+        Visitor { holder: None, is_secured: false, gate: Gate::open(), from }.shown(None, None)
     }
 
     fn fill(pool: &Pool, port: u16) -> Vec<Reservation> {

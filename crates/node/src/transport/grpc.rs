@@ -18,7 +18,7 @@ use quorate_core::MemberId;
 use quorate_proto::v1::{
     self, forward_service_client::ForwardServiceClient, raft_service_client::RaftServiceClient,
 };
-use quorate_tls::{Connector, TlsError};
+use quorate_tls::Connector;
 use tonic::{
     Code, Request, Status,
     transport::{Channel, Endpoint},
@@ -69,11 +69,8 @@ impl GrpcTransport {
     }
 
     /// Makes the transport.
-    ///
-    /// # Errors
-    /// When a name in the list of members is none.
-    pub(crate) fn secured(timing: Timing, security: &Security) -> Result<Self, TlsError> {
-        Ok(Self { timing, connector: security.to_peers(tcp(timing), timing.connect)? })
+    pub(crate) fn secured(timing: Timing, security: &Security) -> Self {
+        Self { timing, connector: security.to_peers(tcp(timing), timing.connect) }
     }
 }
 

@@ -1,5 +1,8 @@
 //! Two sides that connect: who trusts whom, and what each is told otherwise.
 
+mod issuers;
+mod validity;
+
 use std::{fs, path::Path, time::Duration};
 
 use http::Uri;
@@ -97,11 +100,13 @@ async fn two_sides_of_one_authority_know_each_other_by_name() {
     assert_eq!(accepted.unwrap().certificate.unwrap().holder(), Some("node1"));
     connected.unwrap();
     let (accepted, connected) = meet(&members, &nobody, "127.0.0.1").await;
-    assert_eq!(accepted.unwrap_err().to_string(), "the other side showed no certificate");
-    assert!(connected.unwrap_err().contains("CertificateRequired"));
-    let (accepted, _) = meet(&members, &connector(&user, &Expected::Host), "127.0.0.1").await;
+    assert_eq!(accepted.unwrap_err().to_string(), "the other side presented no certificate");
+    assert!(connected.unwrap_err().contains("requires a certificate"));
+    let (accepted, connected) =
+        meet(&members, &connector(&user, &Expected::Host), "127.0.0.1").await;
+    assert!(connected.unwrap_err().contains("none of its names is in security.members"));
     let refused = accepted.unwrap_err().to_string();
-    assert!(refused.contains("for alice, who is not in the list"), "{refused}");
+    assert!(refused.contains("security.members") && refused.contains("alice"), "{refused}");
 }
 
 #[tokio::test]
@@ -115,11 +120,8 @@ async fn who_is_refused_is_told_why() {
     let stranger = connector(&Certificates::open(stranger).unwrap(), &Expected::Host);
     let (accepted, connected) = meet(&acceptor, &stranger, "127.0.0.1").await;
     let (accepted, connected) = (accepted.unwrap_err().to_string(), connected.unwrap_err());
-    assert!(
-        accepted.contains("does not trust the authority that signed this side's"),
-        "{accepted}"
-    );
-    assert!(connected.contains("not signed by an authority that is trusted here"), "{connected}");
+    assert!(accepted.contains("does not trust the issuer"), "{accepted}");
+    assert!(connected.contains(r#"by "CN=cluster", which is not in the CA"#), "{connected}");
 
     let user = Certificates::open(write(dir.path(), "user", &[&ca], &client(&ca, "bob"))).unwrap();
     let elsewhere = Acceptor::of_anybody(
@@ -181,7 +183,7 @@ fn credentials_are_replaced_as_a_whole_that_is_valid() {
     let new = member(&next, "node1");
     write(dir.path(), "node", &[&ca], &new);
     let refused = held.read_again().unwrap_err().to_string();
-    assert!(refused.ends_with("was not signed by an authority of the CA file"), "{refused}");
+    assert!(refused.contains("which is not in the CA file"), "{refused}");
     let mixed = Issued { certificate: member(&ca, "node1").certificate, key: first.key.clone() };
     write(dir.path(), "node", &[&ca], &mixed);
     let refused = held.read_again().unwrap_err().to_string();
@@ -210,7 +212,7 @@ fn files_that_are_not_what_they_should_be_are_named() {
     assert!(why(&absent).contains("absent: No such file"), "{}", why(&absent));
     let old = ca.sign(Purpose::Member, "node1", &[], Duration::ZERO).unwrap();
     let old = write(dir.path(), "old", &[&ca], &old);
-    assert!(why(&old).contains("its certificate expired 0 days ago"), "{}", why(&old));
+    assert!(why(&old).contains("its certificate expired at 20"), "{}", why(&old));
     for name in ["", "a b", "x\n", "ä"] {
         let refused = ca.sign(Purpose::Client, name, &[], DAY).err().unwrap().to_string();
         assert!(refused.contains("is no name for a certificate"), "{refused}");
@@ -220,7 +222,11 @@ fn files_that_are_not_what_they_should_be_are_named() {
 #[test]
 fn an_authority_goes_on_from_its_files() {
     let ca = authority("cluster");
-    let again = Authority::of(ca.issued()).unwrap();
+    let other = authority("other").issued();
+    let mixed = Authority::of(Issued { key: other.key, ..ca.issued() });
+    assert!(mixed.err().unwrap().to_string().contains("belongs to no certificate"));
+    let certificate = other.certificate + &ca.issued().certificate;
+    let again = Authority::of(Issued { certificate, ..ca.issued() }).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let files = write(dir.path(), "user", &[&ca], &client(&again, "alice@example.org"));
     let held = Certificates::open(files).unwrap();

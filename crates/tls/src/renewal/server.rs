@@ -1,0 +1,111 @@
+//! The accepting side: monitors the clients of open connections, and takes their renewals.
+
+use std::{
+    collections::HashMap,
+    io,
+    sync::{Arc, Mutex},
+};
+
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    sync::Notify,
+    time::sleep,
+};
+use tokio_rustls::server::TlsStream;
+
+use super::{Binding, OTHER_HOLDER, RENEWED, SLEEP_MAX, UNKNOWN_CONNECTION};
+use crate::{
+    handshake::Peer,
+    naming::is_same_holder,
+    refusal::Refusal,
+    reload::{Certificates, lock},
+};
+
+/// The open connections of an acceptor. A clone is a handle to the same.
+#[derive(Clone, Default)]
+pub(crate) struct Connections(Arc<Mutex<HashMap<Binding, Option<Arc<Client>>>>>);
+
+/// The client of a connection, if it presented a certificate.
+struct Client {
+    peer: Mutex<Peer>,
+    renewed: Notify,
+}
+
+/// Removes a connection when its monitor is dropped.
+struct Registration(Connections, Binding);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        lock(&self.0.0).remove(&self.1);
+    }
+}
+
+/// Without the bindings, which are secret.
+impl std::fmt::Debug for Connections {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Connections").field(&lock(&self.0).len()).finish()
+    }
+}
+
+impl Connections {
+    /// Registers a connection. The future returns when its client is no longer valid.
+    pub(crate) fn monitor(
+        &self,
+        binding: Binding,
+        peer: Option<Peer>,
+        certificates: Certificates,
+    ) -> impl Future<Output = Refusal> + Send + use<> {
+        let client =
+            peer.map(|it| Arc::new(Client { peer: Mutex::new(it), renewed: Notify::new() }));
+        lock(&self.0).insert(binding, client.clone());
+        let registration = Registration(self.clone(), binding);
+        async move {
+            let _registration = registration;
+            let Some(client) = client else { return std::future::pending().await };
+            loop {
+                let now = certificates.now();
+                let remaining = match lock(&client.peer).remaining(&now) {
+                    Ok(remaining) => remaining,
+                    Err(refusal) => return refusal,
+                };
+                tokio::select! {
+                    () = sleep(remaining.min(SLEEP_MAX)) => {}
+                    () = certificates.replaced(&now) => {}
+                    () = client.renewed.notified() => {}
+                }
+            }
+        }
+    }
+
+    /// Serves a renewal by `peer`.
+    pub(crate) async fn renew(
+        &self,
+        mut stream: TlsStream<TcpStream>,
+        peer: Option<Peer>,
+    ) -> io::Result<()> {
+        let mut binding = Binding::default();
+        stream.read_exact(&mut binding).await?;
+        let known = lock(&self.0).get(&binding).cloned();
+        let reply = match (known, peer) {
+            (None, _) => UNKNOWN_CONNECTION,
+            (Some(None), None) => RENEWED,
+            (Some(Some(client)), Some(peer)) => client.renew(peer),
+            _ => OTHER_HOLDER,
+        };
+        stream.write_u8(reply).await?;
+        stream.shutdown().await
+    }
+}
+
+impl Client {
+    fn renew(&self, renewed: Peer) -> u8 {
+        let mut peer = lock(&self.peer);
+        if !is_same_holder(peer.leaf(), renewed.leaf()) {
+            return OTHER_HOLDER;
+        }
+        *peer = renewed;
+        self.renewed.notify_one();
+        RENEWED
+    }
+}
