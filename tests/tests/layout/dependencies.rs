@@ -89,7 +89,8 @@ fn own(package: &Package) -> Vec<String> {
             DependencyKind::Build => &["build.rs"],
             _ => &["src", "tests", "benches", "examples"],
         };
-        let path = format!("{}::", dependency.name.replace('-', "_"));
+        let imported = dependency.rename.as_ref().unwrap_or(&dependency.name);
+        let path = format!("{}::", imported.replace('-', "_"));
         let used = || places.iter().any(|place| mentions(folder.join(place).as_std_path(), &path));
         // The source of a binary may be outside its package.
         let mut binaries = package.targets.iter().filter(|target| target.is_bin());
