@@ -102,6 +102,7 @@ pub(crate) async fn must(channel: &Channel, method: &str, request: Value) -> Val
 pub(crate) async fn channel(address: String, files: Files) -> Channel {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
+    tcp.set_nodelay(true);
     let certificates = Certificates::open(files).unwrap();
     let connector = Connector::secured(tcp, certificates, &Expected::Host, PATIENCE).unwrap();
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();

@@ -94,7 +94,8 @@ pub(crate) async fn ask(
     headers: &[&str],
     body: &str,
 ) -> (u16, String) {
-    let tcp = HttpConnector::new();
+    let mut tcp = HttpConnector::new();
+    tcp.set_nodelay(true);
     let mut connector = match security.certificates() {
         None => Connector::plain(tcp),
         Some(it) => Connector::secured(tcp, it.clone(), &Expected::Host, PATIENCE).unwrap(),

@@ -14,7 +14,7 @@ use futures::channel::mpsc;
 use parking_lot::Mutex;
 use quorate_core::SessionId;
 use quorate_proto::{
-    ConvertError,
+    ConvertError, Reason,
     convert::Header,
     v1::{self, session_service_client::SessionServiceClient},
 };
@@ -251,6 +251,11 @@ impl Task {
 
     /// Moves on: at once while there is a coordinator that was not tried.
     async fn failed(&mut self, error: &Error, patience: Duration) {
+        let is_denied =
+            matches!(error.reason(), Some(Reason::PermissionDenied | Reason::Unauthenticated));
+        if is_denied && self.rounds == 0 {
+            tracing::warn!(%error, "a keep-alive was refused");
+        }
         let pool = &self.link.pool;
         if let Some(stream) = self.stream.take() {
             tracing::debug!(endpoint = %pool.endpoint(stream.index), %error, "keep-alive failed");

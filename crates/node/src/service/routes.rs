@@ -76,13 +76,7 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
     let reader = Reader::new(context);
     let writer = Writer::new(context);
     let memory = RequestMemory::new(limits, &metrics.shedding);
-    let watches = Watches::start(
-        coordinator.clone(),
-        limits.clone(),
-        metrics.streams.clone(),
-        tasks,
-        shutdown.clone(),
-    );
+    let watches = start_watches(context);
     let audit = Audit::default();
     let store = Store {
         reader: reader.clone(),
@@ -137,6 +131,12 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
     let admission = Some(Arc::new(Admission { coordinator, audit, limits: limits.clone() }));
     let layer = CallLayer { metrics, panics, memory, admission, limits: Arc::new(limits.clone()) };
     Routes::from(routes.into_axum_router().layer(layer)).prepare()
+}
+
+fn start_watches(context: &Context) -> Watches {
+    let Context { coordinator, config, metrics, tasks, shutdown } = context;
+    let (limits, streams) = (config.limits.clone(), metrics.streams.clone());
+    Watches::start(coordinator.clone(), limits, streams, tasks, shutdown.clone())
 }
 
 fn add_health(routes: Routes, context: &Context) -> Routes {
