@@ -16,6 +16,7 @@ from typing import Any
 
 import config
 from scenario import NETWORK
+from security import OPERATOR, SENDER, Environment, Security
 
 SESSION_TTL_S = 5
 CALL_TIMEOUT_S = 120
@@ -59,10 +60,9 @@ class Worker:
 class Cluster:
     """Everything that it starts ends when `cleanup` closes."""
 
-    def __init__(self, programs: Programs, directory: Path, cleanup: ExitStack) -> None:
+    def __init__(self, programs: Programs, directory: Path, cleanup: ExitStack, has_tls: bool) -> None:
         self.programs, self.directory, self.cleanup = programs, directory, cleanup
         self.workers: list[Worker] = []
-        # Additional options of `quorate worker run`.
         client, peer = self.reserve_address(), self.reserve_address()
         inherited = {name: it for name, it in os.environ.items() if not re.search("^QUORATE_|^RUST_LOG$|_PROXY$", name.upper())}
         self.environment = inherited | {
@@ -70,9 +70,19 @@ class Cluster:
             "XDG_CONFIG_HOME": str(directory),  # hides the user's profile
             "PYTHONPATH": str(Path(__file__).resolve().parent),
         }
-        (directory / "node.toml").write_text(config.toml(config.coordinator(str(directory / "data"), client, peer)))
-        self.coordinator = self.spawn("coordinator", [programs.binary, "serve", "--config", "node.toml"])
-        self.call("status", "--wait")
+        # The credentials of CLI calls, and of `network send`.
+        self.operator: Environment = {}
+        self.sender: Environment = {}
+        self.security = Security(directory, lambda who, arguments: self.call(*arguments, who=who)) if has_tls else None
+        node = config.coordinator(str(directory / "data"), client, peer)
+        if self.security:
+            node["security"] = self.security.coordinator()
+        (directory / "node.toml").write_text(config.toml(node))
+        self.coordinator = self.spawn("coordinator", [programs.binary, "serve", "--config", "node.toml"], {})
+        self.call("status", "--wait", who=self.security.admin if self.security else {})
+        if self.security:
+            self.operator = self.security.token_holder("operator", *OPERATOR)
+            self.sender = self.security.token_holder("sender", *SENDER)
 
     def reserve_address(self) -> str:
         """A port that stays bound without listening: a server can bind it by number, but port 0 never yields it."""
@@ -81,10 +91,10 @@ class Cluster:
         holder.bind(("127.0.0.1", 0))
         return f"127.0.0.1:{holder.getsockname()[1]}"
 
-    def spawn(self, name: str, command: list[str]) -> subprocess.Popen[bytes]:
+    def spawn(self, name: str, command: list[str], who: Environment) -> subprocess.Popen[bytes]:
         with (self.directory / f"{name}.log").open("ab") as log:
             process = subprocess.Popen(
-                command, cwd=self.directory, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                command, cwd=self.directory, env=self.environment | who, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
         self.cleanup.callback(process.wait)
         self.cleanup.callback(process.kill)
@@ -98,7 +108,8 @@ class Cluster:
             "rust": [self.programs.rust_worker, name, ttl],
             "python": [self.programs.python, "-m", "programs.worker", name, ttl],
         }[runtime]
-        self.workers.append(Worker(name, runtime, self.spawn(name, command), self.directory / f"{name}.log"))
+        who = self.security.worker(name, has_token=runtime == "python") if self.security else {}
+        self.workers.append(Worker(name, runtime, self.spawn(name, command, who), self.directory / f"{name}.log"))
         return self.workers[-1]
 
     def supervise(self) -> None:
@@ -114,12 +125,13 @@ class Cluster:
     def command(self, *arguments: str) -> list[str]:
         return [self.programs.binary, "--timeout", "60s", "--output", "json", *arguments]
 
-    def call(self, *arguments: str, ok: tuple[int, ...] = (0,)) -> list[dict[str, Any]]:
-        """Runs the CLI and returns its rows."""
+    def call(self, *arguments: str, ok: tuple[int, ...] = (0,), who: Environment | None = None) -> list[dict[str, Any]]:
+        """Runs the CLI, by default as the operator, and returns its rows."""
         what = f"quorate {' '.join(arguments)}"
+        environment = self.environment | (self.operator if who is None else who)
         try:
             result = subprocess.run(
-                self.command(*arguments), cwd=self.directory, env=self.environment, capture_output=True, timeout=CALL_TIMEOUT_S
+                self.command(*arguments), cwd=self.directory, env=environment, capture_output=True, timeout=CALL_TIMEOUT_S
             )
         except subprocess.TimeoutExpired:
             raise RunError("command", f"{what} did not exit within {CALL_TIMEOUT_S} s") from None

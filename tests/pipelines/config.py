@@ -25,7 +25,7 @@ def components(python: str, source: Table | None, sinks: Mapping[str, Table], ve
         "line-state": {"command": program(python, "lines", "state"), "state": True},
         "lookup": {"command": program(python, "lines", "lookup")},
         "command-batch": {"command": program(python, "batch"), "batch": {"messages": 12, "wait_ms": 30, **keys}},
-        **({"cli-source": {"source": source}} if source else {}),
+        **({"cli-source": source} if source else {}),
         **{name: {"sink": sink} for name, sink in sinks.items()},
     }
 

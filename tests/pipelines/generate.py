@@ -50,7 +50,7 @@ PAYLOADS: dict[str, Callable[[bytes, Random], bytes]] = {
 
 
 def generate(seed: int) -> Scenario:
-    """Consecutive seeds cycle through the sources and topologies. The rest is random."""
+    """Consecutive seeds cycle through the sources and topologies, and odd ones have TLS. The rest is random."""
     rng = Random(seed)
     source = list(SOURCES.values())[seed % len(SOURCES)]
     topology = list(TOPOLOGIES)[(seed % len(SOURCES) + seed // len(SOURCES)) % len(TOPOLOGIES)]
@@ -70,7 +70,8 @@ def generate(seed: int) -> Scenario:
         messages.append(_message(rng, number, rng.choice(KEYS) if has_keys else "", "plain", number // wave_size))
     _add_awkward(rng, source, nodes, events, messages)
     window, workers = rng.choice((8, 40, 1000)), rng.randint(1, 2)
-    return Scenario(source, topology, nodes, tuple(messages), tuple(events), window, workers, rng.random() < 0.6)
+    retries_failed = rng.random() < 0.6
+    return Scenario(source, topology, nodes, tuple(messages), tuple(events), window, workers, retries_failed, seed % 2 == 1)
 
 
 def _node(rng: Random, name: str, inputs: tuple[str, ...], assigns_keys: bool) -> Node:

@@ -55,7 +55,8 @@ class Pipeline:
         scenario = self.scenario
         sinks = {name: it.table for name, it in self.sinks.items()}
         version = subprocess.check_output([self.cluster.programs.binary, "--version"], text=True)
-        components = config.components(self.cluster.programs.python, self.source.table, sinks, version)
+        source = {"source": self.source.table, **self.source.options} if self.source.table else None
+        components = config.components(self.cluster.programs.python, source, sinks, version)
         (self.directory / "components.toml").write_text(config.toml(components))
         if not scenario.source.is_live:
             self.source.feed(scenario.messages)

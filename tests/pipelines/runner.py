@@ -25,7 +25,7 @@ from scenario import NETWORK, Scenario
 def run(scenario: Scenario, programs: Programs, directory: Path, cancelled: threading.Event) -> list[Violation]:
     with ThreadPoolExecutor(1) as feeder, ExitStack() as cleanup:
         try:
-            return _play(Pipeline(scenario, Cluster(programs, directory, cleanup), feeder, cancelled))
+            return _play(Pipeline(scenario, Cluster(programs, directory, cleanup, scenario.has_tls), feeder, cancelled))
         except RunError as error:
             return [Violation(*error.args)]
 

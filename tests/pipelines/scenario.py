@@ -110,10 +110,13 @@ class Scenario:
     window: int = 1000
     cli_workers: int = 1
     retries_failed: bool = False
+    # With least-privilege roles.
+    has_tls: bool = False
 
     def summary(self) -> str:
         components = " ".join(it.component + (f"*{it.instances}" if it.instances > 1 else "") for it in self.nodes)
-        return f"{self.source.name} > {self.topology}({components}) [{' '.join(it.kind for it in self.events)}]"
+        tls = " with TLS" if self.has_tls else ""
+        return f"{self.source.name} > {self.topology}({components}) [{' '.join(it.kind for it in self.events)}]{tls}"
 
     def describe(self) -> list[str]:
         keys = len({it.key for it in self.messages} - {""})

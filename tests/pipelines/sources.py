@@ -1,6 +1,7 @@
 """Drivers that feed messages to each kind of source. To add one, list it in `DRIVERS` and in `scenario.SOURCES`."""
 
 import http.client
+import ssl
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
@@ -9,6 +10,7 @@ from contextlib import closing
 import config
 from cluster import CALL_TIMEOUT_S, Cluster, RunError
 from scenario import NETWORK, Message
+from security import SOURCE_TOKEN
 
 
 class Driver(ABC):
@@ -16,6 +18,8 @@ class Driver(ABC):
         self.cluster = cluster
         # The `source` table in the components file, for built-in sources.
         self.table = table
+        # The keys beside it.
+        self.options: config.Table = {}
         # Messages that the source rejected or did not acknowledge.
         self.unacknowledged: set[int] = set()
 
@@ -55,6 +59,11 @@ class Http(Driver):
     def __init__(self, cluster: Cluster) -> None:
         self._address = cluster.reserve_address()
         super().__init__(cluster, {"http": self._address})
+        self._tls = ssl.create_default_context(cafile=cluster.security.ca) if cluster.security else None
+        self._headers: dict[str, bytes] = {}
+        if self._tls:
+            self.options = {"server": {"tls": True, "bearer_token": SOURCE_TOKEN}}
+            self._headers = {"Authorization": f"Bearer {SOURCE_TOKEN}".encode()}
         self._closed = threading.Event()
         cluster.cleanup.callback(self._closed.set)
 
@@ -63,13 +72,23 @@ class Http(Driver):
             while not self._closed.is_set() and not self._post(message):
                 self._closed.wait(0.1)
 
+    def _connection(self) -> http.client.HTTPConnection:
+        if self._tls:
+            return http.client.HTTPSConnection(self._address, timeout=CALL_TIMEOUT_S, context=self._tls)
+        return http.client.HTTPConnection(self._address, timeout=CALL_TIMEOUT_S)
+
     def _post(self, message: Message) -> bool:
-        with closing(http.client.HTTPConnection(self._address, timeout=CALL_TIMEOUT_S)) as connection:
+        headers = self._headers | ({"Message-Key": message.key.encode()} if message.key else {})
+        with closing(self._connection()) as connection:
             try:
-                connection.request("POST", "/", message.data, {"Message-Key": message.key.encode()} if message.key else {})
-                status = connection.getresponse().status
-            except ConnectionRefusedError:
+                connection.connect()
+            except ssl.SSLCertVerificationError as error:
+                raise RunError("collateral", f"the source's certificate is refused: {error}") from None
+            except OSError:
                 return False
+            try:
+                connection.request("POST", "/", message.data, headers)
+                status = connection.getresponse().status
             except (OSError, http.client.HTTPException):
                 self.unacknowledged.add(message.number)
                 return True
@@ -85,7 +104,8 @@ class Send(Driver):
 
     def feed(self, messages: Sequence[Message]) -> None:
         (self.cluster.directory / "input").write_bytes(b"".join(b"%s\t%s\n" % (it.key.encode(), it.data) for it in messages))
-        code = self.cluster.spawn("send", self.cluster.command("network", "send", NETWORK, "stage1", "input", "--keyed")).wait()
+        command = self.cluster.command("network", "send", NETWORK, "stage1", "input", "--keyed")
+        code = self.cluster.spawn("send", command, self.cluster.sender).wait()
         # 1: some messages failed, which the oracle judges.
         if code not in (0, 1):
             raise RunError("command", f"network send exited with {code}")

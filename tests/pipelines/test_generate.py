@@ -14,9 +14,11 @@ def test_200_seeds_cover_every_dimension() -> None:
     seen: set[object] = set()
     for scenario in map(generate, range(200)):
         seen.add((scenario.source.name, scenario.topology))
+        seen.add((scenario.source.name, scenario.has_tls))
         seen.update((scenario.source.name, it.component) for it in scenario.nodes)
         seen.update((it.component, it.instances > 1) for it in scenario.nodes)
         seen.update(it.kind for it in scenario.events)
         seen.update(it.kind for it in scenario.messages)
     components = (*STATELESS, *STATEFUL, *BATCHES, "file-sink", "http-sink")
-    assert not {*product(SOURCES, (*TOPOLOGIES, *components)), *product(components, (False, True)), *EVENTS, *PAYLOADS} - seen
+    pairs = {*product(SOURCES, (*TOPOLOGIES, *components)), *product((*SOURCES, *components), (False, True))}
+    assert not {*pairs, *EVENTS, *PAYLOADS} - seen

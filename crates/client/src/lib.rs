@@ -45,6 +45,8 @@ pub mod records;
 pub mod reshape;
 pub mod scale;
 pub mod security;
+#[doc(hidden)]
+pub mod senders;
 mod sent_mark;
 pub mod session;
 pub mod sessions;

@@ -104,6 +104,16 @@ struct Shown {
 }
 
 impl Identity {
+    /// A sender that has authenticated to a worker.
+    pub(crate) fn of(account: Option<AccountName>, token: Option<[u8; 32]>, gate: Gate) -> Self {
+        Self(Some(Shown { account, token, gate, from: None }))
+    }
+
+    /// The hash of its token, if it authenticated with one.
+    pub(crate) fn token(&self) -> Option<[u8; 32]> {
+        self.0.as_ref()?.token
+    }
+
     /// The account, as far as it is shown.
     pub(crate) fn account(&self) -> Option<&AccountName> {
         self.0.as_ref()?.account.as_ref()

@@ -159,7 +159,7 @@ impl Servers {
             shutdown: stop.clone(),
         };
         let vitals = Vitals::new(coordinator, self.config.node.data_dir.clone(), self.page.clone());
-        let routes = routes_with(&context, vitals.clone());
+        let routes = routes_with(&context, vitals.clone(), &self.security);
         let bytes_max = network_bytes_max(&self.config.limits);
         let gateway =
             Gateway::new(routes.clone(), vitals.clone(), bytes_max, &self.metrics.shedding);

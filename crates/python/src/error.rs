@@ -24,6 +24,12 @@ impl Trouble {
         Self { kind, message: message.to_string(), applied: Some(false), reason: "", field, rule }
     }
 
+    /// Appends a cause to the message.
+    pub(crate) fn because(mut self, cause: Option<String>) -> Self {
+        self.message.extend(cause.map(|cause| format!(": {cause}")));
+        self
+    }
+
     /// As an exception.
     pub(crate) fn into_exception(self, py: Python<'_>) -> PyErr {
         static ERRORS: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
@@ -98,6 +104,9 @@ impl From<RequestError> for Trouble {
     fn from(error: RequestError) -> Self {
         match error {
             RequestError::TooLarge { .. } => Self::new("Rejected", error),
+            RequestError::Denied(_) => {
+                Self { applied: None, reason: "PERMISSION_DENIED", ..Self::new("Rejected", error) }
+            }
             RequestError::TimedOut(_) => {
                 Self { applied: None, ..Self::new("OutcomeUnknown", error) }
             }

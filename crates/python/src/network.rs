@@ -81,7 +81,9 @@ impl Caller {
         let (caller, within) = (self.caller.clone(), seconds(within)?);
         self.face.run(py, async move {
             let ended = async { caller.send(key.0, data.0).await?.ended().await };
-            let ended = timeout(within, ended).await.map_err(|_| RequestError::TimedOut(within))?;
+            let ended = timeout(within, ended).await.map_err(|_| {
+                Trouble::from(RequestError::TimedOut(within)).because(caller.link_error())
+            })?;
             Ok(ended?)
         })
     }

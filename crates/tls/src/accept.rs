@@ -54,7 +54,7 @@ pub struct Acceptor {
     pub(crate) certificates: Option<Certificates>,
     /// Whether who connects must show a certificate.
     requires: bool,
-    allowlist: Allowlist,
+    pub(crate) allowlist: Allowlist,
     connections: Connections,
 }
 
@@ -150,7 +150,6 @@ impl Acceptor {
     }
 
     /// Checks that the holder of this chain could connect now.
-    #[expect(dead_code, reason = "for signatures")]
     pub(crate) fn verify_peer(&self, chain: &[CertificateDer<'_>]) -> Result<(), TlsError> {
         let now = self.certificates.as_ref().ok_or_else(TlsError::no_certificate)?.now();
         let verified = now.trust().verify(chain, Usage::Client);

@@ -31,6 +31,7 @@ mod refusal;
 mod reload;
 mod renewal;
 mod secret;
+mod signature;
 mod stream;
 mod trust;
 

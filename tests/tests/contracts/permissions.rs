@@ -77,6 +77,10 @@ fn of_people(all: &mut Requests) {
         // Empty on the wire, like those of QuotaService.
         "Quota/List": ListSessionsRequest {};
         "Quota/Set": StatusRequest {};
+        // The same on the wire as the requests of SenderService.
+        "Sender/Authorize": GetNetworkRequest { name: n() };
+        "Sender/Check": StatusRequest {};
+        "Sender/IssueTicket": StatusRequest {};
         "Session/Close": CloseSessionRequest { session: session() };
         "Session/KeepAlive": KeepAliveRequest {};
         "Session/List": ListSessionsRequest {};

@@ -34,6 +34,7 @@ mod resources;
 mod routes;
 mod scaling;
 mod scans;
+mod senders;
 mod served_body;
 mod sessions;
 mod snapshot;

@@ -14,6 +14,7 @@ use quorate_proto::{
         partition_service_server::{self, PartitionServiceServer},
         quota_service_server::{self, QuotaServiceServer},
         resource_service_server::{self, ResourceServiceServer},
+        sender_service_server::{self, SenderServiceServer},
         session_service_server::{self, SessionServiceServer},
         snapshot_service_server::{self, SnapshotServiceServer},
         store_service_server::{self, StoreServiceServer},
@@ -28,15 +29,17 @@ use super::{
     connections::Connections, evictions::Evictions, health, load_reports::LoadReports,
     network::Networks, partitions::Partitions, pipeline::Pipelines, quotas::Quotas, read::Reader,
     request_memory::RequestMemory, request_size::network_bytes_max, resources::Pools,
-    sessions::Sessions, snapshot::Snapshots, store::Store, workers::Workers, write::Writer,
+    senders::Senders, sessions::Sessions, snapshot::Snapshots, store::Store, workers::Workers,
+    write::Writer,
 };
 use crate::{
+    security::Security,
     vitals::Vitals,
     watch::{WatchServer, Watches},
 };
 
 /// The services whose health is told, each by its name; the empty name is the whole server.
-const SERVICES: [&str; 15] = [
+const SERVICES: [&str; 16] = [
     "",
     store_service_server::SERVICE_NAME,
     watch_service_server::SERVICE_NAME,
@@ -52,6 +55,7 @@ const SERVICES: [&str; 15] = [
     resource_service_server::SERVICE_NAME,
     access_service_server::SERVICE_NAME,
     quota_service_server::SERVICE_NAME,
+    sender_service_server::SERVICE_NAME,
 ];
 
 /// The largest request about the health of a service: anybody may ask.
@@ -63,11 +67,11 @@ const HEALTH_BYTES_MAX: usize = 1 << 10;
 pub fn client_routes(context: &Context) -> Routes {
     let data_dir = context.config.node.data_dir.clone();
     let vitals = Vitals::new(&context.coordinator, data_dir, String::new());
-    routes_with(context, vitals)
+    routes_with(context, vitals, &Security::default())
 }
 
 /// As [`client_routes`], of a coordinator that has a page.
-pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
+pub(crate) fn routes_with(context: &Context, vitals: Vitals, security: &Security) -> Routes {
     let Context { coordinator, config, metrics, tasks, shutdown } = context;
     let limits = &config.limits;
     let bytes_max = limits.request_bytes_max;
@@ -108,6 +112,7 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
     let access = Access { reader: reader.clone(), writer: writer.clone() };
     let quotas = Quotas { reader: reader.clone(), writer: writer.clone() };
     let evictions = Evictions { writer: writer.clone() };
+    let senders = Senders::new(reader.clone(), security);
     let connections = Connections { reader, writer };
 
     let large = network_bytes_max(limits);
@@ -124,6 +129,7 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals) -> Routes {
         .add_service(ClusterServiceServer::new(cluster).max_decoding_message_size(bytes_max))
         .add_service(AccessServiceServer::new(access).max_decoding_message_size(bytes_max))
         .add_service(QuotaServiceServer::new(quotas).max_decoding_message_size(bytes_max))
+        .add_service(SenderServiceServer::new(senders).max_decoding_message_size(bytes_max))
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
     let routes = add_reflection(add_health(routes, context));
     let (metrics, panics) = (metrics.rpc.clone(), coordinator.panics().clone());

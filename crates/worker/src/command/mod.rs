@@ -20,7 +20,7 @@ use serde::Deserialize;
 use self::{
     batch::{BatchCommand, BatchKeys},
     lines::LineCommand,
-    ready::{HttpSink, Respond},
+    ready::{HttpSink, Respond, ServerOptions, ServerTable},
 };
 use crate::{
     components::Components,
@@ -65,6 +65,7 @@ struct Table {
     sink: Option<SinkTable>,
     respond: Option<Respond>,
     request: Option<RequestOptions>,
+    server: Option<ServerTable>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -128,7 +129,7 @@ fn syntax_error(error: &toml::de::Error) -> ComponentsError {
 
 impl Table {
     fn broken_rule(&self) -> Option<&'static str> {
-        let Self { command, batch, ok, state, source, sink, respond, request } = self;
+        let Self { command, batch, ok, state, source, sink, respond, request, server } = self;
         let given = [command.is_some(), source.is_some(), sink.is_some()];
         Some(if given.iter().filter(|it| **it).count() != 1 {
             "needs one of command, source and sink"
@@ -147,6 +148,8 @@ impl Table {
             "source.every_ms: at least 1"
         } else if respond.is_some() && !matches!(source, Some(SourceTable::Http(_))) {
             "respond: only with source.http"
+        } else if server.is_some() && !matches!(source, Some(SourceTable::Http(_))) {
+            "server: only with source.http"
         } else if request.is_some() && !matches!(sink, Some(SinkTable::Http(_))) {
             "request: only with sink.http"
         } else {
@@ -175,7 +178,7 @@ impl Components {
         if let Some(rule) = table.broken_rule() {
             return Err(ComponentsError::Rule { component, rule });
         }
-        let Table { command, batch, ok, state, source, sink, respond, request } = table;
+        let Table { command, batch, ok, state, source, sink, respond, request, server } = table;
         let spec = CommandSpec {
             component: component.clone(),
             command: command.unwrap_or_default(),
@@ -183,8 +186,10 @@ impl Components {
             is_streaming: batch.is_none(),
         };
         if let Some(source) = source {
+            let server = ServerOptions::new(server.unwrap_or_default())
+                .map_err(|error| ComponentsError::Syntax(format!("[{component}] {error}")))?;
             let open = move |context: &ProcessContext, resume: &Resume| {
-                ready::open(&source, &spec, respond.unwrap_or_default(), context, resume)
+                ready::open(&source, &spec, (respond.unwrap_or_default(), &server), context, resume)
             };
             return Ok(self.with_source(component, SourceMaker::of_items(open)));
         }
@@ -271,6 +276,9 @@ mod tests {
             ("[a]\nsink = { htp = 'http://u:secret@x' }", "line 2"),
             ("[a]\ncommand = ['x']\nrespond = 'finished'", "[a] respond: only with"),
             ("[a]\ncommand = ['x']\nrequest.password = 'secret'", "[a] request: only with"),
+            ("[a]\ncommand = ['x']\nserver.bearer_token = 'secret'", "[a] server: only with"),
+            ("[a]\nsource.http = '[::1]:1'\nserver.bearer_token = ' '", "bearer_token: empty"),
+            ("[a]\nsource.http = '[::1]:1'\nserver.tls.key = 'secret'", "expected true, or a"),
             ("[a\n", "line 1"),
         ] {
             let error = names(text).unwrap_err();

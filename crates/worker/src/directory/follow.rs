@@ -8,6 +8,7 @@ use tokio::{sync::mpsc, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Feed;
+use crate::denial::{Denials, is_denial};
 
 /// How soon a watch begins again after an error.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -23,6 +24,7 @@ pub(crate) fn follow(
 ) -> AbortOnDropHandle<()> {
     let (client, feed, tell) = (client.clone(), feed.clone(), tell.clone());
     let task = async move {
+        let mut denials = Denials::default();
         loop {
             let followed = match &feed {
                 Feed::Definition(network) => {
@@ -31,7 +33,9 @@ pub(crate) fn follow(
                 _ => forward(&client, &feed, &tell).await,
             };
             let Err(error) = followed else { return };
-            tracing::warn!(%error, ?feed, "cannot follow the cluster");
+            if !is_denial(&error) || denials.record() {
+                tracing::warn!(%error, ?feed, "cannot follow the cluster");
+            }
             sleep(RETRY_AFTER).await;
         }
     };

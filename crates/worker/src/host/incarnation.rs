@@ -30,9 +30,10 @@ use super::{
 use crate::{
     components::Components,
     control_groups::ControlGroups,
+    denial::{Denials, is_denial},
     directory::{Directory, Feed, Placements, WatchedNews, follow},
     flow::{PeerId, ProcessId, ProcessName, RunId},
-    link::{Identity, LinkServer},
+    link::{Authorizer, Identity, LinkServer},
     metrics::WorkerMetrics,
     problems::{ProblemKind, Problems, publish},
     process::Watchdog,
@@ -51,6 +52,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const UNREACHABLE_MAX: Duration = Duration::from_secs(18);
 /// How soon the cluster is asked again after an error.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// How long the cluster may deny this worker before it exits: a rotated token file is read within 5 s.
+const DENIED_MAX: Duration = Duration::from_secs(10);
 
 /// See the module.
 pub(super) struct Incarnation {
@@ -107,10 +110,15 @@ impl Incarnation {
         flow.with(|flow| flow.set_own_id(own.clone()));
         metrics.begin(&flow);
         let message_bytes_max = limits.message_bytes_max;
-        let certificates = client.security().certificates().cloned();
-        let identity =
-            Identity { cluster_id, own: Some(own.clone()), message_bytes_max, certificates };
-        let server = LinkServer { flow: flow.clone(), identity: identity.clone() };
+        let identity = Identity {
+            cluster_id,
+            own: Some(own.clone()),
+            message_bytes_max,
+            client: client.clone(),
+        };
+        let authorizer =
+            (!incoming.1.is_plain()).then(|| Authorizer::start(client.clone(), session));
+        let server = LinkServer { flow: flow.clone(), identity: identity.clone(), authorizer };
         let server = tokio::spawn(async move {
             if let Err(error) = server.serve(incoming, std::future::pending()).await {
                 tracing::error!(%error, "cannot be reached any more");
@@ -154,12 +162,16 @@ impl Incarnation {
     }
 
     /// Runs until the session is lost (false), or the worker is to end (true) and has let go of everything.
+    ///
+    /// # Errors
+    /// When its access was revoked. Everything has stopped.
     pub(super) async fn run(
         &mut self,
         ownership: &mut Ownership,
         mut end: Pin<&mut (impl Future<Output = ()> + Send)>,
         tell: &mut (impl FnMut(WorkerEvent) + Send),
-    ) -> bool {
+    ) -> Result<bool, Error> {
+        let mut denials = Denials::default();
         let mut loads = interval(self.limits.load_interval);
         loads.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut callers = interval(CALLERS_EVERY);
@@ -173,11 +185,18 @@ impl Incarnation {
                     Ok(OwnershipEvent::SessionLost(why)) => {
                         tracing::warn!(?why, "the session is lost: everything stops");
                         self.stop_all(tell).await;
-                        return false;
+                        return Ok(false);
                     }
                     Ok(event) => self.owns(event, ownership, tell).await,
                     Err(error) => {
-                        tracing::warn!(%error, "the cluster does not answer");
+                        if !is_denial(&error) {
+                            tracing::warn!(%error, "the cluster does not answer");
+                        } else if denials.record() {
+                            tracing::warn!(%error, "access is denied: the worker stops unless it is restored");
+                        } else if denials.have_lasted(DENIED_MAX) {
+                            self.stop_all(tell).await;
+                            return Err(error);
+                        }
                         sleep(RETRY_AFTER).await;
                     }
                 },
@@ -191,7 +210,7 @@ impl Incarnation {
                 _ = callers.tick() => self.surroundings.flow.with(crate::flow::Flow::forget_callers),
                 () = end.as_mut() => {
                     self.leave(tell).await;
-                    return true;
+                    return Ok(true);
                 }
             }
         }

@@ -32,7 +32,7 @@ use quorate_core::{
     Name, PartitionId, Resources,
     component::{COMPONENT_VALUE, component_label},
 };
-use quorate_tls::{Acceptor, Certificates, Mode, TlsError};
+use quorate_tls::{Acceptor, Mode, TlsError};
 use tokio::{net::TcpListener, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -43,7 +43,7 @@ use crate::{
     components::Components,
     control_groups::{ControlGroupError, ControlGroups},
     identity::PROTOCOL_LABEL,
-    link::SECURED,
+    link::{SECURED, can_serve},
     metrics::WorkerMetrics,
     process::Watchdog,
 };
@@ -193,7 +193,7 @@ impl Worker {
     /// Runs until `end`. Then its partitions move to others, and it leaves. `tell` hears what happens.
     ///
     /// # Errors
-    /// When it cannot listen, or the cluster refuses it: another worker with this name lives.
+    /// When it cannot listen, or the cluster refuses it: another worker with this name lives, or its access was revoked.
     pub async fn run(
         self,
         end: impl Future<Output = ()> + Send,
@@ -256,7 +256,7 @@ impl Worker {
                 started = start => started?,
                 () = &mut end => break,
             };
-            if incarnation.run(&mut ownership, end.as_mut(), &mut tell).await {
+            if incarnation.run(&mut ownership, end.as_mut(), &mut tell).await? {
                 break;
             }
             tell(WorkerEvent::SessionLost);
@@ -289,19 +289,17 @@ fn control_groups(
 
 /// How links to a worker are accepted.
 fn acceptor(security: &Security, secures: Option<bool>) -> Result<Acceptor, WorkerError> {
-    let can_serve = |certificates: &Certificates| {
-        certificates.now().certificate().is_some_and(|certificate| certificate.is_server)
-    };
     let certificates =
         security.certificates().filter(|it| secures.unwrap_or_else(|| can_serve(it)));
     match certificates {
-        Some(certificates) => Ok(Acceptor::of_known(Mode::Tls, certificates.clone())?),
+        // Senders without a certificate present a ticket.
+        Some(certificates) => Ok(Acceptor::of_anybody(Mode::Tls, certificates.clone())?),
         None if secures == Some(true) => Err(WorkerError::NoCertificate),
         None => {
-            if secures.is_none() && security.is_secured() {
+            if security.is_secured() {
                 tracing::warn!(
-                    "anybody can connect to this worker: without a certificate to serve with (`quorate certificate \
-                     worker NAME --address HOST`), its links are not secured"
+                    "anyone who can reach this worker can send it messages, regardless of roles: its links have no TLS, \
+                     which needs a server certificate (`quorate certificate worker NAME --address HOST`)"
                 );
             }
             Ok(Acceptor::plain())

@@ -14,8 +14,9 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
+    denial::Denials,
     flow::PeerId,
-    link::{Identity, call},
+    link::{CallError, Identity, call},
     shared_flow::SharedFlow,
 };
 
@@ -23,6 +24,10 @@ use crate::{
 /// listen yet.
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// The longest pause after a refusal, which may concern only one of the link's networks.
+const REFUSED_RETRY_MAX: Duration = Duration::from_secs(1);
+/// A sender is denied when all its attempts were for this long.
+const DENIED_AFTER: Duration = Duration::from_secs(2);
 /// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -52,6 +57,8 @@ pub(crate) struct Peers {
 struct States {
     all: Mutex<BTreeMap<PeerId, LinkState>>,
     outages: Mutex<BTreeMap<PeerId, Outage>>,
+    /// With the latest cause.
+    denials: Mutex<BTreeMap<PeerId, (Denials, String)>>,
     changed: Notify,
 }
 
@@ -76,6 +83,13 @@ impl LinkHealth {
         })
     }
 
+    /// Why a worker keeps denying this sender, if one does.
+    pub(crate) fn denied(&self) -> Option<String> {
+        let all = self.0.denials.lock();
+        let (peer, (_, why)) = all.iter().find(|(_, (it, _))| it.have_lasted(DENIED_AFTER))?;
+        Some(format!("cannot send to worker {}: {why}", peer.worker))
+    }
+
     /// The links that stay down or keep breaking, with the latest cause.
     pub(crate) fn failing(&self) -> BTreeMap<PeerId, String> {
         let mut outages = self.0.outages.lock();
@@ -86,6 +100,13 @@ impl LinkHealth {
 }
 
 impl States {
+    fn deny(&self, peer: &PeerId, why: &str) {
+        let mut all = self.denials.lock();
+        let (denials, cause) = all.entry(peer.clone()).or_default();
+        denials.record();
+        why.clone_into(cause);
+    }
+
     fn set(&self, peer: &PeerId, state: LinkState) {
         if let LinkState::Broken(why) = &state {
             let (mut outages, now) = (self.outages.lock(), Instant::now());
@@ -109,6 +130,7 @@ impl Peers {
         let known: BTreeSet<PeerId> = self.tasks.keys().cloned().collect();
         self.states.all.lock().retain(|peer, _| known.contains(peer));
         self.states.outages.lock().retain(|peer, _| known.contains(peer));
+        self.states.denials.lock().retain(|peer, _| known.contains(peer));
         for (peer, address) in wanted {
             if known.contains(&peer) {
                 continue;
@@ -156,7 +178,15 @@ async fn keep_link(
         };
         tracing::debug!(worker = %peer.worker, address, %why, "no link");
         states.set(&peer, LinkState::Broken(why.to_string()));
-        pause = if was_up { RETRY_MIN } else { (pause * 2).min(RETRY_MAX) };
+        pause = match &why {
+            CallError::Denied(why) => {
+                states.deny(&peer, why);
+                (pause * 2).min(REFUSED_RETRY_MAX)
+            }
+            CallError::Refused(_) if was_up => (pause * 2).min(REFUSED_RETRY_MAX),
+            _ if was_up => RETRY_MIN,
+            _ => (pause * 2).min(RETRY_MAX),
+        };
         sleep(pause).await;
     }
 }

@@ -59,6 +59,7 @@ impl Surroundings {
             session_ttl: self.session_ttl,
             groups: self.groups.clone(),
             message_bytes_max: self.limits.emitted_bytes_max(),
+            security: self.client.security().clone(),
         }
     }
 

@@ -1,27 +1,36 @@
 //! The side that calls.
 
-use std::{sync::Arc, time::Duration};
+use std::{error::Error as _, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures::stream;
 use hyper_util::client::legacy::connect::HttpConnector;
+use quorate_client::senders;
 use quorate_proto::v1::{self, link_service_client::LinkServiceClient};
 use quorate_tls::{Connector, Expected};
 use tokio::{sync::oneshot, time::timeout};
-use tonic::{Status, Streaming, transport::Endpoint};
+use tonic::{Code, Request, Status, Streaming, metadata::MetadataValue, transport::Endpoint};
 
 use super::{
-    GREETING_TIMEOUT, Identity, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, OpenLink, SECURED,
-    WINDOW_BYTES,
+    CHECK_TIMEOUT, GREETING_TIMEOUT, Identity, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, OpenLink,
+    SECURED, TICKET, WINDOW_BYTES,
 };
-use crate::{flow::PeerId, shared_flow::SharedFlow};
+use crate::{denial::is_denial, flow::PeerId, shared_flow::SharedFlow};
+
+const NO_TLS: &str = "it requires TLS: provide a CA, and a client certificate or a token";
+const OLD_COORDINATOR: &str =
+    "a client certificate is required until all coordinators are upgraded";
+const CLOSED_WITHOUT_CERTIFICATE: &str =
+    "it closed the connection; a worker of release 0.1 requires a client certificate, not a token";
 
 /// Why a link could not be used, or not any more.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
     #[error("{0:?} is not a valid address")]
     Address(String),
-    #[error("the worker accepts only connections with TLS: this side has no certificate")]
-    Certificate,
+    /// The sender lacks a permission or a credential.
+    #[error("{0}")]
+    Denied(String),
     #[error("cannot connect: {0}")]
     Connect(String),
     #[error("refused: {0}")]
@@ -30,6 +39,18 @@ pub(crate) enum CallError {
     Broken(String),
     #[error("the other side does not keep to the rules: {0}")]
     Rules(String),
+}
+
+impl CallError {
+    /// Of the status with which the receiver ended a link.
+    fn of_status(status: &Status, otherwise: fn(String) -> Self) -> Self {
+        let why = status.message().to_owned();
+        match status.code() {
+            Code::PermissionDenied | Code::Unauthenticated => Self::Denied(why),
+            Code::FailedPrecondition => Self::Refused(why),
+            _ => otherwise(why),
+        }
+    }
 }
 
 /// A link that works, until this is dropped.
@@ -50,7 +71,7 @@ impl CalledLink {
                     }
                 }
                 Ok(None) => return CallError::Broken("the other side has ended it".into()),
-                Err(status) => return CallError::Broken(status.message().to_owned()),
+                Err(status) => return CallError::of_status(&status, CallError::Broken),
             }
         }
     }
@@ -75,6 +96,7 @@ pub(crate) async fn call(
     connect_timeout: Duration,
 ) -> Result<CalledLink, CallError> {
     let connector = connector(identity, address, connect_timeout)?;
+    let ticket = ticket(identity, &peer, address).await?;
     let host = address.strip_prefix(SECURED).unwrap_or(address);
     let endpoint = Endpoint::from_shared(format!("http://{host}"))
         .map_err(|_| CallError::Address(address.to_owned()))?
@@ -95,21 +117,52 @@ pub(crate) async fn call(
     };
     let (open, opened) = oneshot::channel::<Arc<OpenLink>>();
     let frames = stream::unfold(Outgoing::Greeting(Box::new(greeting), opened), Outgoing::next);
+    let mut request = Request::new(frames);
+    if !ticket.is_empty() {
+        request.metadata_mut().insert_bin(TICKET, MetadataValue::from_bytes(&ticket));
+    }
     let answered = async {
-        let mut incoming = client.link(frames).await?.into_inner();
+        let mut incoming = client.link(request).await?.into_inner();
         let first = incoming.message().await?;
         Ok::<_, Status>((incoming, first))
     };
     let incoming = match timeout(GREETING_TIMEOUT, answered).await {
         Ok(Ok((incoming, Some(v1::LinkFrame { greeting: Some(_), .. })))) => incoming,
         Ok(Ok(_)) => return Err(CallError::Refused("it does not say who it is".into())),
-        Ok(Err(status)) => return Err(CallError::Refused(status.message().to_owned())),
+        Ok(Err(status)) if status.source().is_some() && lacks_certificate(identity, address) => {
+            return Err(CallError::Denied(CLOSED_WITHOUT_CERTIFICATE.into()));
+        }
+        Ok(Err(status)) => return Err(CallError::of_status(&status, CallError::Refused)),
         Err(_) => return Err(CallError::Refused(format!("no answer within {GREETING_TIMEOUT:?}"))),
     };
     let link = Arc::new(OpenLink::new(flow, Some(peer)));
     // Whoever sends frames has waited for it.
     let _ = open.send(link.clone());
     Ok(CalledLink { link, incoming })
+}
+
+/// What stands for this side's token on a link with TLS. Empty: it needs none, or has only its certificate.
+async fn ticket(identity: &Identity, peer: &PeerId, address: &str) -> Result<Bytes, CallError> {
+    let issue = senders::issue_ticket(&identity.client, peer.session);
+    let Some(issue) = issue.filter(|_| address.starts_with(SECURED)) else {
+        return Ok(Bytes::new());
+    };
+    match issue.timeout(CHECK_TIMEOUT).await {
+        Ok(response) => Ok(response.value),
+        Err(error) if is_denial(&error) => Err(CallError::Denied(error.message().to_owned())),
+        Err(error) if error.code() != Code::Unimplemented => {
+            Err(CallError::Connect(format!("no coordinator has issued a ticket: {error}")))
+        }
+        Err(_) if lacks_certificate(identity, address) => {
+            Err(CallError::Denied(OLD_COORDINATOR.into()))
+        }
+        Err(_) => Ok(Bytes::new()),
+    }
+}
+
+fn lacks_certificate(identity: &Identity, address: &str) -> bool {
+    let certificates = identity.client.security().certificates();
+    address.starts_with(SECURED) && certificates.is_none_or(|it| it.now().certificate().is_none())
 }
 
 /// Connects as the address says.
@@ -124,7 +177,8 @@ fn connector(
     if !address.starts_with(SECURED) {
         return Ok(Connector::plain(tcp));
     }
-    let certificates = identity.certificates.clone().ok_or(CallError::Certificate)?;
+    let certificates = identity.client.security().certificates().cloned();
+    let certificates = certificates.ok_or_else(|| CallError::Denied(NO_TLS.into()))?;
     let connector = Connector::secured(tcp, certificates, &Expected::Host, connect_timeout);
     connector.map_err(|error| CallError::Connect(error.to_string()))
 }

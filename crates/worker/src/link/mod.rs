@@ -1,18 +1,26 @@
 //! Links between workers: one stream each, which carries the messages of all edges from one worker to another.
 //!
 //! The side that sends messages calls. Both sides say who they are first, so that nobody talks to a worker that has started
-//! anew, or to one of another cluster. Owns the transport; must not know what frames mean.
+//! anew, or to one of another cluster. With TLS, the receiver authorizes the sender for each network. Owns
+//! the transport; must not know what frames mean.
 
+mod authorize;
 mod call;
+mod connection;
 mod serve;
 mod wire;
 
 use std::time::Duration;
 
+use quorate_client::Client;
 use quorate_proto::v1;
 use quorate_tls::Certificates;
 
-pub(crate) use self::{call::call, serve::LinkServer};
+pub(crate) use self::{
+    authorize::Authorizer,
+    call::{CallError, call},
+    serve::LinkServer,
+};
 use crate::{
     flow::{LinkId, PeerId},
     shared_flow::SharedFlow,
@@ -20,6 +28,10 @@ use crate::{
 
 /// What the address of a worker begins with whose links are secured.
 pub(crate) const SECURED: &str = "https://";
+/// How long coordinators may take to authorize a sender: enough for an election.
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The metadata with a sender's ticket.
+const TICKET: &str = "quorate-ticket-bin";
 /// How much is sent at once.
 const FRAME_BYTES_MAX: u64 = 64 << 10;
 /// What a frame may have beside one message of the largest size: numbers of edges, mostly.
@@ -44,8 +56,13 @@ pub(crate) struct Identity {
     pub(crate) own: Option<PeerId>,
     /// The largest message.
     pub(crate) message_bytes_max: usize,
-    /// Whom this side trusts, and what it shows of itself. None: it has no certificates.
-    pub(crate) certificates: Option<Certificates>,
+    /// Has this side's credentials, and gets its tickets.
+    pub(crate) client: Client,
+}
+
+/// Whether these include a server certificate.
+pub(crate) fn can_serve(certificates: &Certificates) -> bool {
+    certificates.now().certificate().is_some_and(|certificate| certificate.is_server)
 }
 
 impl Identity {

@@ -1,7 +1,11 @@
 //! The side that is called.
 
-use std::{future::Future, io};
+use std::{
+    future::{Future, pending},
+    io,
+};
 
+use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use quorate_proto::v1::{
     self,
@@ -14,7 +18,9 @@ use tonic::{Request, Response, Status, Streaming, async_trait, transport::Server
 
 use super::{
     GREETING_TIMEOUT, HANDSHAKES_MAX, Identity, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, OpenLink,
-    WINDOW_BYTES,
+    TICKET, WINDOW_BYTES,
+    authorize::{Authorizer, Permit},
+    connection::{Connection, Remote},
 };
 use crate::shared_flow::SharedFlow;
 
@@ -23,6 +29,8 @@ use crate::shared_flow::SharedFlow;
 pub(crate) struct LinkServer {
     pub(crate) flow: SharedFlow,
     pub(crate) identity: Identity,
+    /// None: links have no TLS, so senders cannot be authenticated.
+    pub(crate) authorizer: Option<Authorizer>,
 }
 
 impl LinkServer {
@@ -47,7 +55,7 @@ impl LinkServer {
         let accepted = acceptor.accept_all(incoming, HANDSHAKES_MAX);
         // Who should have used TLS knows from the address that it must.
         let accepted = accepted.try_filter(|(it, ())| std::future::ready(!it.is_refused));
-        let incoming = accepted.map_ok(|(accepted, ())| accepted.stream);
+        let incoming = accepted.map_ok(|(accepted, ())| Connection::new(accepted.stream));
         let served = Server::builder()
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
@@ -60,6 +68,18 @@ impl LinkServer {
             // Streams end with their connections: nobody has to agree.
             () = end => Ok(()),
         }
+    }
+
+    /// Authenticates a sender, before any of its frames is read.
+    async fn admit(&self, request: Request<()>) -> Result<Option<Permit>, Status> {
+        let Some(authorizer) = &self.authorizer else { return Ok(None) };
+        let remote = request.extensions().get::<Remote>().cloned().unwrap_or_default();
+        let ticket =
+            request.metadata().get_bin(TICKET).map_or(Ok(Bytes::new()), |it| it.to_bytes());
+        let ticket = ticket.map_err(|_| Status::unauthenticated("the ticket is malformed"))?;
+        let permit = authorizer.admit(remote.certificate.clone(), ticket).await?;
+        remote.set_authenticated();
+        Ok(Some(permit))
     }
 
     fn check(&self, greeting: &v1::LinkGreeting) -> Result<(), Status> {
@@ -84,7 +104,8 @@ impl LinkService for LinkServer {
         &self,
         request: Request<Streaming<v1::LinkFrame>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
-        let mut incoming = request.into_inner();
+        let (metadata, extensions, mut incoming) = request.into_parts();
+        let permit = self.admit(Request::from_parts(metadata, extensions, ())).await?;
         let first = timeout(GREETING_TIMEOUT, incoming.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no greeting"))??;
         let greeting = first.and_then(|frame| frame.greeting);
@@ -93,10 +114,10 @@ impl LinkService for LinkServer {
         let greeting = Some(self.identity.greeting(None));
         let hello = v1::LinkFrame { greeting, ..v1::LinkFrame::default() };
         let link = OpenLink::new(self.flow.clone(), None);
-        let frames = stream::unfold(Some((link, incoming)), |state| async {
-            let (link, mut incoming) = state?;
-            match next(&link, &mut incoming).await {
-                Ok(Some(frame)) => Some((Ok(frame), Some((link, incoming)))),
+        let frames = stream::unfold(Some((link, permit, incoming)), |state| async {
+            let (link, permit, mut incoming) = state?;
+            match next(&link, permit.as_ref(), &mut incoming).await {
+                Ok(Some(frame)) => Some((Ok(frame), Some((link, permit, incoming)))),
                 Ok(None) => None,
                 Err(status) => Some((Err(status), None)),
             }
@@ -109,12 +130,25 @@ impl LinkService for LinkServer {
 /// Reads frames until there is one to send. None: the caller has ended the link.
 async fn next(
     link: &OpenLink,
+    permit: Option<&Permit>,
     incoming: &mut Streaming<v1::LinkFrame>,
 ) -> Result<Option<v1::LinkFrame>, Status> {
+    let mut revoked = std::pin::pin!(async {
+        match permit {
+            Some(permit) => permit.revoked().await,
+            None => pending().await,
+        }
+    });
     loop {
         tokio::select! {
+            refusal = &mut revoked => return Err(refusal),
             frame = incoming.message() => match frame? {
-                Some(frame) => link.take_in(frame).map_err(Status::invalid_argument)?,
+                Some(frame) => {
+                    if let Some(permit) = permit {
+                        permit.allow_opening(&frame).await?;
+                    }
+                    link.take_in(frame).map_err(Status::invalid_argument)?;
+                }
                 None => return Ok(None),
             },
             frame = link.next_frame() => return Ok(frame),

@@ -203,6 +203,8 @@ pub(crate) struct ProcessContext {
     /// The largest message that it may emit: key and data.
     pub(crate) message_bytes_max: usize,
     pub(crate) problems: ProcessProblems,
+    /// The worker's credentials.
+    pub(crate) security: quorate_client::security::Security,
 }
 
 impl<P: Process> AnyProcess for P {

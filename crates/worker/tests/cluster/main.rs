@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that fails says so by panicking")]
 
+mod access;
 mod alerts;
 mod batch_model;
 mod changes;
@@ -11,6 +12,7 @@ mod options;
 mod quota;
 mod requests;
 mod rig;
+mod secured;
 mod state;
 mod stopping;
 
@@ -22,11 +24,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_client::{Client, ClientConfig, SessionOptions};
+use quorate_client::{Client, ClientConfig, SessionOptions, security::Security};
 use quorate_core::{MemberId, Name, NetworkSpec, PartitionPolicy, Process, ProcessEdge};
 use quorate_node::{
     Node,
-    config::{Config, Listeners},
+    config::{Config, Listeners, ServerConfig},
 };
 use quorate_worker::{Components, Worker, WorkerError, WorkerEvent, WorkerLimits, WorkerOptions};
 use tokio::{
@@ -35,6 +37,8 @@ use tokio::{
     sync::oneshot,
     task::JoinHandle,
 };
+
+use crate::secured::{DAY, Pki, SENDER};
 
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 /// The time to live of workers' sessions.
@@ -48,7 +52,12 @@ fn name(text: &str) -> Name {
 struct Cluster {
     _folder: tempfile::TempDir,
     node: Node,
+    pki: Pki,
+    /// May do everything.
     client: Client,
+    /// With TLS, these two have only the permissions that they need, and the sender has a token.
+    of_workers: Client,
+    sender: Client,
     /// For the workers that start from now on.
     ttl: Duration,
     limits: WorkerLimits,
@@ -63,17 +72,42 @@ struct Running {
 
 impl Cluster {
     async fn start() -> Self {
+        Self::start_with(|_, _| Security::default()).await
+    }
+
+    /// With TLS and least-privilege roles for the network `net`.
+    async fn secured() -> Self {
+        let mut cluster = Self::start_with(|pki, server| {
+            server.security = pki.coordinator();
+            pki.certificate("admin")
+        })
+        .await;
+        cluster.allow("worker", &[SENDER[0], SENDER[1], "write workers:w*"]).await;
+        cluster.allow("sender", &SENDER).await;
+        cluster.of_workers = cluster.client_with(cluster.pki.certificate("worker"));
+        cluster.sender = cluster.client_with(cluster.token("sender", DAY).await);
+        cluster
+    }
+
+    async fn start_with(secure: impl FnOnce(&Pki, &mut ServerConfig) -> Security) -> Self {
         let folder = tempfile::tempdir().unwrap();
+        let pki = Pki::new(folder.path().to_owned());
         let listeners = Listeners::local().await.unwrap();
         let members = [listeners.member(MemberId(1)).unwrap()];
         let config = Config::local(MemberId(1), &members, folder.path().join("1"));
-        let node = Node::start_on(config, listeners).await.unwrap();
+        let mut server = ServerConfig::from(config);
+        let security = secure(&pki, &mut server);
+        let node = Box::pin(Node::serve_on(server, listeners)).await.unwrap();
         let config = ClientConfig::new([members[0].client.clone()]);
-        let client = Client::new(config.with_timeout(Duration::from_secs(30))).unwrap();
+        let client =
+            Client::secured(config.with_timeout(Duration::from_secs(30)), security).unwrap();
         let (workers, events) = (BTreeMap::new(), Arc::default());
         Self {
             _folder: folder,
             node,
+            pki,
+            of_workers: client.clone(),
+            sender: client.clone(),
             client,
             ttl: TTL,
             limits: WorkerLimits::default(),
@@ -88,7 +122,7 @@ impl Cluster {
         options.limits = self.limits;
         options.metrics = Some(LOOPBACK);
         let (end, ended) = oneshot::channel();
-        let (client, events) = (self.client.clone(), self.events.clone());
+        let (client, events) = (self.of_workers.clone(), self.events.clone());
         let task = tokio::spawn(async move {
             let run = Worker::new(client, name(worker), options, components);
             let end = async { drop(ended.await) };

@@ -36,8 +36,7 @@ fn components() -> Components {
     Components::default().process("increment", || Increment).process("answer", || Answer)
 }
 
-async fn cluster() -> Cluster {
-    let mut cluster = Cluster::start().await;
+async fn with_network(mut cluster: Cluster) -> Cluster {
     let processes = [("a", "increment"), ("b", "increment"), ("c", "answer")];
     cluster.apply("net", &processes, &[("a", "b"), ("b", "c")]).await;
     for worker in ["w1", "w2", "w3"] {
@@ -48,9 +47,9 @@ async fn cluster() -> Cluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_at_once_are_all_answered() {
-    let cluster = cluster().await;
+    let cluster = with_network(Cluster::start().await).await;
     let (network, process) = (name("net"), name("a"));
-    let caller = Caller::new(&cluster.client, &network, &process, CallerOptions::default());
+    let caller = Caller::new(&cluster.sender, &network, &process, CallerOptions::default());
     let caller = caller.await.unwrap();
     let request = |number: u64| {
         let caller = caller.clone();
@@ -70,9 +69,18 @@ async fn a_thousand_at_once_are_all_answered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_outlive_a_worker() {
-    let mut cluster = cluster().await;
+    outlive_a_worker(Cluster::start().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_of_a_token_holder_outlive_a_worker() {
+    outlive_a_worker(Cluster::secured().await).await;
+}
+
+async fn outlive_a_worker(cluster: Cluster) {
+    let mut cluster = with_network(cluster).await;
     let (network, process) = (name("net"), name("a"));
-    let caller = Caller::new(&cluster.client, &network, &process, CallerOptions::default());
+    let caller = Caller::new(&cluster.sender, &network, &process, CallerOptions::default());
     let caller = caller.await.unwrap();
     assert_eq!(caller.request("", "1", PATIENCE).await.unwrap(), "3");
     let requests = (0..1_000_u64).map(|number| {

@@ -1,4 +1,4 @@
-//! A cluster with components whose input, progress and failures a test controls.
+//! A cluster with TLS and least-privilege roles, and components whose input, progress and failures a test controls.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -105,12 +105,18 @@ impl BatchProcess for Reverse {
 impl Rig {
     /// One coordinator, and the worker `w1`.
     pub(crate) async fn start() -> Self {
-        let mut rig = Self { cluster: Cluster::start().await, controls: Arc::default() };
+        let mut rig = Self::without_workers().await;
+        rig.worker("w1");
+        rig
+    }
+
+    pub(crate) async fn without_workers() -> Self {
+        let mut rig =
+            Self { cluster: Box::pin(Cluster::secured()).await, controls: Arc::default() };
         rig.cluster.ttl = Duration::from_secs(5);
         rig.cluster.limits.move_max = Duration::from_millis(100);
         rig.cluster.limits.failed_messages_max = 20;
         rig.set("health_interval_ms", "100").await;
-        rig.worker("w1");
         rig
     }
 
@@ -164,7 +170,7 @@ impl Rig {
     }
 
     pub(crate) async fn caller(&self, process: &str) -> Caller {
-        Caller::new(&self.cluster.client, &name("net"), &name(process), CallerOptions::default())
+        Caller::new(&self.cluster.sender, &name("net"), &name(process), CallerOptions::default())
             .await
             .unwrap()
     }

@@ -59,7 +59,7 @@ async fn counts(cluster: &Cluster) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn counts_are_exact_though_workers_die_and_partitions_move() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::secured().await;
     cluster
         .apply("net", &[("source", "numbers"), ("count", "count")], &[("source", "count")])
         .await;

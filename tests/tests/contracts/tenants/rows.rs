@@ -203,6 +203,9 @@ fn of_workers(world: &World) -> Vec<Row> {
     let [own, foreign] = [&world.shop.session, &world.payroll.session];
     rows! {
         Accounts "worker/list" {}
+        Owner "sender/authorize" { "network": "payroll" }
+        Accounts "sender/issue-ticket" { "worker_session": foreign }
+        Accounts "sender/check" { "worker_session": foreign, "senders": [{ "network": "payroll" }] }
         Operators "worker/register" { "name": "wb", "session": own, "address": "a:1" }
         Operators "worker/register" { "name": "wa", "session": foreign, "address": "a:1" }
         Owner "worker/report" { "session": foreign, "loads": [{ "of": "wb", "load_ppm": 1 }] }

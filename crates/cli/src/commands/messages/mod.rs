@@ -42,8 +42,10 @@ pub(super) async fn request(context: &Context, args: NetworkRequest) -> Result<(
     let NetworkRequest { network, process, data, key } = args;
     let caller = caller(context, &network, &process).await?;
     let within: Duration = context.global.timeout();
-    let answer =
-        caller.request(key, data, within).await.map_err(|error| explain(&error, &network))?;
+    let answer = caller
+        .request(key, data, within)
+        .await
+        .map_err(|error| explain(&error, &caller, &network))?;
     if context.output.is_json() {
         let answer = String::from_utf8_lossy(&answer);
         return context.output.one("", &AnswerRow { answer: &answer });
@@ -51,10 +53,13 @@ pub(super) async fn request(context: &Context, args: NetworkRequest) -> Result<(
     context.output.value(&answer)
 }
 
-fn explain(error: &RequestError, network: &Name) -> anyhow::Error {
+fn explain(error: &RequestError, caller: &Caller, network: &Name) -> anyhow::Error {
     let failure = match error {
-        RequestError::TimedOut(_) => Failure::new(Exit::Unknown, error.to_string())
-            .hint(format!("`quorate network top {network}` shows what it waits for")),
+        RequestError::TimedOut(_) => {
+            Failure::new(Exit::Unknown, error.to_string()).hint(caller.link_error().unwrap_or_else(
+                || format!("`quorate network top {network}` shows what it waits for"),
+            ))
+        }
         RequestError::Failed(_) => Failure::rejected(error.to_string())
             .hint(format!("`quorate network failed {network}` shows the message")),
         _ => Failure::rejected(error.to_string()),

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use anyhow::Result;
 use futures::future::try_join_all;
+use quorate_client::Client;
 use quorate_core::Name;
 use quorate_worker::{
-    Caller, CallerError, CallerOptions,
+    Caller, CallerError, CallerOptions, RequestError, Sending,
     internal::{DeadLetter, reported_problems},
 };
 use serde::Serialize;
@@ -68,15 +69,9 @@ pub(super) async fn retry(
         let mut results = Vec::new();
         for letter in run {
             let (sending, client) = (letter.resend(caller).await, &client);
-            results.push(async move {
-                let has_failed = sending.finished().await.is_err();
-                if survives || !has_failed {
-                    letter.delete(client).await?;
-                }
-                Ok(u64::from(has_failed))
-            });
+            results.push(settle(context, client, letter, sending, survives));
         }
-        row.failed_again += try_join_all(results).await.map_err(explain)?.iter().sum::<u64>();
+        row.failed_again += try_join_all(results).await?.iter().sum::<u64>();
         row.messages += run.len() as u64;
     }
     if !excerpts.is_empty() {
@@ -92,4 +87,23 @@ pub(super) async fn retry(
     missing.map_or(Ok(()), |error| {
         Err(Failure::new(Exit::NotFound, error.to_string()).hint(hint).into())
     })
+}
+
+/// Waits for a retry and deletes its letter, unless that must stay. Returns 1 if it failed again.
+async fn settle(
+    context: &Context,
+    client: &Client,
+    letter: &DeadLetter,
+    sending: Sending,
+    survives: bool,
+) -> Result<u64> {
+    let has_failed = match sending.finished().await {
+        // It may never have reached its process.
+        Err(RequestError::Denied(why)) => return Err(Failure::rejected(&*why).into()),
+        result => result.is_err(),
+    };
+    if survives || !has_failed {
+        letter.delete(client).await.map_err(|error| context.explain(&error))?;
+    }
+    Ok(u64::from(has_failed))
 }

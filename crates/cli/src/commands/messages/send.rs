@@ -62,6 +62,9 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
             },
             // In the order in which they were handed in.
             result = end(&mut under_way), if !under_way.is_empty() => {
+                if let Err(RequestError::Denied(why)) = &result {
+                    return Err(denied(why, &row));
+                }
                 under_way.pop_front();
                 told(context, result, args.answers, &mut row)?;
             }
@@ -97,6 +100,12 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
             .into());
     }
     Ok(())
+}
+
+fn denied(why: &str, row: &SentRow) -> anyhow::Error {
+    let finished = text::count(row.done + row.failed, "message");
+    let hint = format!("{finished} finished before; those in flight may have been handled");
+    Failure::rejected(why).hint(hint).into()
 }
 
 /// Key and data of a line.

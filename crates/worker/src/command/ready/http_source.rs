@@ -13,7 +13,7 @@ use std::{
 use axum::{
     Router,
     body::{Body, HttpBody as _},
-    extract::State,
+    extract::{ConnectInfo, State},
     http::{HeaderMap, StatusCode, header::RETRY_AFTER},
     response::{IntoResponse as _, Response},
     routing::post,
@@ -29,7 +29,10 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::KEY_HEADER;
+use super::{
+    KEY_HEADER,
+    http_server::{Incoming, ServerOptions, Transport},
+};
 use crate::{
     process::Failure,
     source::{AnySource, Item, Record},
@@ -72,6 +75,7 @@ struct Intake {
     waiting_bytes: Semaphore,
     bytes_max: usize,
     respond: Respond,
+    server: ServerOptions,
 }
 
 pub(super) fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
@@ -83,7 +87,7 @@ pub(super) fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
 
 impl HttpSource {
     pub(super) fn serve(
-        listener: TcpListener,
+        (incoming, server): (Incoming, ServerOptions),
         respond: Respond,
         bytes_max: usize,
         tasks: &TaskTracker,
@@ -96,10 +100,12 @@ impl HttpSource {
             waiting_bytes,
             bytes_max,
             respond,
+            server,
         });
         let routes = Router::new().route("/", post(handle)).with_state(intake.clone());
+        let routes = routes.into_make_service_with_connect_info::<Transport>();
         let server =
-            axum::serve(listener, routes).with_graceful_shutdown(closed.clone().cancelled_owned());
+            axum::serve(incoming, routes).with_graceful_shutdown(closed.clone().cancelled_owned());
         tasks.spawn(async move {
             // It retries failed accepts, and never returns an error.
             let mut server = pin!(server.into_future());
@@ -186,7 +192,15 @@ impl Intake {
     }
 }
 
-async fn handle(State(intake): State<Arc<Intake>>, headers: HeaderMap, body: Body) -> Response {
+async fn handle(
+    State(intake): State<Arc<Intake>>,
+    ConnectInfo(transport): ConnectInfo<Transport>,
+    headers: HeaderMap,
+    body: Body,
+) -> Response {
+    if let Some(refusal) = intake.server.refusal(transport, &headers).await {
+        return refusal;
+    }
     let key = Bytes::copy_from_slice(headers.get(KEY_HEADER).map_or(&[], |it| it.as_bytes()));
     let ((report, mut taken), (receipt, finished)) = (oneshot::channel(), oneshot::channel());
     let receipt = (intake.respond == Respond::Finished).then_some(receipt);
@@ -214,29 +228,41 @@ async fn handle(State(intake): State<Arc<Intake>>, headers: HeaderMap, body: Bod
 
 #[cfg(test)]
 mod tests {
+    use hyper_util::client::legacy::connect::HttpConnector;
+    use quorate_client::security::Security;
+    use quorate_tls::{Authority, Certificates, Connector, Expected, Files, Purpose};
     use tokio::{
-        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
         net::TcpStream,
     };
+    use tonic::codegen::Service as _;
 
     use super::*;
 
     const SMALL: &str = "content-length: 4\r\n\r\ntext";
 
     fn source(respond: Respond) -> (HttpSource, SocketAddr) {
+        source_with(respond, ServerOptions::default())
+    }
+
+    fn source_with(respond: Respond, server: ServerOptions) -> (HttpSource, SocketAddr) {
         let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
-        (HttpSource::serve(listener, respond, 5, &TaskTracker::new()), address)
+        let incoming = server.accept(listener, &Security::default()).unwrap();
+        (HttpSource::serve((incoming, server), respond, 5, &TaskTracker::new()), address)
     }
 
     async fn send(address: SocketAddr, rest: &str) -> TcpStream {
-        let mut stream = TcpStream::connect(address).await.unwrap();
+        request(TcpStream::connect(address).await.unwrap(), rest).await
+    }
+
+    async fn request<S: AsyncWrite + Unpin>(mut stream: S, rest: &str) -> S {
         let request = format!("POST / HTTP/1.1\r\nhost: a\r\nmessage-key: k\r\n{rest}");
         stream.write_all(request.as_bytes()).await.unwrap();
         stream
     }
 
-    async fn status(mut stream: TcpStream) -> u16 {
+    async fn status(mut stream: impl AsyncRead + Unpin) -> u16 {
         let mut start = [0; 12];
         timeout(BODY_TIMEOUT, stream.read_exact(&mut start)).await.unwrap().unwrap();
         str::from_utf8(&start[9..]).unwrap().parse().unwrap()
@@ -269,6 +295,35 @@ mod tests {
             }
             assert_eq!(status(client).await, expected);
         }
+    }
+
+    #[tokio::test]
+    async fn with_tls_and_a_token_only_its_holder_can_post() {
+        let (dir, day) = (tempfile::tempdir().unwrap(), Duration::from_secs(86_400));
+        let authority = Authority::new("ca", day).unwrap();
+        let own = authority.sign(Purpose::Member, "127.0.0.1", &[], day).unwrap();
+        let mut table = "bearer_token = 't'\n".to_owned();
+        let ca = authority.issued().certificate;
+        for (name, pem) in [("ca_file", ca), ("certificate", own.certificate), ("key", own.key)] {
+            std::fs::write(dir.path().join(name), pem).unwrap();
+            table += &format!("tls.{name} = {:?}\n", dir.path().join(name));
+        }
+        let server = ServerOptions::new(toml::from_str(&table).unwrap()).unwrap();
+        let (mut source, address) = source_with(Respond::Accepted, server);
+        let with_token = format!("authorization: Bearer t\r\n{SMALL}");
+        assert_eq!(status(send(address, &with_token).await).await, 400);
+
+        let ca = Certificates::open(Files { ca: dir.path().join("ca_file"), own: None }).unwrap();
+        let connector = Connector::secured(HttpConnector::new(), ca, &Expected::Host, day).unwrap();
+        let post = async |rest| {
+            let stream = connector.clone().call(format!("http://{address}").parse().unwrap());
+            request(stream.await.unwrap().into_inner(), rest).await
+        };
+        assert_eq!(status(post(SMALL).await).await, 401);
+        assert!(source.posts.is_empty());
+        let client = post(&with_token).await;
+        assert!(source.take().await.is_some());
+        assert_eq!(status(client).await, 202);
     }
 
     #[tokio::test]

@@ -1,6 +1,7 @@
 //! The built-in sources and sinks.
 
 mod command;
+mod http_server;
 mod http_sink;
 mod http_source;
 
@@ -9,7 +10,11 @@ use std::time::Duration;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use self::{command::CommandSource, http_source::HttpSource};
-pub(super) use self::{http_sink::HttpSink, http_source::Respond};
+pub(super) use self::{
+    http_server::{ServerOptions, ServerTable},
+    http_sink::HttpSink,
+    http_source::Respond,
+};
 use super::{CommandSpec, SourceTable};
 use crate::{
     files,
@@ -20,11 +25,11 @@ use crate::{
 /// The HTTP header with a message's key.
 const KEY_HEADER: &str = "message-key";
 
-/// Opens a source. `spec` and `respond` hold the keys that stand beside `source` in its table.
+/// Opens a source. `spec`, `respond` and `server` hold the keys that stand beside `source` in its table.
 pub(super) fn open(
     table: &SourceTable,
     spec: &CommandSpec,
-    respond: Respond,
+    (respond, server): (Respond, &ServerOptions),
     context: &ProcessContext,
     resume: &Resume,
 ) -> Result<Box<dyn AnySource>, Failure> {
@@ -45,8 +50,12 @@ pub(super) fn open(
             Box::new(CommandSource::open(spec, context)?)
         }
         SourceTable::Http(address) => {
-            let (listener, bytes_max) = (http_source::listen(*address)?, context.message_bytes_max);
-            Box::new(HttpSource::serve(listener, respond, bytes_max, &context.tasks))
+            let incoming = server.accept(http_source::listen(*address)?, &context.security)?;
+            if let Some(exposure) = server.exposure(*address, &context.security) {
+                tracing::warn!(component = spec.component, %address, "{exposure}");
+            }
+            let (server, bytes_max) = (server.clone(), context.message_bytes_max);
+            Box::new(HttpSource::serve((incoming, server), respond, bytes_max, &context.tasks))
         }
     })
 }

@@ -1,7 +1,9 @@
 //! Hands messages into a network from outside, and hears what came of them.
 //!
 //! A caller keeps each message until it is finished, as a process does: it goes on when the worker that it talks to is lost.
-//! Only the end of the caller itself loses what is under way.
+//! It gives messages up only when it ends, or is denied access. It works again once access is restored.
+
+mod access;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,7 +18,7 @@ use bytes::Bytes;
 use quorate_client::{Client, Error};
 use quorate_core::Name;
 use tokio::{
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
     time::timeout,
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -60,7 +62,7 @@ impl Default for CallerOptions {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallerError {
-    /// The cluster does not answer, or has no such network.
+    /// The cluster does not answer, has no such network, or denies the caller.
     #[error(transparent)]
     Cluster(#[from] Error),
     /// The network has no such process.
@@ -94,6 +96,9 @@ pub enum RequestError {
         /// What is allowed.
         max: usize,
     },
+    /// The caller lacks a permission or a credential. A message that was already in flight may have been handled.
+    #[error("{0}")]
+    Denied(Cause),
 }
 
 /// Hands messages to one process of a network. See the module. Cheap to clone.
@@ -111,18 +116,18 @@ pub struct Caller {
 #[must_use = "what came of the message is told here"]
 pub struct Sending {
     answered: oneshot::Receiver<Bytes>,
-    finished: oneshot::Receiver<Option<Cause>>,
+    finished: oneshot::Receiver<Option<RequestError>>,
 }
 
 impl Sending {
     /// Waits until everything that came of the message is finished.
     ///
     /// # Errors
-    /// [`RequestError::Failed`] with the first reason.
+    /// [`RequestError::Failed`] with the first reason, or [`RequestError::Denied`].
     pub async fn finished(self) -> Result<(), RequestError> {
         match self.finished.await {
             Ok(None) => Ok(()),
-            Ok(Some(why)) => Err(RequestError::Failed(why)),
+            Ok(Some(error)) => Err(error),
             Err(_) => Err(RequestError::Failed("the caller has ended".into())),
         }
     }
@@ -131,11 +136,11 @@ impl Sending {
     /// and called again until it has ended.
     ///
     /// # Errors
-    /// [`RequestError::Failed`] with the first reason.
+    /// [`RequestError::Failed`] with the first reason, or [`RequestError::Denied`].
     pub async fn ended(&mut self) -> Result<Option<Bytes>, RequestError> {
         match (&mut self.finished).await {
             Ok(None) => Ok(self.answered.try_recv().ok()),
-            Ok(Some(why)) => Err(RequestError::Failed(why)),
+            Ok(Some(error)) => Err(error),
             Err(_) => Err(RequestError::Failed("the caller has ended".into())),
         }
     }
@@ -150,7 +155,7 @@ impl Sending {
         match answered.await {
             Ok(answer) => Ok(answer),
             Err(_) => match finished.await {
-                Ok(Some(why)) => Err(RequestError::Failed(why)),
+                Ok(Some(error)) => Err(error),
                 _ => Err(RequestError::Unanswered),
             },
         }
@@ -168,20 +173,28 @@ struct Handing {
 /// Whom to tell what came of a message.
 struct Waiter {
     answered: Option<oneshot::Sender<Bytes>>,
-    finished: oneshot::Sender<Option<Cause>>,
+    finished: oneshot::Sender<Option<RequestError>>,
+}
+
+impl Waiter {
+    fn finish(self, error: Option<RequestError>) {
+        // Nobody may be listening.
+        let _ = self.finished.send(error);
+    }
 }
 
 impl Caller {
     /// Begins to talk to a process. It need not run yet: messages wait for it.
     ///
     /// # Errors
-    /// When the network does not have it, or the cluster does not answer.
+    /// When the network does not have it, the client may not send to it, or the cluster does not answer.
     pub async fn new(
         client: &Client,
         network: &Name,
         process: &Name,
         options: CallerOptions,
     ) -> Result<Self, CallerError> {
+        access::authorize(client, network, client.config().timeout).await?;
         let found = client.get_network(network).await?;
         let spec = &found.value.network.value.spec;
         if !spec.processes.iter().any(|it| it.id == *process) {
@@ -197,13 +210,17 @@ impl Caller {
         let name = ProcessName { network: network.clone(), process: process.clone() };
         let id = flow.with(|flow| flow.start_caller(name.clone(), run));
         let cluster_id = found.header.cluster_id.get();
-        let certificates = client.security().certificates().cloned();
-        let identity = Identity { cluster_id, own: None, message_bytes_max, certificates };
+        let identity =
+            Identity { cluster_id, own: None, message_bytes_max, client: client.clone() };
         let (requests, handed) = mpsc::channel(WAITING_MAX);
         let (tell, heard) = mpsc::channel(EVENTS_MAX);
         let feeds = [Feed::Workers, Feed::Network(network.clone())];
+        let (peers, (deny, denial)) = (Peers::new(flow.clone(), identity), watch::channel(None));
+        let monitor = access::monitor(client.clone(), network.clone(), peers.health(), deny);
         let mut work = Work {
-            peers: Peers::new(flow.clone(), identity),
+            peers,
+            denial,
+            _monitor: AbortOnDropHandle::new(tokio::spawn(monitor)),
             flow,
             id,
             run,
@@ -233,7 +250,7 @@ impl Caller {
         Some(self.oldest.load(Ordering::Relaxed)).filter(|number| *number > 0)
     }
 
-    /// Why the worker that runs the process is unreachable, if it is. For the `quorate` command only.
+    /// Why the worker that runs the process is unreachable, if it is. For the `quorate` command and the Python package only.
     #[doc(hidden)]
     #[must_use]
     pub fn link_error(&self) -> Option<String> {
@@ -295,6 +312,9 @@ struct Work {
     limits: WindowLimits,
     directory: Directory,
     peers: Peers,
+    /// Why it may not send at present.
+    denial: watch::Receiver<Option<Cause>>,
+    _monitor: AbortOnDropHandle<()>,
     heard: mpsc::Receiver<WatchedNews>,
     _watches: Vec<AbortOnDropHandle<()>>,
     handed: mpsc::Receiver<Handing>,
@@ -327,6 +347,7 @@ impl Work {
                         self.hand_in(handing);
                     }
                 }
+                Ok(()) = self.denial.changed() => self.give_up_if_denied(),
                 Some(handing) = self.handed.recv(), if next.is_empty() => next.push_back(handing),
             }
         }
@@ -350,8 +371,25 @@ impl Work {
         self.peers.set(reached.into_iter().map(|(address, peer)| (peer, address)).collect());
     }
 
+    /// Fails the messages in flight, and starts a new run so that none of them is sent when access is restored.
+    fn give_up_if_denied(&mut self) {
+        let Some(why) = self.denial.borrow().clone() else { return };
+        for waiter in std::mem::take(&mut self.waiters).into_values() {
+            waiter.finish(Some(RequestError::Denied(why.clone())));
+        }
+        (self.run, self.last, self.done) = (RunId(rand::random()), 0, DoneNumbers::default());
+        self.id = self.flow.with(|flow| {
+            flow.stop(self.id);
+            flow.start_caller(self.to.clone(), self.run)
+        });
+        self.wire();
+    }
+
     fn hand_in(&mut self, handing: Handing) {
         let Handing { retried, key, data, waiter } = handing;
+        if let Some(why) = self.denial.borrow().clone() {
+            return waiter.finish(Some(RequestError::Denied(why)));
+        }
         self.last += 1;
         let number = self.last;
         let origin = Origin::of_caller(self.run.0, number, self.done.low());
@@ -376,9 +414,8 @@ impl Work {
             }
             RootEvent::Finished(failure) => {
                 self.done.insert(number);
-                if let Some(Waiter { answered, finished }) = self.waiters.remove(&number) {
-                    let _ = finished.send(failure);
-                    drop(answered);
+                if let Some(waiter) = self.waiters.remove(&number) {
+                    waiter.finish(failure.map(RequestError::Failed));
                 }
             }
         }

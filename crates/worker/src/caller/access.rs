@@ -1,0 +1,60 @@
+//! Whether a caller may send, so that its messages fail with the reason instead of waiting forever.
+//!
+//! This is not the enforcement: the receiving worker does that.
+
+use std::time::{Duration, SystemTime};
+
+use quorate_client::{Client, Code, Error, senders};
+use quorate_core::Name;
+use tokio::{sync::watch, time::sleep};
+
+use crate::{denial::is_denial, host::LinkHealth, link::CHECK_TIMEOUT, message::Cause};
+
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// Fails unless the client may send into a network. Coordinators of release 0.1 cannot tell, which counts as yes.
+pub(super) async fn authorize(
+    client: &Client,
+    network: &Name,
+    timeout: Duration,
+) -> Result<(), Error> {
+    match senders::authorize(client, network).timeout(timeout).await {
+        Err(error) if error.code() != Code::Unimplemented => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Publishes why the caller is denied, as long as it is, and logs a link that keeps failing. An outage changes nothing.
+pub(super) async fn monitor(
+    client: Client,
+    network: Name,
+    links: LinkHealth,
+    denial: watch::Sender<Option<Cause>>,
+) {
+    let (mut by_cluster, mut logged) = (None, None);
+    loop {
+        sleep(CHECK_EVERY).await;
+        if client.security().is_secured() {
+            match authorize(&client, &network, CHECK_TIMEOUT).await {
+                Ok(()) => by_cluster = None,
+                Err(error) if is_denial(&error) => by_cluster = Some(error.message().to_owned()),
+                Err(_) => {}
+            }
+        }
+        let now = expiry(&client).or_else(|| by_cluster.clone()).or_else(|| links.denied());
+        let now = now.map(Cause::from);
+        denial.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+        let failing = links.failing().pop_first().filter(|_| now.is_none());
+        if let Some((peer, why)) = failing.as_ref().filter(|_| failing != logged) {
+            tracing::warn!(%network, worker = %peer.worker, why, "messages wait: the link keeps failing");
+        }
+        logged = failing;
+    }
+}
+
+/// An expired certificate fails in the TLS handshake, which looks like an outage.
+fn expiry(client: &Client) -> Option<String> {
+    let credentials = client.security().certificates()?.now();
+    let has_expired = credentials.chain().iter().any(|it| it.valid_until <= SystemTime::now());
+    has_expired.then(|| "the client certificate has expired".to_owned())
+}

@@ -1,0 +1,257 @@
+//! TLS and authentication of an HTTP source.
+//!
+//! Its tokens are its own, not those of accounts: a worker must never see a token that coordinators accept.
+//!
+//! Invariant: no body is read before its post is authenticated. If the tokens cannot be read, nothing is accepted.
+
+use std::{hint::black_box, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+
+use axum::{
+    extract::connect_info::Connected,
+    http::{
+        HeaderMap, StatusCode,
+        header::{AUTHORIZATION, WWW_AUTHENTICATE},
+    },
+    response::{IntoResponse as _, Response},
+    serve::{IncomingStream, Listener},
+};
+use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
+use quorate_client::security::Security;
+use quorate_http::Secret;
+use quorate_tls::{Accepted, Acceptor, Certificates, Files, Mode, Stream};
+use serde::Deserialize;
+use tokio::{net::TcpListener, sync::Mutex, task::spawn_blocking, time::Instant};
+use tokio_stream::wrappers::TcpListenerStream;
+
+use crate::{link::can_serve, process::Failure};
+
+/// How long tokens are used before they are read again.
+const TOKENS_FRESH: Duration = Duration::from_secs(1);
+/// Unfinished TLS handshakes. Beyond that, the oldest is closed.
+const HANDSHAKES_MAX: usize = 1_024;
+
+/// The table `server` of a component.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in super::super) struct ServerTable {
+    tls: Option<TlsTable>,
+    /// One token on each line.
+    bearer_token: Option<Secret>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(untagged, deny_unknown_fields)]
+#[serde(expecting = "expected true, or a table with `certificate`, `key` and optionally `ca_file`")]
+enum TlsTable {
+    OfWorker(bool),
+    Files { certificate: PathBuf, key: PathBuf, ca_file: Option<PathBuf> },
+}
+
+/// A [`ServerTable`] whose files were checked.
+#[derive(Debug, Clone, Default)]
+pub(in super::super) struct ServerOptions {
+    tls: Tls,
+    tokens: Option<Arc<Tokens>>,
+}
+
+#[derive(Debug, Clone, Default)]
+enum Tls {
+    #[default]
+    Off,
+    OfWorker,
+    Own(Certificates),
+}
+
+#[derive(Debug)]
+struct Tokens {
+    secret: Secret,
+    /// When they were read, and the lines. None: that failed.
+    read: Mutex<(Instant, Option<String>)>,
+}
+
+/// The connections of a source.
+pub(super) struct Incoming(BoxStream<'static, io::Result<(Accepted, ())>>);
+
+/// What is known of a connection.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Transport {
+    lacks_tls: bool,
+}
+
+impl ServerOptions {
+    /// Reads the files. Blocks.
+    pub(in super::super) fn new(table: ServerTable) -> Result<Self, String> {
+        let tls = match table.tls {
+            None | Some(TlsTable::OfWorker(false)) => Tls::Off,
+            Some(TlsTable::OfWorker(true)) => Tls::OfWorker,
+            Some(TlsTable::Files { certificate, key, ca_file }) => {
+                let files =
+                    Files { ca: ca_file.unwrap_or_default(), own: Some((certificate, key)) };
+                Tls::Own(Certificates::open(files).map_err(|it| format!("server.tls: {it}"))?)
+            }
+        };
+        let tokens = table.bearer_token.map(|secret| {
+            let lines = secret.read().map_err(|it| format!("server.bearer_token: {it}"))?;
+            if lines.trim().is_empty() {
+                return Err("server.bearer_token: empty".to_owned());
+            }
+            Ok(Arc::new(Tokens { secret, read: Mutex::new((Instant::now(), Some(lines))) }))
+        });
+        Ok(Self { tls, tokens: tokens.transpose()? })
+    }
+
+    /// What is unprotected. A loopback address is trusted unless the cluster has TLS.
+    pub(super) fn exposure(
+        &self,
+        address: SocketAddr,
+        security: &Security,
+    ) -> Option<&'static str> {
+        let is_local = address.ip().is_loopback();
+        match (&self.tokens, &self.tls) {
+            (None, _) if !is_local || security.is_secured() => Some(
+                "anyone who can reach this HTTP source can post to it: set server.bearer_token and server.tls",
+            ),
+            (Some(_), Tls::Off) if !is_local => {
+                Some("this HTTP source receives its token without TLS: set server.tls")
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn accept(
+        &self,
+        listener: TcpListener,
+        security: &Security,
+    ) -> Result<Incoming, Failure> {
+        let certificates = match &self.tls {
+            Tls::Off => None,
+            Tls::Own(certificates) => Some(certificates),
+            Tls::OfWorker => {
+                Some(security.certificates().filter(|it| can_serve(it)).ok_or_else(|| {
+                    Failure::retry("server.tls = true needs a worker with a server certificate")
+                })?)
+            }
+        };
+        let acceptor = match certificates {
+            None => Acceptor::plain(),
+            Some(it) => Acceptor::of_anybody(Mode::Tls, it.clone()).map_err(Failure::retry)?,
+        };
+        let sockets = TcpListenerStream::new(listener).map_ok(|socket| (socket, ()));
+        Ok(Incoming(acceptor.accept_all(sockets, HANDSHAKES_MAX).boxed()))
+    }
+
+    /// The response to a post that is refused.
+    pub(super) async fn refusal(
+        &self,
+        transport: Transport,
+        headers: &HeaderMap,
+    ) -> Option<Response> {
+        if transport.lacks_tls {
+            return Some((StatusCode::BAD_REQUEST, "this port requires HTTPS\n").into_response());
+        }
+        let Some(lines) = self.tokens.as_ref()?.current().await else {
+            let why = "the source cannot read its tokens\n";
+            return Some((StatusCode::SERVICE_UNAVAILABLE, why).into_response());
+        };
+        let header = headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok()?.split_once(' '));
+        let shown = header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+        let mut tokens = lines.lines().map(str::trim).filter(|token| !token.is_empty());
+        if shown.is_some_and(|(_, shown)| tokens.any(|token| is_equal(token, shown.trim()))) {
+            return None;
+        }
+        let why = "a valid token is required in the header `Authorization: Bearer TOKEN`\n";
+        Some((StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, "Bearer")], why).into_response())
+    }
+}
+
+impl Tokens {
+    async fn current(&self) -> Option<String> {
+        let mut read = self.read.lock().await;
+        if read.0.elapsed() >= TOKENS_FRESH {
+            let secret = self.secret.clone();
+            let lines = spawn_blocking(move || secret.read()).await.ok()?;
+            if let (Err(error), Some(_)) = (&lines, &read.1) {
+                tracing::warn!(%error, "an HTTP source cannot read its tokens and refuses all posts");
+            }
+            *read = (Instant::now(), lines.ok());
+        }
+        read.1.clone()
+    }
+}
+
+impl Listener for Incoming {
+    type Io = Stream;
+    type Addr = Transport;
+
+    async fn accept(&mut self) -> (Stream, Transport) {
+        while let Some(next) = self.0.next().await {
+            // The acceptor logs what fails.
+            if let Ok((accepted, ())) = next {
+                return (accepted.stream, Transport { lacks_tls: accepted.is_refused });
+            }
+        }
+        std::future::pending().await
+    }
+
+    fn local_addr(&self) -> io::Result<Transport> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+impl Connected<IncomingStream<'_, Incoming>> for Transport {
+    fn connect_info(stream: IncomingStream<'_, Incoming>) -> Self {
+        *stream.remote_addr()
+    }
+}
+
+/// Takes the same time wherever the two differ.
+fn is_equal(a: &str, b: &str) -> bool {
+    let differences = a.bytes().zip(b.bytes()).fold(0, |all, (a, b)| black_box(all | (a ^ b)));
+    a.len() == b.len() && differences == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options(text: &str) -> ServerOptions {
+        ServerOptions::new(toml::from_str(text).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn an_exposed_source_is_reported() {
+        for (text, address, expected) in [
+            ("", "127.0.0.1:1", None),
+            ("", "0.0.0.0:1", Some("anyone")),
+            ("tls = true", "0.0.0.0:1", Some("anyone")),
+            ("bearer_token = 't'", "127.0.0.1:1", None),
+            ("bearer_token = 't'", "0.0.0.0:1", Some("this")),
+            ("bearer_token = 't'\ntls = true", "0.0.0.0:1", None),
+        ] {
+            let exposure = options(text).exposure(address.parse().unwrap(), &Security::default());
+            assert_eq!(exposure.and_then(|it| it.split(' ').next()), expected, "{text} {address}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tokens_are_rotated_and_fail_closed() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "old").unwrap();
+        let options = options(&format!("bearer_token.file = {:?}", file.path()));
+        for (lines, header, expected) in [
+            ("old", "Bearer old", None),
+            ("old", "Bearer ol", Some(401)),
+            ("old", "Basic old", Some(401)),
+            ("old\n\nnew\n", "bearer new", None),
+            ("old\n\nnew\n", "Bearer ", Some(401)),
+            ("new", "Bearer old", Some(401)),
+            ("", "Bearer new", Some(503)),
+        ] {
+            std::fs::write(&file, lines).unwrap();
+            tokio::time::advance(TOKENS_FRESH).await;
+            let headers = HeaderMap::from_iter([(AUTHORIZATION, header.parse().unwrap())]);
+            let refusal = options.refusal(Transport { lacks_tls: false }, &headers).await;
+            assert_eq!(refusal.map(|it| it.status().as_u16()), expected, "{lines:?} {header}");
+        }
+    }
+}

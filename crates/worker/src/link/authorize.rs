@@ -1,0 +1,195 @@
+//! Whether the sender on a link may send into a network. Coordinators decide, since a worker cannot read accounts.
+//!
+//! Invariants: no edge opens before a coordinator has allowed its network. All open links are checked again every
+//! [`RECHECK_EVERY`]. Only a verdict ends a link, so messages keep flowing while no coordinator responds.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_client::{Client, Code, Error, senders};
+use quorate_core::SessionId;
+use quorate_proto::v1;
+use tokio::time::sleep;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tonic::Status;
+
+use super::CHECK_TIMEOUT;
+
+const RECHECK_EVERY: Duration = Duration::from_secs(1);
+/// The most senders that a coordinator checks in one call.
+const BATCH_MAX: usize = 64;
+/// Networks on one link.
+const NETWORKS_MAX: usize = 4_096;
+/// In place of a network: the sender is only authenticated.
+const NO_NETWORK: &str = "";
+
+/// Authorizes the links to one worker. A clone is a handle to the same.
+#[derive(Debug, Clone)]
+pub(crate) struct Authorizer {
+    checker: Arc<Checker>,
+    _rechecks: Arc<AbortOnDropHandle<()>>,
+}
+
+#[derive(Debug)]
+struct Checker {
+    client: Client,
+    session: SessionId,
+    grants: Mutex<Vec<Weak<Grant>>>,
+    /// Whether the last coordinator that responded was too old to check senders.
+    is_unenforced: AtomicBool,
+}
+
+/// The sender of one link, and the networks that it was allowed.
+#[derive(Debug, Default)]
+struct Grant {
+    certificate: Bytes,
+    ticket: Bytes,
+    networks: Mutex<BTreeSet<String>>,
+    refusal: OnceLock<Status>,
+    revoked: CancellationToken,
+}
+
+/// An authenticated sender. It is checked regularly until this is dropped.
+#[derive(Debug)]
+pub(super) struct Permit {
+    authorizer: Authorizer,
+    grant: Arc<Grant>,
+}
+
+impl Authorizer {
+    pub(crate) fn start(client: Client, session: SessionId) -> Self {
+        let (grants, is_unenforced) = (Mutex::default(), AtomicBool::new(false));
+        let checker = Arc::new(Checker { client, session, grants, is_unenforced });
+        let rechecks = tokio::spawn(checker.clone().recheck_forever());
+        Self { checker, _rechecks: Arc::new(AbortOnDropHandle::new(rechecks)) }
+    }
+
+    /// Authenticates a sender by its ticket or, if that is empty, by the certificate from its TLS handshake.
+    pub(super) async fn admit(&self, certificate: Bytes, ticket: Bytes) -> Result<Permit, Status> {
+        let has_ticket = !ticket.is_empty();
+        if !has_ticket && certificate.is_empty() {
+            return Err(Status::unauthenticated(
+                "authentication required: provide a client certificate or a token",
+            ));
+        }
+        let grant = Arc::new(Grant { certificate, ticket, ..Grant::default() });
+        let permit = Permit { authorizer: self.clone(), grant };
+        if has_ticket {
+            permit.allow(NO_NETWORK).await?;
+        }
+        let mut grants = self.checker.grants.lock();
+        grants.retain(|it| it.strong_count() > 0);
+        grants.push(Arc::downgrade(&permit.grant));
+        Ok(permit)
+    }
+}
+
+impl Permit {
+    /// Checks the networks of the edges that a frame opens.
+    pub(super) async fn allow_opening(&self, frame: &v1::LinkFrame) -> Result<(), Status> {
+        for opening in &frame.opening {
+            self.allow(&opening.network).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the sender has lost a permission that it has used.
+    pub(super) async fn revoked(&self) -> Status {
+        self.grant.revoked.cancelled().await;
+        self.grant.refusal.get().expect("it is set before the token is cancelled").clone()
+    }
+
+    async fn allow(&self, network: &str) -> Result<(), Status> {
+        let (is_known, count) = {
+            let networks = self.grant.networks.lock();
+            (networks.contains(network), networks.len())
+        };
+        if is_known {
+            return Ok(());
+        } else if count >= NETWORKS_MAX {
+            return Err(Status::failed_precondition("the link has too many networks"));
+        }
+        match self.authorizer.checker.check(vec![self.grant.sender(network)]).await {
+            Ok(verdicts) => verdicts.iter().try_for_each(enforce)?,
+            // As in release 0.1, any trusted certificate will do.
+            Err(error) if error.code() == Code::Unimplemented && self.grant.ticket.is_empty() => {}
+            Err(error) => {
+                let why = format!("the worker cannot check permissions: {error}");
+                return Err(Status::failed_precondition(why));
+            }
+        }
+        self.grant.networks.lock().insert(network.to_owned());
+        Ok(())
+    }
+}
+
+impl Grant {
+    fn sender(&self, network: &str) -> v1::LinkSender {
+        let mut sender = v1::LinkSender::default();
+        sender.network = network.to_owned();
+        (sender.certificate, sender.ticket) = (self.certificate.clone(), self.ticket.clone());
+        sender
+    }
+
+    /// What must stay allowed. A check for a network includes authentication.
+    fn senders(&self) -> Vec<v1::LinkSender> {
+        let networks = self.networks.lock();
+        let needed = networks.iter().filter(|it| *it != NO_NETWORK || networks.len() == 1);
+        needed.map(|network| self.sender(network)).collect()
+    }
+}
+
+impl Checker {
+    async fn check(&self, senders: Vec<v1::LinkSender>) -> Result<Vec<v1::SenderVerdict>, Error> {
+        let checked = senders::check(&self.client, self.session, senders).timeout(CHECK_TIMEOUT);
+        let checked = checked.await.map(|response| response.value);
+        match &checked {
+            Ok(_) => self.is_unenforced.store(false, Ordering::Relaxed),
+            Err(error) if error.code() != Code::Unimplemented => {}
+            Err(_) if self.is_unenforced.swap(true, Ordering::Relaxed) => {}
+            Err(_) => tracing::warn!(
+                "roles are not enforced on links to this worker until all coordinators are upgraded: any \
+                 certificate signed by the CA can send messages, and no token can"
+            ),
+        }
+        checked
+    }
+
+    async fn recheck_forever(self: Arc<Self>) {
+        loop {
+            sleep(RECHECK_EVERY).await;
+            let grants: Vec<_> = self.grants.lock().iter().filter_map(Weak::upgrade).collect();
+            let senders = grants
+                .iter()
+                .flat_map(|grant| grant.senders().into_iter().map(move |sender| (grant, sender)));
+            for batch in senders.collect::<Vec<_>>().chunks(BATCH_MAX) {
+                let senders = batch.iter().map(|(_, sender)| sender.clone()).collect();
+                // The worker reports an outage elsewhere, and stops when its session expires.
+                let Ok(verdicts) = self.check(senders).await else { break };
+                for ((grant, _), verdict) in batch.iter().zip(&verdicts) {
+                    if let Err(refusal) = enforce(verdict) {
+                        grant.refusal.get_or_init(|| refusal);
+                        grant.revoked.cancel();
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn enforce(verdict: &v1::SenderVerdict) -> Result<(), Status> {
+    if !verdict.denied.is_empty() {
+        return Err(Status::permission_denied(&verdict.denied));
+    } else if !verdict.undecided.is_empty() {
+        return Err(Status::failed_precondition(&verdict.undecided));
+    }
+    Ok(())
+}
