@@ -36,15 +36,17 @@ struct Steady {
 impl Source for Steady {
     async fn next(&mut self) -> Result<Option<Record>, Failure> {
         let rate = self.load.rate.load(Ordering::SeqCst);
-        if rate == 0 {
+        if rate > 0 {
+            // Whoever asks may be called away, and asks again.
+            let due = self.due + Duration::from_secs(1) / u32::try_from(rate)?;
+            sleep_until(due).await;
+            self.due = due;
+        } else if self.last >= self.load.sent.load(Ordering::SeqCst) {
+            // Not earlier: after a move, a source must replay what it gave beyond the stored offset.
             return Ok(None);
         }
-        // Whoever asks may be called away, and asks again.
-        let due = self.due + Duration::from_secs(1) / u32::try_from(rate)?;
-        sleep_until(due).await;
-        self.due = due;
         self.last += 1;
-        self.load.sent.store(self.last, Ordering::SeqCst);
+        self.load.sent.fetch_max(self.last, Ordering::SeqCst);
         let number = self.last.to_le_bytes().to_vec();
         Ok(Some(Record::new(number.clone()).position(number)))
     }
