@@ -174,6 +174,10 @@ pub(crate) fn holds_frames(bytes: &[u8]) -> bool {
 /// # Errors
 /// What is damaged or missing, for a person.
 pub(crate) fn scan(bytes: &[u8], mark: &Mark, settled: u64) -> Result<Vec<Vec<u8>>, OpenError> {
+    if !bytes.len().is_multiple_of(PAGE_BYTES) {
+        let why = format!("the durability record gives the journal {} bytes", bytes.len());
+        return Err(OpenError::Damaged(why));
+    }
     let file = File { bytes, mark };
     let (mut at, mut payloads) = (0, Vec::new());
     let mut expected = settled + 1;
@@ -310,6 +314,14 @@ mod tests {
         let newer = vec![vec![1; 600], vec![2; 20]];
         assert!(write(&mut file, 12, &newer) < end);
         assert_eq!(scanned(&file, 11), Ok(newer));
+    }
+
+    #[test]
+    fn a_size_that_is_not_whole_pages_is_refused() {
+        let file = MARK.blank(0);
+        for bytes in [1, SECTOR_BYTES, PAGE_BYTES + 1] {
+            refused(&file[..bytes], 0, &format!("gives the journal {bytes} bytes"));
+        }
     }
 
     #[test]
