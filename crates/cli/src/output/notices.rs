@@ -12,6 +12,7 @@ pub(crate) fn line(row: &NoticeRow<'_>) -> String {
         [account.unwrap_or_default(), *by, *reason].into_iter().filter(|text| !text.is_empty());
     let who = match known.collect::<Vec<_>>().join(": ") {
         who if who.is_empty() => who,
+        only if only == *reason => format!("  ({})", text::cell(only.as_bytes())),
         who => format!("  by {}", text::cell(who.as_bytes())),
     };
     format!("{revision:>8}  {time}  {kind:<20}  {subject}  {text}{who}\n")
@@ -31,6 +32,7 @@ mod tests {
         let head = "      12  1970-01-01T00:00:00.000Z  worker_lost           w1  \
                     its session ended";
         assert_eq!(with("", ""), format!("{head}\n"));
+        assert_eq!(with("", "b"), format!("{head}  (b)\n"));
         assert_eq!(with("a", "b"), format!("{head}  by a: b\n"));
     }
 }
