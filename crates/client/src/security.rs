@@ -74,7 +74,8 @@ impl Security {
     ) -> Result<Connector, TlsError> {
         match &self.certificates {
             None => Ok(Connector::plain(tcp)),
-            Some(it) => Connector::secured(tcp, it.clone(), &Expected::Host, handshake_max),
+            Some(it) => Connector::secured(tcp, it.clone(), &Expected::Host, handshake_max)
+                .map(Connector::monitored),
         }
     }
 }

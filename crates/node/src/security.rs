@@ -118,7 +118,8 @@ impl Security {
     /// None for credentials that were read.
     pub(crate) fn of_clients(&self) -> Result<(Acceptor, Gate), TlsError> {
         let Some(it) = &self.secured else { return Ok((Acceptor::plain(), Gate::open())) };
-        Ok((Acceptor::of_anybody(it.mode, it.members.certificates().clone())?, it.gate.clone()))
+        let acceptor = Acceptor::of_anybody(it.mode, it.members.certificates().clone())?;
+        Ok((acceptor.monitored(), it.gate.clone()))
     }
 
     /// Lets other coordinators in.

@@ -55,7 +55,8 @@ pub struct Acceptor {
     /// Whether who connects must show a certificate.
     requires: bool,
     pub(crate) allowlist: Allowlist,
-    connections: Connections,
+    /// None: certificates are checked only during the handshake.
+    monitored: Option<Connections>,
 }
 
 /// A connection that was accepted.
@@ -73,8 +74,8 @@ impl Acceptor {
     /// Accepts everything, without TLS.
     #[must_use]
     pub fn plain() -> Self {
-        let (allowlist, connections) = (Allowlist::Any, Connections::default());
-        Self { mode: Mode::Plain, certificates: None, requires: false, allowlist, connections }
+        let allowlist = Allowlist::Any;
+        Self { mode: Mode::Plain, certificates: None, requires: false, allowlist, monitored: None }
     }
 
     /// Accepts connections of anybody; who shows a certificate is known by it.
@@ -110,33 +111,20 @@ impl Acceptor {
         allowlist: Allowlist,
     ) -> Result<Self, TlsError> {
         certificates.now().key().ok_or_else(TlsError::no_certificate)?;
-        let (certificates, connections) = (Some(certificates), Connections::default());
-        Ok(Self { mode, certificates, requires, allowlist, connections })
+        Ok(Self { mode, certificates: Some(certificates), requires, allowlist, monitored: None })
+    }
+
+    /// Gives [`Stream::Monitored`] instead of [`Stream::Tls`], on which released programs may match.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn monitored(self) -> Self {
+        Self { monitored: Some(Connections::default()), ..self }
     }
 
     /// Whether it takes every connection as it is, without waiting for a word.
     #[must_use]
     pub fn is_plain(&self) -> bool {
         self.mode == Mode::Plain
-    }
-
-    /// Finds out what a connection is. Ends within a time limit. Unlike with [`Self::accept_all`], the peer's
-    /// certificate is checked only during the handshake.
-    ///
-    /// # Errors
-    /// When the other side is refused, refuses this one, or says nothing.
-    pub async fn accept(&self, stream: TcpStream) -> Result<Accepted, TlsError> {
-        self.accept_as(stream, |tls, _, _| Ok(Stream::Tls(Box::new(tls.into())))).await
-    }
-
-    /// Like [`Self::accept`], and closes the connection when the peer's certificate is no longer valid.
-    pub(crate) async fn accept_monitored(&self, stream: TcpStream) -> Result<Accepted, TlsError> {
-        let monitored = |tls: TlsStream<TcpStream>, peer, certificates| {
-            let binding = renewal::binding(tls.get_ref().1)?;
-            let monitor = self.connections.monitor(binding, peer, certificates);
-            Ok(Stream::Monitored(Box::new(Monitored::new(tls.into(), monitor))))
-        };
-        self.accept_as(stream, monitored).await
     }
 
     /// Checks that others with the same list of names let this side in.
@@ -157,11 +145,11 @@ impl Acceptor {
         checked.map_err(|refusal| TlsError::Refused(refusal.of_peer()))
     }
 
-    async fn accept_as(
-        &self,
-        stream: TcpStream,
-        wrap: impl FnOnce(TlsStream<TcpStream>, Option<Peer>, Certificates) -> io::Result<Stream>,
-    ) -> Result<Accepted, TlsError> {
+    /// Finds out what a connection is. Ends within a time limit.
+    ///
+    /// # Errors
+    /// When the other side is refused, refuses this one, or says nothing.
+    pub async fn accept(&self, stream: TcpStream) -> Result<Accepted, TlsError> {
         let plain = |stream, is_refused| Accepted {
             stream: Stream::Plain(stream),
             certificate: None,
@@ -181,11 +169,20 @@ impl Acceptor {
             let (tls, peer) = self.handshake(stream, certificates).await?;
             if tls.get_ref().1.alpn_protocol() == Some(renewal::PROTOCOL) {
                 // A failure is the client's to report. Either way, there is nothing to serve.
-                drop(self.connections.renew(tls, peer).await);
+                if let Some(connections) = &self.monitored {
+                    drop(connections.renew(tls, peer).await);
+                }
                 return Err(TlsError::Left);
             }
             let certificate = peer.as_ref().and_then(|peer| Certificate::read(peer.leaf()));
-            let stream = wrap(tls, peer, certificates.clone()).map_err(failed)?;
+            let stream = match &self.monitored {
+                None => Stream::Tls(Box::new(tls.into())),
+                Some(connections) => {
+                    let binding = renewal::binding(tls.get_ref().1).map_err(failed)?;
+                    let monitor = connections.monitor(binding, peer, certificates.clone());
+                    Stream::Monitored(Box::new(Monitored::new(tls.into(), monitor)))
+                }
+            };
             Ok(Accepted { stream, certificate, is_refused: false })
         });
         let late = |_| {

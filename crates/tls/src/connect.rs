@@ -57,6 +57,7 @@ struct Secured {
     /// None: the host that is dialed.
     allowlist: Option<Allowlist>,
     protocol: &'static [u8],
+    is_monitored: bool,
 }
 
 impl Connector {
@@ -71,6 +72,13 @@ impl Connector {
     #[must_use]
     pub fn or_plain(self) -> Self {
         Self { or_plain: true, ..self }
+    }
+
+    /// Gives [`Stream::Monitored`] instead of [`Stream::Tls`], on which released programs may match.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn monitored(self) -> Self {
+        Self { tls: self.tls.map(|tls| Secured { is_monitored: true, ..tls }), ..self }
     }
 
     /// Connects with TLS. A handshake may take this long. A connection survives the renewal of either side's
@@ -97,7 +105,7 @@ impl Connector {
         allowlist: Option<Allowlist>,
         handshake_max: Duration,
     ) -> Self {
-        let tls = Secured { certificates, allowlist, protocol: HTTP_2 };
+        let tls = Secured { certificates, allowlist, protocol: HTTP_2, is_monitored: false };
         Self { handshake_max, tls: Some(tls), ..Self::plain(tcp) }
     }
 
@@ -108,7 +116,7 @@ impl Connector {
     /// When the system trusts no authority.
     pub fn of_system(tcp: HttpConnector, handshake_max: Duration) -> Result<Self, TlsError> {
         let certificates = Certificates::open(Files { ca: PathBuf::new(), own: None })?;
-        let tls = Secured { certificates, allowlist: None, protocol: HTTP_1 };
+        let tls = Secured { certificates, allowlist: None, protocol: HTTP_1, is_monitored: false };
         Ok(Self { handshake_max, tls: Some(tls), ..Self::plain(tcp) })
     }
 }
@@ -121,7 +129,7 @@ impl Secured {
         let failed = |error| handshake.explain(&error);
         let address = tcp.peer_addr().map_err(failed)?;
         let tls = start(&handshake, self.protocol, host.clone(), tcp).await.map_err(failed)?;
-        let Some(server) = handshake.peer().filter(|_| self.protocol == HTTP_2) else {
+        let Some(server) = handshake.peer().filter(|_| self.is_monitored) else {
             return Ok(Stream::Tls(Box::new(tls.into())));
         };
         let binding = renewal::binding(tls.get_ref().1).map_err(failed)?;

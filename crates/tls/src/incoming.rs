@@ -34,7 +34,7 @@ const REST: Duration = Duration::from_secs(1);
 
 impl Acceptor {
     /// Accepts connections, each of which comes with something of the caller's. At most `waiting_max` may have yet to
-    /// say who they are. A connection is closed when its peer's certificate expires or its CA is no longer trusted.
+    /// say who they are.
     pub fn accept_all<T: Send + 'static>(
         self,
         incoming: impl Stream<Item = io::Result<(TcpStream, T)>> + Send + 'static,
@@ -133,7 +133,7 @@ where
         }
         let acceptor = self.acceptor.clone();
         let from = stream.peer_addr().ok();
-        let asked = async move { (acceptor.accept_monitored(stream).await, with, from) };
+        let asked = async move { (acceptor.accept(stream).await, with, from) };
         let (handle, registration) = AbortHandle::new_pair();
         self.arrived += 1;
         let number = self.arrived;

@@ -66,12 +66,14 @@ impl Members {
     /// When there is no certificate to present.
     pub fn acceptor(&self, mode: Mode) -> Result<Acceptor, TlsError> {
         Acceptor::new(mode, self.certificates.clone(), true, self.allowlist.clone())
+            .map(Acceptor::monitored)
     }
 
     /// Connects to the other members. A handshake may take this long.
     #[must_use]
     pub fn connector(&self, tcp: HttpConnector, handshake_max: Duration) -> Connector {
         Connector::of(tcp, self.certificates.clone(), Some(self.allowlist.clone()), handshake_max)
+            .monitored()
     }
 
     /// Checks that this member would accept `other`, in both directions.

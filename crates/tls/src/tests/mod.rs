@@ -44,7 +44,8 @@ fn client(authority: &Authority, name: &str) -> Issued {
 
 fn connector(certificates: &Certificates, expected: &Expected) -> Connector {
     let handshake_max = Duration::from_secs(10);
-    Connector::secured(HttpConnector::new(), certificates.clone(), expected, handshake_max).unwrap()
+    let tcp = HttpConnector::new();
+    Connector::secured(tcp, certificates.clone(), expected, handshake_max).unwrap().monitored()
 }
 
 /// What comes of a connection on both sides, after a byte went each way.
@@ -72,6 +73,21 @@ async fn meet(
         stream.read_exact(&mut [0]).await.map(drop).map_err(|error| error.to_string())
     };
     tokio::join!(accept, connect)
+}
+
+#[tokio::test]
+async fn released_programs_still_get_the_variant_that_they_match_on() {
+    let (dir, ca) = (tempfile::tempdir().unwrap(), authority("cluster"));
+    let node = Certificates::open(write(dir.path(), "node", &[&ca], &member(&ca, "n"))).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let uri = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
+    let acceptor = Acceptor::of_anybody(Mode::Tls, node.clone()).unwrap();
+    let mut connector =
+        Connector::secured(HttpConnector::new(), node, &Expected::Host, DAY).unwrap();
+    let accept = async { acceptor.accept(listener.accept().await.unwrap().0).await };
+    let (accepted, connected) = tokio::join!(accept, connector.call(uri));
+    assert!(matches!(accepted.unwrap().stream, crate::Stream::Tls(_)));
+    assert!(matches!(connected.unwrap().into_inner(), crate::Stream::Tls(_)));
 }
 
 #[tokio::test]

@@ -293,7 +293,9 @@ fn acceptor(security: &Security, secures: Option<bool>) -> Result<Acceptor, Work
         security.certificates().filter(|it| secures.unwrap_or_else(|| can_serve(it)));
     match certificates {
         // Senders without a certificate present a ticket.
-        Some(certificates) => Ok(Acceptor::of_anybody(Mode::Tls, certificates.clone())?),
+        Some(certificates) => {
+            Ok(Acceptor::of_anybody(Mode::Tls, certificates.clone())?.monitored())
+        }
         None if secures == Some(true) => Err(WorkerError::NoCertificate),
         None => {
             if security.is_secured() {

@@ -180,7 +180,7 @@ fn connector(
     let certificates = identity.client.security().certificates().cloned();
     let certificates = certificates.ok_or_else(|| CallError::Denied(NO_TLS.into()))?;
     let connector = Connector::secured(tcp, certificates, &Expected::Host, connect_timeout);
-    connector.map_err(|error| CallError::Connect(error.to_string()))
+    connector.map(Connector::monitored).map_err(|error| CallError::Connect(error.to_string()))
 }
 
 /// What is sent: who this is, then, once the other side has said who it is, frames.
