@@ -12,14 +12,14 @@ import pathlib
 import statistics
 import time
 
-from page_test import Cluster, browser
+from harness import Cluster, start_browser
 from selenium.webdriver.support.ui import WebDriverWait
 
 WORKERS, PARTITIONS, PAGES, REPEAT = 1_000, 10_000, 50, 5
 PATIENCE_S = 60
 # What a view shows when it is there.
 VIEWS = {
-    "overview": ("", "document.querySelectorAll('#members .card').length === 3 && / workers/.test(document.body.innerText)"),
+    "overview": ("", "document.querySelectorAll('#members .card').length === 3 && /large/.test(document.body.innerText)"),
     "workers": ("workers", "document.querySelectorAll('tbody tr').length === 100"),
     "network": ("network/large", "document.querySelectorAll('.chip').length >= 1000"),
 }
@@ -60,7 +60,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", required=True, help="the quorate command, built with --release")
     cluster = Cluster(os.path.abspath(parser.parse_args().binary), workers=0)
-    shown = browser()
+    shown = start_browser()
     try:
         fill(cluster)
         for name, (view, is_there) in VIEWS.items():

@@ -1,196 +1,290 @@
 #!/usr/bin/env python3
-"""The page of a coordinator in a real browser, while workers and coordinators are killed.
+"""The web UI in a real browser: without TLS, with TLS and least-privilege roles, and behind nginx.
 
-    page_test.py --binary target/debug/quorate                   all tests
-    page_test.py --binary target/debug/quorate --pictures DIR    and pictures of the views, in light and dark
+    page_test.py --binary target/debug/quorate [-k WORD]
 
-Needs chromium and chromedriver, and requirements.txt.
+Needs chromium, chromedriver, nginx and requirements.txt. The tests of a class share a cluster;
+those that destroy it are named to run last.
 """
 
 import argparse
-import json
+import contextlib
 import os
-import pathlib
-import shutil
+import re
 import signal
 import subprocess
 import sys
-import tempfile
-import time
 import unittest
-import urllib.request
+from collections.abc import Callable, Iterator
+from typing import Any
 
-from selenium import webdriver
+from harness import NGINX, PATIENCE_S, ROOT, Cluster, Proxy, start_browser, stop, wait_for
+from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
-from selenium.webdriver.support.ui import WebDriverWait
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-PATIENCE_S = 60
 MARKUP = "<b>bold</b><img src=x onerror=\"document.title='run'\">"
-VIEWS = ["", "network/visits", "network/clickstream", "workers", "keys", "history"]
+# Records what a real EventSource receives.
+EVENT_SOURCE = """
+    window.seen = { keys: [], errors: 0 };
+    window.source = new EventSource("v1/watch?snapshot=true&filter.key_prefix=outage/");
+    source.onerror = () => seen.errors++;
+    source.onmessage = ({ data }) => seen.keys.push(...JSON.parse(data).changes.map((it) => it.key));
+"""
+# Opens many streams, then makes a call. Returns the distinct statuses and protocols.
+MANY_STREAMS = """
+    const [token, done] = arguments;
+    const end = new AbortController();
+    const options = { headers: { Authorization: `Bearer ${token}` }, signal: end.signal };
+    const get = (path) => fetch(`v1/${path}`, options).then((it) => it.status, String);
+    const statuses = await Promise.all(Array.from({ length: 60 }, (_, at) =>
+      get(`watch?filter.network=orders&progress_interval_ms=${9000 + at}`)));
+    statuses.push(await get("access/who-am-i"));
+    end.abort();
+    done([[...new Set(statuses)], performance.getEntriesByType("navigation")[0].nextHopProtocol]);
+"""
 
 
-class Cluster:
-    """Three coordinators, and workers that run the sample network, each a process."""
+class Views:
+    """Tests of every deployment. Each runs directly and through nginx."""
 
-    def __init__(self, binary: str, workers: int = 3):
-        self.folder = tempfile.TemporaryDirectory()
-        command = [binary, "--output", "json", "dev", "--processes", "--workers", str(workers), "--base-port", "0"]
-        environment = os.environ | {"TMPDIR": self.folder.name}
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment)
-        self.ready = next(line for line in map(json.loads, self.process.stdout) if line["event"] == "ready")
-        self.page = self.ready["page"]
-
-    def call(self, path: str, body: dict) -> dict:
-        request = urllib.request.Request(f"{self.page}v1/{path}", json.dumps(body).encode())
-        with urllib.request.urlopen(request, timeout=PATIENCE_S) as answer:
-            return json.load(answer)
-
-    def stop(self) -> None:
-        self.process.send_signal(signal.SIGTERM)
-        self.process.wait(PATIENCE_S)
-        self.process.stdout.close()
-        self.folder.cleanup()
-
-
-def browser(scheme: str = "light") -> webdriver.Chrome:
-    options = webdriver.ChromeOptions()
-    options.binary_location = shutil.which("chromium")
-    wanted = ["--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-              "--disable-component-update", "--disable-sync", "--window-size=1280,860"]
-    if scheme == "dark":
-        wanted.append("--force-dark-mode")
-    if os.geteuid() == 0:
-        wanted.append("--no-sandbox")
-    for argument in wanted:
-        options.add_argument(argument)
-    options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-    return webdriver.Chrome(options, webdriver.ChromeService(shutil.which("chromedriver")))
-
-
-class Page(unittest.TestCase):
     binary = ""
+    tls = False
 
-    def setUp(self):
-        self.cluster = Cluster(self.binary)
-        self.addCleanup(self.cluster.stop)
-        self.browser = browser()
-        self.addCleanup(self.browser.quit)
+    @classmethod
+    def setUpClass(cls) -> None:
+        cluster = cls.cluster = Cluster(cls.binary, tls=cls.tls)
+        cls.addClassCleanup(cluster.stop)
+        cluster.run("settings", "set", "load_report_interval_ms", "200")
+        cluster.start_worker("shop", "orders", "billing", "light")
+        rejects = {"reject": [2, 3], "reason": MARKUP}
+        slow = {"check": rejects, "store": {"delay_ms": 250}}
+        cluster.apply("orders", "in>check check>store", slow, partitions=1)
+        cluster.apply("billing", "in>charge", {"charge": {"retry": "bank is down"}}, partitions=1)
+        cluster.apply("light", "in>out", {}, partitions=1)
+        cls.pages = [cluster.page]
+        if NGINX:
+            cls.pages.append(Proxy(cluster).page)
+        cls.token = cluster.account("operator", "read all") if cls.tls else None
+        cls.signed_in = {}
+        cls.browser = start_browser()
+        cls.addClassCleanup(cls.browser.quit)
+        cls.browser.set_script_timeout(PATIENCE_S)
+
+    def each_page(self, token: str | None = None) -> Iterator[str]:
+        """Signs in at each address in turn, and checks the browser's console afterwards."""
+        for page in self.pages:
+            self.page = page
+            self.sign_in(token or self.token)
+            self.browser.get_log("browser")
+            yield self.page
+            self.assertEqual(self.all("main b, main img, #panel b"), [], "markup stays text")
+            log = self.browser.get_log("browser")
+            self.assertEqual([it for it in log if it["level"] == "SEVERE"], [], self.page)
+
+    def sign_in(self, token: str | None) -> None:
+        self.show("")
+        if token != self.signed_in.get(self.page):
+            self.signed_in[self.page] = token
+            self.until(lambda: self.all("dialog[open], #account button"), "the UI has loaded")
+            for button in self.all("#account button"):
+                button.click()
+            field = self.until(lambda: self.all("input[type=password]"), "it asks for a token")
+            field[0].send_keys(token, Keys.ENTER)
+        self.until(lambda: self.text("h1") == "Overview", "the overview")
 
     def show(self, view: str) -> None:
-        self.browser.get(f"{self.cluster.page}#/{view}")
+        self.browser.get(f"{self.page}#/{view}")
 
-    def until(self, holds, what: str):
-        """Waits until something that the page shows is so."""
-        def look(_):
-            try:
-                return holds()
-            except Exception:  # pylint: disable=broad-except  # what is looked at may just be shown anew
-                return False
+    def until(self, condition: Callable[[], Any], what: str) -> Any:
+        def attempt() -> Any:
+            # The element may be missing, or have just been replaced.
+            with contextlib.suppress(WebDriverException):
+                return condition()
+
         try:
-            return WebDriverWait(self.browser, PATIENCE_S, 0.1).until(look)
-        except Exception as error:
-            text = self.browser.find_element(By.TAG_NAME, "body").text
-            raise AssertionError(f"not within {PATIENCE_S} s: {what}. The page says:\n{text}") from error
+            return wait_for(attempt, what)
+        except AssertionError as error:
+            raise AssertionError(f"{error}. {self.page} shows:\n{self.text('body')}") from None
+
+    def shows(self, pattern: str, selector: str = "main") -> None:
+        self.until(lambda: re.search(pattern, self.text(selector)), f"{pattern} in {selector}")
+
+    def click(self, selector: str) -> None:
+        self.until(lambda: self.find(selector).click() or True, f"a click on {selector}")
+
+    def find(self, selector: str) -> Any:
+        return self.browser.find_element(By.CSS_SELECTOR, selector)
 
     def all(self, selector: str) -> list:
         return self.browser.find_elements(By.CSS_SELECTOR, selector)
 
     def text(self, selector: str = "main") -> str:
-        return self.browser.find_element(By.CSS_SELECTOR, selector).text
+        return " ".join(self.find(selector).text.split())
 
-    def test_a_worker_dies_and_its_partitions_move(self):
+    def test_keys_are_a_tree_without_internal_keys(self) -> None:
+        put = [{"put": {"key": f"many/{at:03}", "value": "v"}} for at in range(120)]
+        put += [{"put": {"key": {"kind": "entry", "key_base64": "bv8v/w=="}, "value": "binary key"}}]
+        put += [{"put": {"key": "markup", "value": MARKUP}}, {"put": {"key": MARKUP}}]
+        self.cluster.call("store/transaction", {"success": put})
+        for _ in self.each_page():
+            self.show("keys")
+            self.shows(re.escape(f"markup {MARKUP}"))
+            self.shows(r"n\\xff/ \\xff binary key")
+            self.click("[data-folder='many/']")
+            self.shows(r"099 v \d+ \d+ Show more")
+            self.find("input[type=search]").send_keys("networks/visits/")
+            self.shows("networks/visits/state/", "tbody")
+            self.assertNotIn("position/", self.text())
+            self.click("input[type=checkbox]")
+            self.shows("networks/visits/position/")
+
+    def test_history_shows_markup_as_text(self) -> None:
+        for _ in self.each_page():
+            self.show("history")
+            self.until(lambda: self.all("tbody tr"), "some changes")
+            self.find("input[type=search]").send_keys("<b>bold")
+            put = {"key": "history", "value": "v", "context": {"label": MARKUP}}
+            self.cluster.call("store/put", put)
+            self.shows(f"history v .*{re.escape(MARKUP)}", "tbody")
+
+    def test_locks_show_their_queue(self) -> None:
+        holders = [self.cluster.spawn("lock", "nightly", "--", "sleep", "600") for _ in range(2)]
+        for _ in self.each_page():
+            self.show("locks")
+            self.shows(r"^nightly .* 0\.\d+ 1$", "tbody")
+        for holder in holders:
+            stop(holder)
+        self.shows("No lock is held")
+
+    def test_placement_is_explained_with_units(self) -> None:
+        for _ in self.each_page():
+            self.show("network/visits")
+            self.until(lambda: not self.all("[data-worker='']") and self.all(".chip"), "owners")
+            self.until(lambda: self.all(".box .name"), "the processes are drawn")
+            self.find(".box").send_keys(Keys.ENTER)
+            self.shows(r"with [\d.]+ (Ki)?B/s of cross-worker traffic", "#panel")
+            self.shows(r"Why not elsewhere\?.* w\d (its load would be \d|would \w+ \d)", "#panel")
+            self.browser.switch_to.active_element.send_keys(Keys.ESCAPE)
+            self.until(lambda: not self.find("#panel").is_displayed(), "the panel is closed")
+            self.click(".worker:has(.chip) > button")
+            self.shows(r"\d partitions? would move to other workers", "#panel")
+
+    def test_the_graph_marks_the_bottleneck_and_the_list_shows_health(self) -> None:
+        for _ in self.each_page():
+            self.show("network/orders")
+            self.shows(r"store [\d.]+ msg/s \d+% busy backlog [1-9].* Bottleneck", ".drawing")
+            self.shows("Bottleneck: store", "#findings")
+            self.shows(r"[1-9] failed", ".box[aria-label=check]")
+            self.shows(f"messages .* check {re.escape(MARKUP)}", "#dead-letters")
+            self.show("networks")
+            self.shows("^billing Stuck charge: .*bank is down.* orders Bottleneck store", "tbody")
+            self.shows("light Healthy", "tbody")
+
+
+class Plain(Views, unittest.TestCase):
+    def test_x_a_worker_dies_and_its_partitions_move(self) -> None:
+        self.page = self.pages[-1]
         self.show("network/visits")
-        chips = lambda worker: self.all(f"[data-worker='{worker}'] .chip")
-        self.until(lambda: len(self.all(".chip")) == 3 and all(chips(f"w{n}") for n in (1, 2, 3)), "each worker has a part")
-        self.until(lambda: len(self.all(".box")) == 4, "the processes are drawn")
-        part = chips("w2")[0].get_attribute("data-id")
-        os.kill(next(it["pid"] for it in self.cluster.ready["workers"] if it["name"] == "w2"), signal.SIGKILL)
-        elsewhere = f"[data-worker='w1'] [data-id='{part}'], [data-worker='w3'] [data-id='{part}']"
-        self.until(lambda: self.all(elsewhere) and not chips("w2"), "its partition is on another worker")
+        owned = ".worker:not([data-worker='']) .chip"
+        read = "const { id, owner } = document.querySelector(arguments[0]).dataset; return [id, owner]"
+        partition, owner = self.until(lambda: self.browser.execute_script(read, owned), "an owner")
+        pid = next(it["pid"] for it in self.cluster.ready["workers"] if it["name"] == owner)
+        os.kill(pid, signal.SIGKILL)
+        moved = f"{owned}[data-id='{partition}']:not([data-owner='{owner}'])"
+        self.until(lambda: self.all(moved), "its partition is on another worker")
         self.show("")
-        self.until(lambda: "w2 its session ended" in self.text("#lately"), "it is told what happened")
+        self.shows(f"{owner} its session ended", "#events")
 
-    def test_it_says_why_a_partition_is_where_it_is(self):
-        self.show("network/visits")
-        self.until(lambda: self.all("[data-worker='w1'] .chip"), "a worker has a partition")
-        box = self.until(lambda: self.all(".box"), "the processes are drawn")[0]
-        box.send_keys(Keys.ENTER)
-        self.until(lambda: "has it. Traffic costs" in self.text("#panel") and "Why not elsewhere?" in self.text("#panel"), "it says why")
-        self.browser.switch_to.active_element.send_keys(Keys.ESCAPE)
-        self.until(lambda: not self.browser.find_element(By.ID, "panel").is_displayed(), "the panel is closed")
-        self.all("[data-worker='w1'] > button")[0].click()
-        self.until(lambda: "1 partition would go to other workers" in self.text("#panel"), "it says what if the worker goes")
+    def test_y_an_event_source_outlives_an_outage(self) -> None:
+        """Through nginx it meets both a coordinator without a quorum and stopped ones."""
+        self.page = self.pages[-1]
+        self.browser.get(f"{self.page}live")
+        self.cluster.call("store/put", {"key": "outage/before"})
+        self.browser.execute_script(EVENT_SOURCE)
 
-    def test_lists_filter_and_show_markup_as_text(self):
-        for number in range(120):
-            self.cluster.call("store/put", {"key": f"key/{number:03}", "value": str(number)})
-        self.cluster.call("store/put", {"key": MARKUP, "value": MARKUP, "context": {"label": MARKUP}})
-        self.show("keys")
-        self.until(lambda: MARKUP in self.text("tbody"), "markup is text")
-        search = self.browser.find_element(By.CSS_SELECTOR, "input[type=search]")
-        search.send_keys("key/07")
-        self.until(lambda: len(self.all("tbody tr")) == 10, "ten keys have that")
-        self.cluster.call("store/put", {"key": "key/0799", "value": "new"})
-        self.until(lambda: len(self.all("tbody tr")) == 11, "a new key comes by itself")
-        self.show("history")
-        self.browser.find_element(By.CSS_SELECTOR, "input[type=search]").send_keys("<b>bold")
-        # Others write much: the first one may be too long ago.
-        self.cluster.call("store/put", {"key": MARKUP, "value": MARKUP, "context": {"label": MARKUP}})
-        self.until(lambda: MARKUP in self.text("tbody"), "markup is text in the history")
-        self.assertEqual(self.all("main b, main img"), [])
-        self.assertNotEqual(self.browser.title, "run")
-        errors = [entry for entry in self.browser.get_log("browser") if entry["level"] == "SEVERE"]
-        self.assertEqual(errors, [])
+        def seen(what: str) -> Any:
+            return self.browser.execute_script(f"return seen.{what}")
 
-    def test_it_goes_on_at_another_coordinator(self):
+        self.until(lambda: seen("keys"), "the snapshot")
+        members = self.cluster.ready["members"]
+        for killed in (members[1:], members[:1]):
+            errors = seen("errors")
+            for member in killed:
+                os.kill(member["pid"], signal.SIGKILL)
+            self.until(lambda before=errors: seen("errors") > before + 2, "failed reconnects")
+        for member in members:
+            command = [self.binary, "serve", "--log", "off", "--config", member["config"]]
+            self.cluster.children.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+            member["pid"] = self.cluster.children[-1].pid
+        self.cluster.run("status", "--wait", "60s")
+        self.cluster.run("--exactly-once", "kv", "put", "outage/after", "v")
+        self.until(lambda: len(seen("keys")) > 1, "the write after the outage")
+        self.assertEqual(seen("keys"), ["outage/before", "outage/after"])
+
+    def test_z_it_fails_over_to_another_coordinator(self) -> None:
+        self.page = self.cluster.page
+        self.show("")
+        self.until(lambda: len(self.all("#members a")) == 2, "links to the other coordinators")
         self.show("workers")
-        self.until(lambda: "w3" in self.text("tbody"), "the workers are there")
-        self.show("")
-        self.until(lambda: len(self.all("#members .card")) == 3, "the members are there")
-        gone = self.cluster.ready["members"][0]["pid"]
-        os.kill(gone, signal.SIGKILL)
-        self.until(lambda: "Connection lost" in self.text("#state"), "it says that the connection is lost")
-        self.until(lambda: not self.browser.current_url.startswith(self.cluster.page), "it goes to another coordinator")
-        self.until(lambda: self.text("#state") == "live" and "does not answer" in self.text("#members"), "it is live there")
+        self.shows("w3", "tbody")
+        os.kill(self.cluster.ready["members"][0]["pid"], signal.SIGKILL)
+        self.until(lambda: not self.browser.current_url.startswith(self.page), "another address")
+        self.shows("^live$", "#state")
+        self.shows("w3", "tbody")
 
 
-def take_pictures(cluster: Cluster, folder: pathlib.Path) -> None:
-    folder.mkdir(parents=True, exist_ok=True)
-    quorate = [Page.binary, "--endpoints", ",".join(cluster.ready["endpoints"])]
-    # These take partitions of any network.
-    register = [[*quorate, "worker", "register", "--name", f"w{number}"] for number in (4, 5, 6)]
-    workers = [subprocess.Popen(command, stdout=subprocess.DEVNULL) for command in register]
-    network = (ROOT / "config/networks/clickstream.toml").as_posix()
-    subprocess.run([*quorate, "network", "apply", network, "--partitions", "6"], check=True, stdout=subprocess.DEVNULL)
-    for scheme in ("light", "dark"):
-        shown = browser(scheme)
-        for view in VIEWS:
-            shown.get(f"{cluster.page}#/{view}")
-            shown.refresh()
-            # Long enough for curves to have a course.
-            time.sleep(20 if not view else 2)
-            shown.save_screenshot(str(folder / f"{view.replace('/', '-') or 'overview'}-{scheme}.png"))
-        shown.quit()
-    for worker in workers:
-        worker.terminate()
-        worker.wait(PATIENCE_S)
+class Secured(Views, unittest.TestCase):
+    tls = True
+
+    def test_many_streams_share_one_connection(self) -> None:
+        self.page = self.cluster.page
+        self.sign_in(self.token)
+        found = self.browser.execute_async_script(MANY_STREAMS, self.token)
+        self.assertEqual(found, [[200], "h2"])
+
+    def test_tenants_see_their_own_network_without_errors(self) -> None:
+        for name, names in {"exact": "orders", "prefix": "ord*"}.items():
+            token = self.cluster.account(name, f"read networks:{names}", "read keys:lock/own/*")
+            for _ in self.each_page(token):
+                self.shows("^Overview Networks Keys Locks$", "nav")
+                self.shows(r"^orders \w+", "tbody")
+                self.assertNotRegex(self.text(), "billing|visits")
+                self.click("tbody a")
+                self.shows(re.escape(MARKUP), "#dead-letters")
+                self.click(".box[aria-label=store] .name")
+                self.shows('need the permission "read workers"', "#panel")
+                for view, text in {
+                    "keys": "networks/orders/",
+                    "locks": "No lock is held",
+                    "network/billing": "may not read this",
+                }.items():
+                    self.show(view)
+                    self.shows(text)
+
+    def test_z_the_proxy_fails_over(self) -> None:
+        self.page = self.pages[-1]
+        self.sign_in(self.token)
+        self.shows("leader", "#members")
+        os.kill(self.cluster.ready["members"][0]["pid"], signal.SIGKILL)
+        if NGINX:
+            self.shows("Member 1 unreachable", "#members")
+            self.shows("^live$", "#state")
+            self.assertEqual(self.all("#members a"), [], "no link bypasses the proxy")
+        else:
+            self.shows("Connection lost", "#state")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--binary", required=True, help="the quorate command")
-    parser.add_argument("--pictures", type=pathlib.Path, help="where to put pictures instead of testing")
-    options = parser.parse_args()
-    Page.binary = os.path.abspath(options.binary)
-    if options.pictures:
-        cluster = Cluster(Page.binary)
-        take_pictures(cluster, options.pictures)
-        cluster.stop()
-        return
-    suite = unittest.defaultTestLoader.loadTestsFromTestCase(Page)
-    sys.exit(not unittest.TextTestRunner(verbosity=2).run(suite).wasSuccessful())
+    options, others = parser.parse_known_args()
+    Views.binary = os.path.abspath(options.binary)
+    if not NGINX:
+        reason = "needs nginx: apt-get install nginx-light"
+        skip = [ROOT / "tests/skip", "dependency", "web UI behind a proxy", reason]
+        subprocess.run(skip, check=True)
+    unittest.main(argv=[sys.argv[0], "--verbose", *others])
 
 
 if __name__ == "__main__":

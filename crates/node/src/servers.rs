@@ -101,11 +101,9 @@ impl Servers {
     ) -> Result<JoinHandle<()>, TlsError> {
         let (site, door) = (self.site.clone(), self.security.of_clients()?);
         let until = stop.clone();
-        Ok(tokio::spawn(self.tasks.lasting("metrics server", until, async move {
-            if let Err(error) = http::serve_site(listener, door, site, stop).await {
-                tracing::error!(%error, "serving metrics failed");
-            }
-        })))
+        let calls_max = self.config.limits.connection_streams_max;
+        let serving = http::serve_site(listener, door, site, calls_max, stop);
+        Ok(tokio::spawn(self.tasks.lasting("metrics server", until, serving)))
     }
 
     /// Tells clients until `stop` what a coordinator waits for that is not part of a cluster yet. What

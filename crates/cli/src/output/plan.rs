@@ -19,6 +19,7 @@ use super::{
     Table,
     cluster::NetworkRow,
     graph::Places,
+    quotas::size,
     records::percent,
     text,
 };
@@ -175,8 +176,9 @@ pub(crate) fn explanation_text(explained: &Explanation) -> String {
     let mut out = match worker {
         None => format!("Partition {partition} has no owner.\n"),
         Some(worker) => format!(
-            "Partition {partition} is on worker {worker}. Cost of its traffic: {traffic}. Load of the \
+            "Partition {partition} is on worker {worker}. Cross-worker traffic: {}. Load of the \
              worker: {}; fair share: {}.\n",
+            byte_rate(*traffic),
             percent(*load_ppm),
             percent(*fair_ppm)
         ),
@@ -200,15 +202,28 @@ fn other_cells(other: &Alternative) -> Vec<String> {
             vec![worker, "-".into(), "-".into(), blocked.to_string()]
         }
         Verdict::Possible { traffic, load_ppm, over_ppm } => {
+            let rate = byte_rate(*traffic);
             let why = match (*over_ppm, *traffic) {
-                (over, _) if over > 0 => format!("its load would be {} too high", percent(over)),
-                (_, more) if more > 0 => format!("traffic would cost {more} more"),
-                (_, 0) => "equally good".to_owned(),
-                (_, less) => format!("traffic would cost {} less", less.unsigned_abs()),
+                (1.., _) => format!(
+                    "its load would exceed the balancer's limit of {}",
+                    percent(load_ppm.saturating_sub(*over_ppm))
+                ),
+                (0, 1..) => format!("would add {rate} between workers"),
+                (0, 0) => "no gain: cross-worker traffic would stay the same".to_owned(),
+                (0, _) => format!(
+                    "would save {rate} between workers, but even loads, the cost of a move, \
+                     a cooldown or a pause in balancing take precedence"
+                ),
             };
-            vec![worker, percent(*load_ppm), format!("{traffic:+}"), why]
+            let sign = if *traffic < 0 { '-' } else { '+' };
+            vec![worker, percent(*load_ppm), format!("{sign}{rate}"), why]
         }
     }
+}
+
+/// The magnitude of a rate in bytes per second, such as `1.5 MiB/s`.
+fn byte_rate(rate: i64) -> String {
+    format!("{}/s", size(rate.unsigned_abs()))
 }
 
 /// What applying a network would do.

@@ -55,7 +55,7 @@ pub(super) fn percent(used_bytes: u64, bytes_max: Option<u64>) -> String {
 }
 
 /// `512 B`, `1.5 MiB`.
-fn size(bytes: u64) -> String {
+pub(super) fn size(bytes: u64) -> String {
     let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
     match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {
         Some((unit, shift)) => {

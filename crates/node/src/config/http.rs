@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Deserializer, de::Error as _};
 
-/// What is served over HTTP beside metrics and probes, where nobody need be known.
+/// Access to the web UI and the HTTP API without authentication.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Http {
-    /// Whether everybody who reaches the address may use the page and all calls. Else only this machine may.
+    /// Whether anyone who reaches the address may use them. Otherwise only this machine may.
     pub data: bool,
     /// More names by which this coordinator is reached.
     pub names: Vec<String>,

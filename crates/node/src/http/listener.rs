@@ -1,18 +1,25 @@
-//! Connections for HTTP, which may be secured.
+//! Accepts and serves HTTP/1 and HTTP/2 connections, with or without TLS.
+//!
+//! A browser puts the calls and streams of all its tabs on one HTTP/2 connection, so a connection gets limits like those
+//! of a gRPC client. `axum::serve` cannot set them. Must not know any route.
 
-use std::{io, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
+use std::{io, pin::pin, sync::Arc, time::Duration};
 
-use axum::{
-    extract::connect_info::Connected,
-    serve::{IncomingStream, Listener},
+use axum::{Extension, Router, extract::ConnectInfo, serve::Listener};
+use futures::{StreamExt as _, stream};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+    server::conn::auto::Builder,
+    service::TowerToHyperService,
 };
-use futures::{Stream, StreamExt as _, stream};
 use quorate_tls::{Acceptor, Stream as Secured};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpListener,
     time::timeout,
 };
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tower::Layer as _;
 
 use crate::{
     identity::Visitor,
@@ -21,92 +28,102 @@ use crate::{
     strangers::{Guarded, Strangers},
 };
 
-/// Connections whose other side has yet to say who it is: of one more, the oldest is closed.
+/// Pending TLS handshakes. Beyond this, the oldest is closed.
 const HANDSHAKES_MAX: usize = 256;
-/// Calls of one connection at a time: HTTP/1.1 has one, and perhaps another that was broken off.
-const CALLS_MAX: u32 = 4;
-/// Open connections: of one more, the oldest is closed.
+/// Open connections. Beyond this, the oldest is closed.
 const CONNECTIONS_MAX: usize = 1_024;
+/// Caps `limits.connection_streams_max`: a request occupies memory here before its sender is authenticated.
+const CALLS_MAX: u32 = 256;
+/// How often an idle HTTP/2 connection is pinged, so that a vanished client does not keep its streams.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
+/// How long open requests may take at shutdown. A client that has stopped reading must not delay it further.
+const DRAIN_MAX: Duration = Duration::from_secs(5);
 
-/// What somebody is told who connects without TLS where it is required.
+/// The response to a plaintext connection where TLS is required.
 const NEEDS_TLS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
     this address accepts only connections with TLS: use https://\n";
-
-/// How long it may take to tell somebody that.
+/// Time limit for sending that response.
 const REFUSING_MAX: Duration = Duration::from_secs(1);
 
-/// Tells who should have used TLS. Its request is read before: else the answer could be lost.
+/// Serves until `shutdown`, then lets open requests finish. Each request gets a `ConnectInfo<OtherSide>`.
+pub(super) async fn serve(
+    listener: TcpListener,
+    (acceptor, gate): (Acceptor, Gate),
+    routes: Router,
+    calls_max: u32,
+    shutdown: CancellationToken,
+) {
+    let calls_max = calls_max.min(CALLS_MAX);
+    let incoming = stream::unfold(listener, |mut listener| async {
+        let (stream, from) = Listener::accept(&mut listener).await;
+        // Events are small. This fails only on a connection that is already closed.
+        let _ = stream.set_nodelay(true);
+        Some((Ok((stream, from)), listener))
+    });
+    let mut incoming = Box::pin(acceptor.accept_all(incoming, HANDSHAKES_MAX));
+    let (open, tasks) = (Strangers::new(CONNECTIONS_MAX), TaskTracker::new());
+    while let Some(Some(accepted)) = shutdown.run_until_cancelled(incoming.next()).await {
+        let Ok((accepted, from)) = accepted else { continue };
+        if accepted.is_refused {
+            tasks.spawn(timeout(REFUSING_MAX, refuse(accepted.stream)));
+        } else {
+            let visitor = Visitor::new(&accepted, gate.clone(), Some(from));
+            let other = other_side(visitor, calls_max);
+            let stream = Guarded::new(accepted.stream, Some(open.enter()), ());
+            let protocols = protocols(calls_max);
+            tasks.spawn(connection(stream, other, routes.clone(), protocols, shutdown.clone()));
+        }
+        // Other tasks run first, so a flood of connections waits in the kernel's backlog, and not in the
+        // run queue ahead of heartbeats.
+        tokio::task::yield_now().await;
+    }
+    drop(incoming);
+    tasks.close();
+    tasks.wait().await;
+}
+
+fn other_side(visitor: Visitor, calls_max: u32) -> OtherSide {
+    let calls = CallPlaces::new(calls_max);
+    OtherSide { calls, is_refused: false, visitor, stranger: None, is_logged: Arc::default() }
+}
+
+fn protocols(calls_max: u32) -> Builder<TokioExecutor> {
+    let streams = CallPlaces::streams(calls_max);
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEP_ALIVE_INTERVAL)
+        .max_concurrent_streams(streams)
+        // A browser cancels all requests of a page together. The default closes the connection after 20.
+        .max_pending_accept_reset_streams(usize::try_from(streams).ok());
+    builder
+}
+
+async fn connection(
+    stream: Guarded<Secured>,
+    other: OtherSide,
+    routes: Router,
+    protocols: Builder<TokioExecutor>,
+    shutdown: CancellationToken,
+) {
+    let service = TowerToHyperService::new(Extension(ConnectInfo(other)).layer(routes));
+    let mut served = pin!(protocols.serve_connection(TokioIo::new(stream), service));
+    match shutdown.run_until_cancelled(served.as_mut()).await {
+        Some(Ok(())) => {}
+        Some(Err(error)) => tracing::debug!(%error, "an HTTP connection failed"),
+        None => {
+            served.as_mut().graceful_shutdown();
+            drop(timeout(DRAIN_MAX, served).await);
+        }
+    }
+}
+
+/// Reads the request first: closing a socket with unread data could discard the response.
 async fn refuse(mut stream: Secured) -> io::Result<()> {
     let mut request = [0; 4 << 10];
     let _ = stream.read(&mut request).await?;
     stream.write_all(NEEDS_TLS).await?;
     stream.shutdown().await
-}
-
-/// What calls learn of a connection.
-fn other_side(visitor: Visitor) -> OtherSide {
-    let calls = CallPlaces::new(CALLS_MAX);
-    OtherSide { calls, is_refused: false, visitor, stranger: None, is_logged: Arc::default() }
-}
-
-/// See the module.
-pub(super) struct SecuredListener {
-    address: SocketAddr,
-    accepted: Pin<Box<dyn Stream<Item = (Guarded<Secured>, OtherSide)> + Send>>,
-    gate: Gate,
-}
-
-impl SecuredListener {
-    pub(super) fn new(
-        listener: TcpListener,
-        (acceptor, gate): (Acceptor, Gate),
-    ) -> io::Result<Self> {
-        let address = listener.local_addr()?;
-        let incoming = stream::unfold(listener, |mut listener| async {
-            Some((Ok(Listener::accept(&mut listener).await), listener))
-        });
-        let accepted = acceptor.accept_all(incoming, HANDSHAKES_MAX);
-        let (known, open) = (gate.clone(), Strangers::new(CONNECTIONS_MAX));
-        let accepted = accepted.filter_map(move |accepted| {
-            let visitor = accepted.ok().and_then(|(accepted, from)| {
-                let visitor = Visitor::new(&accepted, known.clone(), Some(from));
-                if accepted.is_refused {
-                    tokio::spawn(timeout(REFUSING_MAX, refuse(accepted.stream)));
-                    return None;
-                }
-                let other = other_side(visitor);
-                Some((Guarded::new(accepted.stream, Some(open.enter()), ()), other))
-            });
-            std::future::ready(visitor)
-        });
-        Ok(Self { address, accepted: Box::pin(accepted), gate })
-    }
-}
-
-impl Listener for SecuredListener {
-    type Io = Guarded<Secured>;
-    type Addr = OtherSide;
-
-    async fn accept(&mut self) -> (Guarded<Secured>, OtherSide) {
-        // Other tasks run first, so a flood of connections waits in the kernel's backlog, and not in the
-        // run queue ahead of heartbeats.
-        tokio::task::yield_now().await;
-        match self.accepted.next().await {
-            Some(accepted) => accepted,
-            None => std::future::pending().await,
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<OtherSide> {
-        let (gate, from) = (self.gate.clone(), Some(self.address));
-        Ok(other_side(Visitor { holder: None, is_secured: false, gate, from }))
-    }
-}
-
-/// What requests learn of their connection.
-impl Connected<IncomingStream<'_, SecuredListener>> for OtherSide {
-    fn connect_info(stream: IncomingStream<'_, SecuredListener>) -> Self {
-        stream.remote_addr().clone()
-    }
 }

@@ -1,6 +1,6 @@
 //! The HTTP server for people, probes, Prometheus and programs without gRPC.
 //!
-//! - `/` is a page that shows the cluster; `/v1/...` are the calls of the gRPC interface, as JSON.
+//! - `/` is the web UI; `/v1/...` are the calls of the gRPC interface, as JSON.
 //! - `/live` answers 200 as long as the process does.
 //! - `/ready` and `/health` answer 200 only while this coordinator can serve clients, else 503;
 //!   `/health` says more, as JSON.
@@ -30,7 +30,6 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use self::listener::SecuredListener;
 pub(crate) use self::{
     data::Gateway,
     visitors::{Rules, name_of},
@@ -86,14 +85,14 @@ pub(crate) struct Site {
     pub(crate) rules: Arc<Rules>,
 }
 
-/// As [`serve`], on connections that may be secured, with the page and all calls.
+/// As [`serve`], with optional TLS, the web UI and the API. `calls_max` limits the concurrent calls of a connection.
 pub(crate) async fn serve_site(
     listener: TcpListener,
     door: (Acceptor, Gate),
     site: Site,
+    calls_max: u32,
     shutdown: CancellationToken,
-) -> std::io::Result<()> {
-    let listener = SecuredListener::new(listener, door)?;
+) {
     let admit = middleware::from_fn_with_state(site.shown.clone(), admit);
     let guard = middleware::from_fn_with_state(site.clone(), guard);
     let routes = Router::new()
@@ -104,18 +103,17 @@ pub(crate) async fn serve_site(
         .layer(guard)
         .with_state(site.clone())
         .merge(routes(site.shown).layer(admit));
-    let service = routes.into_make_service_with_connect_info::<OtherSide>();
-    axum::serve(listener, service).with_graceful_shutdown(shutdown.cancelled_owned()).await
+    listener::serve(listener, door, routes, calls_max, shutdown).await;
 }
 
-/// Lets requests in that may come from where they come.
+/// Refuses requests for a foreign host name or from a foreign origin.
 async fn guard(
     State(site): State<Site>,
     ConnectInfo(other): ConnectInfo<OtherSide>,
     request: Request,
     next: Next,
 ) -> Response {
-    match site.rules.check(&other.visitor, request.headers()) {
+    match site.rules.check(&other.visitor, request.uri(), request.headers()) {
         Ok(()) => next.run(request).await,
         Err(refused) => data::refuse(&refused),
     }
@@ -130,10 +128,12 @@ async fn call(
     ConnectInfo(other): ConnectInfo<OtherSide>,
     request: Request,
 ) -> Response {
-    match site.gateway.get() {
+    let refuse = data::refusal_for(&request);
+    let response = match site.gateway.get() {
         Some(gateway) => gateway.serve(other, request).await,
-        None => data::refuse(&data::joining()),
-    }
+        None => Err(data::joining()),
+    };
+    response.unwrap_or_else(|status| refuse(&status))
 }
 
 /// Lets in who may see what is asked for. Whether this coordinator lives and is ready is no secret.
@@ -169,7 +169,7 @@ fn check(shown: &Shown, visitor: &Visitor, headers: &HeaderMap) -> Result<(), St
         // Accounts are part of the state, which is not there yet.
         None if visitor.gate.is_open || visitor.account().is_some() => Ok(()),
         None => Err(Status::unauthenticated(
-            "this coordinator waits for its cluster: show a certificate",
+            "this coordinator is waiting for its cluster and cannot verify tokens yet: use a client certificate",
         )),
     }
 }

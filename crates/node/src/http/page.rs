@@ -1,6 +1,6 @@
-//! The page that shows the cluster: its files, which are part of the program.
+//! The files of the web UI, which are compiled in. They use only relative URLs, so a proxy can serve them at any path.
 //!
-//! Nothing runs in it but these files: a browser refuses scripts that came in with names, keys and values.
+//! The content security policy allows no other script, so none can come in with names, keys and values.
 
 use std::time::Duration;
 
@@ -34,19 +34,25 @@ files! {
     "index.html": HTML,
     "style.css": CSS,
     "icon.svg": ICON,
+    "access.js": SCRIPT,
     "api.js": SCRIPT,
+    "dead-letters.js": SCRIPT,
+    "diagnosis.js": SCRIPT,
     "dom.js": SCRIPT,
     "drawing.js": SCRIPT,
+    "keys.js": SCRIPT,
     "lists.js": SCRIPT,
     "main.js": SCRIPT,
+    "network.js": SCRIPT,
     "networks.js": SCRIPT,
     "overview.js": SCRIPT,
     "panel.js": SCRIPT,
     "records.js": SCRIPT,
+    "store.js": SCRIPT,
     "table.js": SCRIPT,
 }
 
-/// The page itself. When this coordinator goes, it looks for the others, of which only those learn here who are known.
+/// The HTML document. Its policy allows failover to the other coordinators, which are not revealed to an unauthenticated client.
 pub(super) async fn index(
     State(site): State<Site>,
     ConnectInfo(OtherSide { visitor, .. }): ConnectInfo<OtherSide>,

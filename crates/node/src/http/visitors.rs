@@ -1,10 +1,9 @@
-//! Who may use more than metrics and probes.
+//! Who may use the web UI and the API, in addition to metrics and probes.
 //!
-//! A browser sends requests for whichever page it shows, also to addresses that only its own machine reaches. So a
-//! request is refused that comes from the page of somebody else, or by a name that is not this coordinator's: a foreign
-//! name may have been made to lead here ("DNS rebinding").
+//! A browser sends requests for any page that it shows, also to addresses that only its own machine reaches. So requests
+//! from a foreign origin are refused, and so are those for a foreign host name (DNS rebinding).
 
-use axum::http::{HeaderMap, Uri};
+use axum::http::{HeaderMap, Uri, uri::Authority};
 use quorate_proto::{ErrorDetails, Reason};
 use tonic::Status;
 
@@ -22,11 +21,16 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
-    /// Whether a request may be answered. Who sent it, and what that one may do, is checked later.
+    /// Whether a request may be served. Authentication and permissions are checked later.
     ///
     /// # Errors
     /// Says why not, and what to do about it.
-    pub(super) fn check(&self, visitor: &Visitor, headers: &HeaderMap) -> Result<(), Status> {
+    pub(super) fn check(
+        &self,
+        visitor: &Visitor,
+        uri: &Uri,
+        headers: &HeaderMap,
+    ) -> Result<(), Status> {
         let is_known = !visitor.gate.is_open || visitor.account().is_some();
         if !is_known && !self.is_local && !self.is_open {
             return Err(refused(
@@ -34,25 +38,59 @@ impl Rules {
                  listen.http_data = true if only trusted machines reach it",
             ));
         }
-        let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        let host = text("host").unwrap_or_default();
+        // HTTP/2 has the host in the URI, and no Host header.
+        let host = uri.authority().map(Authority::as_str).or_else(|| text(headers, "host"));
+        let host = host.unwrap_or_default();
         // With TLS, the browser has compared the name with the certificate.
         if !visitor.is_secured && !self.is_own(host) {
             return Err(refused(&format!(
                 "this coordinator is not known as {host:?}: use its address, or add the name to listen.http_names"
             )));
         }
-        // Pictures and scripts of other pages are asked for without an origin.
-        let is_foreign = text("sec-fetch-site") == Some("cross-site");
-        if is_foreign && text("sec-fetch-mode") != Some("navigate") {
-            return Err(refused("a page of another site asks: only pages of this coordinator may"));
+        // Other sites request images and scripts without an Origin header.
+        let is_foreign = text(headers, "sec-fetch-site") == Some("cross-site");
+        if is_foreign && text(headers, "sec-fetch-mode") != Some("navigate") {
+            return Err(refused("cross-site requests are refused"));
         }
-        match text("origin").or_else(|| headers.get("origin").map(|_| "")) {
-            Some(origin) if !is_of(origin, host, visitor.is_secured) => Err(refused(&format!(
-                "a page of {origin:?} asks: only pages of this coordinator may"
-            ))),
+        match headers.get("origin").map(|origin| origin.to_str().unwrap_or_default()) {
+            Some(origin) if !self.is_same_origin(origin, host, visitor, headers) => {
+                Err(refused(&format!(
+                    "cross-origin request from {origin:?} to {host:?} refused. Behind a proxy, pass on the Host header and \
+                     set X-Forwarded-Proto (docs/http.md)"
+                )))
+            }
             _ => Ok(()),
         }
+    }
+
+    /// Whether the browser sent the request to `origin` itself, which may be a proxy.
+    ///
+    /// A foreign page cannot forge the headers used here: `Sec-Fetch-Site` is the browser's own, and the others need a
+    /// CORS preflight, which is never granted.
+    fn is_same_origin(
+        &self,
+        origin: &str,
+        host: &str,
+        visitor: &Visitor,
+        headers: &HeaderMap,
+    ) -> bool {
+        let Some((scheme, authority)) = origin.split_once("://") else { return false };
+        // This also holds behind a proxy that drops the port or rewrites the host.
+        if text(headers, "sec-fetch-site") == Some("same-origin")
+            && (self.is_own(authority) || name_of(authority) == name_of(host))
+        {
+            return true;
+        }
+        // Each proxy of a chain appends its value.
+        let forwarded = |name: &str| Some(text(headers, name)?.split(',').next()?.trim());
+        let own_scheme = if visitor.is_secured { "https" } else { "http" };
+        let default_port = if scheme == "https" { ":443" } else { ":80" };
+        let is_it = |host: &str| {
+            host.strip_suffix(default_port).unwrap_or(host).eq_ignore_ascii_case(authority)
+        };
+        let forwarded_host = forwarded("x-forwarded-host").filter(|it| self.is_own(it));
+        scheme == forwarded("x-forwarded-proto").unwrap_or(own_scheme)
+            && (is_it(host) || forwarded_host.is_some_and(is_it))
     }
 
     fn is_own(&self, host: &str) -> bool {
@@ -66,16 +104,12 @@ impl Rules {
 
 /// The name in a host with or without its port.
 pub(crate) fn name_of(host: &str) -> Option<String> {
-    let authority: axum::http::uri::Authority = host.parse().ok()?;
+    let authority: Authority = host.parse().ok()?;
     Some(authority.host().to_ascii_lowercase())
 }
 
-/// Whether an origin is that of the host that is asked.
-fn is_of(origin: &str, host: &str, is_secured: bool) -> bool {
-    let Ok(uri) = origin.parse::<Uri>() else { return false };
-    let scheme = if is_secured { "https" } else { "http" };
-    uri.scheme_str() == Some(scheme)
-        && uri.authority().is_some_and(|it| it.as_str().eq_ignore_ascii_case(host))
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
 }
 
 fn refused(message: &str) -> Status {
@@ -97,7 +131,9 @@ mod tests {
         let gate = Gate { is_open: !is_secured, ..Gate::open() };
         let visitor = Visitor { holder: None, is_secured, gate, from: None };
         let headers = headers.iter().map(|(name, value)| (name.clone(), value.parse().unwrap()));
-        rules.check(&visitor, &headers.collect()).map_err(|status| status.message().to_owned())
+        rules
+            .check(&visitor, &Uri::default(), &headers.collect())
+            .map_err(|status| status.message().to_owned())
     }
 
     #[test]
@@ -132,7 +168,7 @@ mod tests {
         for origin in
             ["http://evil.example", "null", "http://localhost:7302", "https://localhost:7301"]
         {
-            assert!(from(origin).unwrap_err().contains("a page of"), "{origin}");
+            assert!(from(origin).unwrap_err().contains("cross-origin"), "{origin}");
         }
         let fetched = |mode| {
             let name = header::HeaderName::from_static;
@@ -140,6 +176,35 @@ mod tests {
             check(&rules, false, &[&[(header::HOST, "localhost:7301")], &sent[..]].concat())
         };
         assert_eq!(fetched("navigate"), Ok(()), "a link");
-        assert!(fetched("no-cors").unwrap_err().contains("another site"), "a picture");
+        assert!(fetched("no-cors").unwrap_err().contains("cross-site"), "a picture");
+    }
+
+    #[test]
+    fn a_proxy_may_change_scheme_port_and_host_but_admits_no_foreign_origin() {
+        let rules = Rules { is_local: true, names: vec!["ops.test".into()], ..Rules::default() };
+        let allows = |headers: &str| {
+            let pairs = headers.split(' ').map(|pair| pair.split_once('=').unwrap());
+            let pairs: Vec<_> = pairs.map(|(name, value)| (name.parse().unwrap(), value)).collect();
+            check(&rules, false, &pairs).is_ok()
+        };
+        for headers in [
+            "origin=https://ops.test host=ops.test x-forwarded-proto=https",
+            "origin=https://ops.test host=ops.test:443 x-forwarded-proto=https,http",
+            "origin=http://ops.test:8080 host=127.0.0.1:7301 x-forwarded-host=ops.test:8080",
+            "origin=https://ops.test:8443 host=ops.test sec-fetch-site=same-origin",
+            "origin=https://ops.test host=127.0.0.1:7301 sec-fetch-site=same-origin",
+        ] {
+            assert!(allows(headers), "{headers}");
+        }
+        for headers in [
+            "origin=http://ops.test host=ops.test x-forwarded-proto=https",
+            "origin=https://ops.test:8443 host=ops.test x-forwarded-proto=https sec-fetch-site=same-site",
+            "origin=https://other.test host=ops.test x-forwarded-proto=https",
+            "origin=http://other.test host=127.0.0.1:7301 x-forwarded-host=other.test",
+            "origin=http://other.test host=other.test x-forwarded-host=ops.test",
+            "origin=https://other.test host=127.0.0.1:7301 sec-fetch-site=same-origin",
+        ] {
+            assert!(!allows(headers), "{headers}");
+        }
     }
 }

@@ -1,19 +1,27 @@
-//! Streams as server-sent events, as the HTML standard has them: an answer an event, an error as an event of the type
-//! `error`, which is the last.
+//! Streams as server-sent events (SSE): one event per response. An error is a last event of the type `error`.
 
 use std::{convert::Infallible, fmt::Write as _};
 
 use axum::{
     body::Body,
-    http::header,
+    extract::Request,
+    http::{HeaderName, Method as Verb, header},
     response::{IntoResponse as _, Response},
 };
 use futures::stream;
 use http_body_util::BodyExt as _;
 use quorate_json::messages::{Method, Part};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{failure, frames::Frames, written};
+
+const EVENT_STREAM: &str = "text/event-stream";
+const HEADERS: [(HeaderName, &str); 3] = [
+    (header::CONTENT_TYPE, EVENT_STREAM),
+    (header::CACHE_CONTROL, "no-store"),
+    // Otherwise nginx holds events back until its buffer is full.
+    (HeaderName::from_static("x-accel-buffering"), "no"),
+];
 
 /// What is read of a stream.
 struct Reader {
@@ -33,9 +41,26 @@ pub(super) fn response(method: Method, body: Body) -> Response {
             Err(status) => Some((Ok(error(&status)), None)),
         }
     });
-    let headers =
-        [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
-    (headers, Body::from_stream(events)).into_response()
+    (HEADERS, Body::from_stream(events)).into_response()
+}
+
+/// How the sender of a request is notified of an error.
+pub(in crate::http) fn refusal_for(request: &Request) -> fn(&Status) -> Response {
+    let accept = request.headers().get(header::ACCEPT);
+    let is_event_source =
+        request.method() == Verb::GET && accept.is_some_and(|it| it == EVENT_STREAM);
+    if is_event_source { refuse_event_source } else { failure::refuse }
+}
+
+/// An `EventSource` reconnects when a stream ends, but gives up at any status other than 200. So a transient error is a
+/// stream with one event.
+fn refuse_event_source(status: &Status) -> Response {
+    match status.code() {
+        Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::ResourceExhausted => {
+            (HEADERS, error(status)).into_response()
+        }
+        _ => failure::refuse(status),
+    }
 }
 
 impl Reader {
@@ -77,6 +102,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_event_source_is_stopped_only_by_permanent_errors() {
+        let status = |accept: &str, error: Status| {
+            let request = http::Request::get("/v1/watch").header(header::ACCEPT, accept);
+            refusal_for(&request.body(Body::empty()).unwrap())(&error).status().as_u16()
+        };
+        assert_eq!(status(EVENT_STREAM, Status::unavailable("no quorum")), 200);
+        assert_eq!(status(EVENT_STREAM, Status::resource_exhausted("overloaded")), 200);
+        assert_eq!(status(EVENT_STREAM, Status::permission_denied("no")), 403);
+        assert_eq!(status("*/*", Status::unavailable("no quorum")), 503);
+    }
 
     #[test]
     fn an_event_is_one_line_whatever_it_says() {

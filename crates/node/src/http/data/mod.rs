@@ -30,11 +30,11 @@ use serde_json::{Value, json};
 use tonic::{Code, Status, service::Routes};
 use tower::ServiceExt as _;
 
-pub(super) use self::failure::refuse;
 use self::{
     body::Bodies,
     frames::{Frames, frame},
 };
+pub(super) use self::{events::refusal_for, failure::refuse};
 use crate::{
     metrics::Shedding,
     service::{connection_limit::OtherSide, request_memory::Pool},
@@ -86,11 +86,11 @@ impl Gateway {
     }
 
     /// Makes the call that a request asks for.
-    pub(super) async fn serve(&self, other: OtherSide, request: Request) -> Response {
-        self.answer(other, request).await.unwrap_or_else(|status| refuse(&status))
-    }
-
-    async fn answer(&self, other: OtherSide, request: Request) -> Result<Response, Status> {
+    pub(super) async fn serve(
+        &self,
+        other: OtherSide,
+        request: Request,
+    ) -> Result<Response, Status> {
         let path = request.uri().path().trim_start_matches(PREFIX).to_owned();
         let method = self.methods.get(&path).ok_or_else(|| {
             let message = format!("there is no call {path}: GET /v1 lists all");
@@ -209,7 +209,7 @@ async fn written(
     tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-/// Whether somebody may go on who has waited in vain for this coordinator's cluster.
+/// The error of every call until this coordinator has joined its cluster.
 pub(super) fn joining() -> Status {
     Status::new(Code::Unavailable, "this coordinator has not joined its cluster yet")
 }

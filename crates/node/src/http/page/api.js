@@ -1,53 +1,77 @@
-// Calls, and streams that go on: after a lost connection, and at another coordinator.
+// Calls, polls and streams that continue after a lost connection, and failover to another coordinator.
 
 import { el } from "./dom.js";
 
-/** How long there is between two attempts to reach a coordinator, at first and at most. */
+/** The first and the longest backoff between attempts to reach a coordinator. */
 const PAUSE_MS = [250, 4_000];
-/** After so long without this coordinator the page goes to another one. */
+/** How long this coordinator may be unreachable before the UI fails over. */
 const GIVE_UP_MS = 3_000;
-/** A stream that is silent for so long is lost: it says at least how far it is each second. */
+/** A connection that is silent for this long is lost: streams report progress every second. */
 const SILENT_MS = 8_000;
+/** Time limit of a call. */
+const CALL_MS = 15_000;
+/** The shortest pause between polls. A slow poll is followed by a longer one, to limit the load of an open tab. */
+const POLL_MS = 1_500;
+const POLL_PAUSE_FACTOR = 4;
 
-const TOKEN = "quorate-token";
+/** Relative, since a proxy may serve the UI below any path. */
+const API = new URL("../v1/", import.meta.url);
+/** Includes the path: one origin may serve several clusters. */
+const TOKEN = `quorate-token ${API.pathname}`;
 const listeners = new Set();
-/** Where the other coordinators have their pages. */
+/** The origins of the other coordinators' UIs. */
 let others = [];
+/** Why each failing poll or stream fails. One that works must not hide another that does not. */
+const failing = new Map();
 let lostSince = null;
 
-/** Tells whether the coordinator answers: `true`, or `false` while it does not. */
+/** Calls `listener` with the reason why data is stale, or with `undefined` while it is live. */
 export const onContact = (listener) => listeners.add(listener);
 
-/** Where the other coordinators have their pages, with this view. */
+/** The URLs of the current view on the other coordinators. */
 export const otherPages = () => others.map((page) => `${page}/${location.hash}`);
 
-/** Notes where the other coordinators are. */
-export const setOthers = (pages) => {
-  others = pages.filter((page) => page && page !== location.origin);
-};
+/** Records the coordinators' origins. Behind a proxy or tunnel they are ignored: the browser may not reach them. */
+export function setPages(pages) {
+  const known = pages.filter((page) => page);
+  const isLikeOwn = ({ protocol, port }) => protocol === location.protocol && port === location.port;
+  const isDirect = location.pathname === "/" && known.some((page) => isLikeOwn(new URL(page)));
+  others = isDirect ? known.filter((page) => page !== location.origin) : [];
+}
 
-function contact(isThere) {
-  if (isThere) lostSince = null;
-  else lostSince ??= Date.now();
-  listeners.forEach((listener) => listener(isThere));
+export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
+
+export function signOut() {
+  sessionStorage.removeItem(TOKEN);
+  location.reload();
+}
+
+/** Records the error of a poll or stream, or without one that it works or has ended. */
+function report(source, error) {
+  if (error) failing.set(source, error instanceof Refused ? error.message : "the coordinator is unreachable");
+  else failing.delete(source);
+  lostSince = failing.size ? lostSince ?? Date.now() : null;
+  for (const listener of listeners) listener(failing.values().next().value);
 }
 
 const wait = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
-/** What a call was refused with. */
-export class Refused extends Error {
+/** An error response. */
+class Refused extends Error {
   constructor(status, details) {
     super(details.error ?? `HTTP status ${status}`);
     this.status = status;
-    this.details = details;
   }
 }
+
+/** Whether a retry would fail again. */
+const isPermanent = (error) => error instanceof Refused && [400, 403, 404, 501].includes(error.status);
 
 async function send(path, body, signal) {
   const headers = { "Content-Type": "application/json" };
   const token = sessionStorage.getItem(TOKEN);
   if (token) headers.Authorization = `Bearer ${token}`;
-  const answer = await fetch(`/v1/${path}`, { method: "POST", headers, body: JSON.stringify(body), signal });
+  const answer = await fetch(new URL(path, API), { method: "POST", headers, body: JSON.stringify(body), signal });
   if (answer.ok) return answer;
   const details = await answer.json().catch(() => ({}));
   if (answer.status === 401) await askForToken(details.error);
@@ -58,28 +82,66 @@ async function send(path, body, signal) {
 export async function call(path, body = {}, signal) {
   for (;;) {
     try {
-      return await (await send(path, body, signal)).json();
+      return await (await send(path, body, AbortSignal.any([AbortSignal.timeout(CALL_MS), ...(signal ? [signal] : [])]))).json();
     } catch (error) {
       if (!(error instanceof Refused) || error.status !== 401) throw error;
     }
   }
 }
 
+/** Runs `work` until it succeeds or fails permanently, and returns its result. */
+export async function retry(work, signal) {
+  const source = {};
+  try {
+    for (let pause = PAUSE_MS[0]; ; pause = Math.min(pause * 2, PAUSE_MS[1])) {
+      await visible(signal);
+      signal.throwIfAborted();
+      try {
+        return await work();
+      } catch (error) {
+        if (signal.aborted || isPermanent(error)) throw error;
+        console.warn(error);
+        await backOff(source, error, pause);
+      }
+    }
+  } finally {
+    report(source);
+  }
+}
+
+/** Runs `work` repeatedly while the tab is visible, until `signal` is aborted. */
+export async function poll(work, signal) {
+  while (!signal.aborted) {
+    const tookMs = await retry(async () => {
+      const began = performance.now();
+      await work();
+      return performance.now() - began;
+    }, signal);
+    await wait(Math.max(POLL_MS, POLL_PAUSE_FACTOR * tookMs));
+  }
+}
+
+async function backOff(source, error, pause) {
+  report(source, error);
+  await failOver();
+  await wait(pause);
+}
+
 let asking = null;
 
-/** Asks for a token, once for all that wait for it. */
+/** Asks for a token, once for all pending calls. */
 function askForToken(why) {
   asking ??= new Promise((resolve) => {
-    const field = el("input", { type: "password", autocomplete: "off", required: true, "aria-label": "Token" });
+    const field = el("input", { type: "password", autocomplete: "off", required: true, pattern: "\\s*[!-~]+\\s*", "aria-label": "Token" });
     const form = el("form", {
       onsubmit: (event) => {
         event.preventDefault();
         sessionStorage.setItem(TOKEN, field.value.trim());
         dialog.close();
       },
-    }, el("h1", {}, "Who are you?"), el("p", { class: "soft" }, why ?? ""),
-    el("p", {}, "Give a token: `quorate account token NAME` makes one. This tab forgets it when it is closed."),
-    el("p", {}, field), el("button", {}, "Show the cluster"));
+    }, el("h1", {}, "Sign in"), hasToken() ? el("p", { class: "bad" }, why ?? "") : null,
+    el("p", {}, "Enter a token. ", el("code", {}, "quorate account token NAME"), " creates one. It is kept until you close this tab."),
+    el("p", {}, field), el("button", {}, "Sign in"));
     const dialog = el("dialog", { onclose: () => {
       dialog.remove();
       asking = null;
@@ -92,14 +154,17 @@ function askForToken(why) {
 }
 
 /**
- * Follows a stream until `signal` says otherwise. `onEvent` gets each event; after a lost connection it goes on where it
- * was, and a stream without positions begins anew. Nothing runs while nobody sees the page.
+ * Calls `onEvent` with each event of a stream, until `signal` is aborted. After a lost connection the stream resumes, or
+ * restarts if it has no event ids. It is closed while the tab is hidden.
  */
 export async function follow(path, body, onEvent, signal) {
+  const source = {};
+  signal.addEventListener("abort", () => report(source));
   let resume = null;
   let pause = PAUSE_MS[0];
   while (!signal.aborted) {
     await visible(signal);
+    let failure = new Error("the stream ended");
     const connection = new AbortController();
     const end = () => connection.abort();
     const hidden = () => document.hidden && end();
@@ -107,26 +172,26 @@ export async function follow(path, body, onEvent, signal) {
     document.addEventListener("visibilitychange", hidden);
     try {
       const start = resume ? { resume, snapshot: null, from_revision: null } : {};
-      const answer = await send(path, { ...body, ...start }, connection.signal);
+      const silence = setTimeout(end, CALL_MS);
+      const answer = await send(path, { ...body, ...start }, connection.signal).finally(() => clearTimeout(silence));
       for await (const event of events(answer.body, end)) {
-        contact(true);
-        pause = PAUSE_MS[0];
         if (event.type === "error") throw new Refused(0, event.data);
+        report(source);
+        pause = PAUSE_MS[0];
         resume = event.id ?? resume;
         onEvent(event.data);
       }
     } catch (error) {
       if (signal.aborted) return;
-      if (error instanceof Refused && [400, 403, 404].includes(error.status)) throw error;
+      if (isPermanent(error)) throw error;
       if (error instanceof Refused && error.status === 401) continue;
+      failure = error;
     } finally {
       signal.removeEventListener("abort", end);
       document.removeEventListener("visibilitychange", hidden);
     }
     if (signal.aborted || document.hidden) continue;
-    contact(false);
-    await goElsewhere();
-    await wait(pause);
+    await backOff(source, failure, pause);
     pause = Math.min(pause * 2, PAUSE_MS[1]);
   }
 }
@@ -153,7 +218,7 @@ async function* events(body, end) {
     const silence = setTimeout(end, SILENT_MS);
     const { value, done } = await reader.read().finally(() => clearTimeout(silence));
     if (done) return;
-    // A large event comes in many pieces, which are put together once.
+    // A large event arrives in many chunks, which are joined only once.
     const isEnd = value.includes("\n\n") || (value.startsWith("\n") && pieces.at(-1)?.endsWith("\n"));
     pieces.push(value);
     if (!isEnd) continue;
@@ -173,8 +238,8 @@ async function* events(body, end) {
   }
 }
 
-/** Goes to the page of another coordinator that answers, when this one has been gone for long enough. */
-async function goElsewhere() {
+/** Switches to the UI of a reachable coordinator, once this one has been unreachable for long enough. */
+async function failOver() {
   if (Date.now() - (lostSince ?? Date.now()) < GIVE_UP_MS) return;
   for (const page of others) {
     try {
@@ -182,7 +247,7 @@ async function goElsewhere() {
       location.replace(`${page}/${location.hash}`);
       return;
     } catch {
-      // The next one may answer.
+      // Try the next one.
     }
   }
 }

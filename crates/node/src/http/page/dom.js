@@ -1,4 +1,4 @@
-// Makes elements. What users wrote is only ever set as text, and never read as markup.
+// Creates elements and formats values. Users' text is only ever set as text, never parsed as markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -16,11 +16,11 @@ function build(element, attributes, children) {
 export const el = (name, attributes = {}, ...children) =>
   build(document.createElement(name), attributes, children);
 
-/** The same, of a drawing. */
+/** The same for SVG. */
 export const svg = (name, attributes = {}, ...children) =>
   build(document.createElementNS(SVG, name), attributes, children);
 
-/** Calls a function before the next frame, once, however often it is asked for. */
+/** Returns a function that schedules one run of `work` before the next frame. */
 export function soon(work) {
   let waits = false;
   return () => {
@@ -33,8 +33,16 @@ export function soon(work) {
   };
 }
 
-/** A number with thousands apart. */
+/** A number with thousands separators. */
 export const number = (value) => Number(value).toLocaleString("en-US");
+
+const COMPACT = new Intl.NumberFormat("en-US", { notation: "compact", maximumFractionDigits: 1 });
+
+/** A short number: `0.5`, `812`, `12.3K`. */
+export const compact = (value) => COMPACT.format(value < 10 ? value : Math.round(value));
+
+/** A share from 0 to 1 as whole percent. */
+export const share = (value) => `${Math.round(100 * value)}%`;
 
 /** A number with its noun: `1 worker`, `2 workers`, `2 processes`. */
 export const count = (value, noun) =>
@@ -54,6 +62,15 @@ export function bytes(value) {
   return `${value.toFixed(unit && value < 10 ? 1 : 0)} ${units[unit]}`;
 }
 
-/** A table of names and values, such as amounts of resources. */
+/** An object as `name=value` pairs. */
 export const pairs = (values) =>
   Object.entries(values ?? {}).map(([name, value]) => `${name}=${value}`).join(" ");
+
+/** Replaces an element's children unless they are the same, so that a refresh keeps the focus and the selection. */
+export function update(element, children) {
+  const isSame = children.length === element.children.length && children.every((it, at) => it.isEqualNode(element.children[at]));
+  if (!isSame) element.replaceChildren(...children);
+}
+
+/** A status label. `level` is `good`, `warn`, `bad` or `soft`. */
+export const badge = ({ level, label }) => el("span", { class: `badge ${level}` }, label);

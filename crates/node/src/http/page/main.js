@@ -1,32 +1,36 @@
-// Which view is shown, and whether the coordinator answers.
+// Routing, the navigation bar, and the connection status.
 
-import { call, onContact, otherPages } from "./api.js";
-import { el } from "./dom.js";
-import { history, keys, locks, pools, sessions, workers } from "./lists.js";
-import { network, networks } from "./networks.js";
+import { Access, covers } from "./access.js";
+import { call, follow, hasToken, onContact, otherPages, retry, setPages, signOut } from "./api.js";
+import { el, update } from "./dom.js";
+import { keys } from "./keys.js";
+import { history, lockScopes, locks, pools, sessions, workers } from "./lists.js";
+import { network } from "./network.js";
+import { networks } from "./networks.js";
 import { overview } from "./overview.js";
 import { closePanel } from "./panel.js";
 
+/** Path, title, view, and whether an account may see it. */
 const VIEWS = [
-  ["", "Overview", overview],
-  ["networks", "Networks", networks],
-  ["workers", "Workers", workers],
-  ["pools", "Pools", pools],
-  ["keys", "Keys", keys],
-  ["sessions", "Sessions", sessions],
-  ["locks", "Locks", locks],
-  ["history", "History", history],
+  ["", "Overview", overview, () => true],
+  ["networks", "Networks", networks, (access) => access.scopes("networks").length > 0],
+  ["workers", "Workers", workers, (access) => access.readsAll("workers")],
+  ["pools", "Pools", pools, (access) => access.readsAll("pools")],
+  ["keys", "Keys", keys, (access) => access.scopes("keys").length > 0],
+  ["sessions", "Sessions", sessions, (access) => access.readsAll("members")],
+  ["locks", "Locks", locks, (access) => lockScopes(access).length > 0],
+  ["history", "History", history, (access) => access.readsEverything()],
 ];
 const main = document.getElementById("main");
 const state = document.getElementById("state");
 let shown = new AbortController();
+let isIntroduced = false;
 
-/** `#/network/NAME` leads to a network, `#/NAME` to a view. */
+/** `#/network/NAME` selects a network, `#/PATH` a view. */
 function route() {
-  const [name, ...rest] = location.hash.slice(2).split("/").map(decodeURIComponent);
-  if (name === "network") return ["networks", (place, signal) => network(rest.join("/"), place, signal)];
-  const [path, , view] = VIEWS.find(([path]) => path === name) ?? VIEWS[0];
-  return [path, view];
+  const [path, name = ""] = location.hash.slice(2).split("/").map(decodeURIComponent);
+  if (path !== "network") return VIEWS.find((view) => view[0] === path) ?? VIEWS[0];
+  return ["networks", name, (...context) => network(name, ...context), (access) => access.scopes("networks").some((it) => covers(it, { name }))];
 }
 
 async function show() {
@@ -34,29 +38,54 @@ async function show() {
   shown = new AbortController();
   const { signal } = shown;
   closePanel();
-  const [current, view] = route();
-  document.getElementById("views").replaceChildren(...VIEWS.map(([path, name]) =>
-    el("a", { href: `#/${path}`, "aria-current": path === current ? "page" : null }, name)));
   const place = el("section");
   main.replaceChildren(place);
   try {
-    await view(place, signal);
+    // A local read, which also works without a quorum.
+    const access = new Access(await retry(() => call("access/who-am-i", { read: { consistency: "local" } }, signal), signal));
+    const [current, title, view, isAllowed] = route();
+    showHeader(access, current);
+    if (isAllowed(access)) await view(place, signal, access);
+    else place.append(el("h1", {}, title), el("p", { class: "soft" }, "Your account may not read this."));
   } catch (error) {
-    if (!signal.aborted) place.append(el("p", { class: "bad", role: "alert" }, error.message));
+    if (!signal.aborted) place.prepend(el("p", { class: "bad", role: "alert" }, error.message));
   }
 }
 
-onContact((isThere) => {
-  const links = otherPages().map((page) => [" ", el("a", { href: page }, new URL(page).host)]);
-  state.replaceChildren(...(isThere ? ["live"] : ["Connection lost. Trying this coordinator and the others:", ...links.flat()]));
-  state.classList.toggle("lost", !isThere);
-});
-addEventListener("hashchange", show);
-show();
-call("cluster/status").then(({ cluster_name: name, member_id: id }) => {
+function showHeader(access, current) {
+  document.getElementById("views").replaceChildren(...VIEWS.filter(([, , , isAllowed]) => isAllowed(access)).map(([path, title]) =>
+    el("a", { href: `#/${path}`, "aria-current": path === current ? "page" : null }, title)));
+  document.getElementById("account").replaceChildren(`${access.account} `, hasToken() ? el("button", { onclick: signOut }, "Sign out") : "");
+  // Neither is essential, and the view reports a lost connection.
+  if (!isIntroduced) Promise.allSettled([showCluster(), access.readsAll("members") && findCoordinators()]);
+  isIntroduced = true;
+}
+
+async function showCluster() {
+  const { cluster_name: name, member_id: id } = await call("cluster/status");
   document.getElementById("cluster").textContent = name;
   document.title = `${name} – Quorate`;
   state.title = `member ${id}`;
-}).catch(() => {
-  // The view says what is wrong.
+}
+
+/** Learns where to fail over to. */
+function findCoordinators() {
+  const done = new AbortController();
+  return follow("cluster/vitals", {}, ({ members }) => {
+    setPages(members.map((member) => member.page));
+    done.abort();
+  }, done.signal);
+}
+
+onContact((problem) => {
+  const links = otherPages().flatMap((page) => [" ", el("a", { href: page }, new URL(page).host)]);
+  update(state, [problem ? el("span", {}, `Connection lost, retrying: ${problem}`, links) : el("span", {}, "live")]);
+  state.classList.toggle("lost", problem !== undefined);
 });
+// The link's own target would change the route.
+document.querySelector(".skip").addEventListener("click", (event) => {
+  event.preventDefault();
+  main.focus();
+});
+addEventListener("hashchange", show);
+show();

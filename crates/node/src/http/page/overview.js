@@ -1,70 +1,61 @@
-// The overview: members, alerts, reads and writes a second, and what happened lately.
+// The overview: the health of networks, and for operators also members, alerts, traffic and recent events.
 
-import { call, follow, setOthers } from "./api.js";
-import { bytes, count, el, number, soon, svg } from "./dom.js";
+import { call, follow, otherPages, retry, setPages } from "./api.js";
+import { bytes, el, number, soon, svg, update } from "./dom.js";
+import { networkTable } from "./networks.js";
+import { Records } from "./records.js";
 
-/** How many values a curve has: a minute. */
+/** The points of a sparkline: one minute. */
 const CURVE = 60;
-/** How many notices are shown, and how many revisions back they are looked for. */
+/** How many events are shown, and how many revisions back they are searched. */
 const NOTICES = 40;
 const REVISIONS = 20_000;
-/** With more partitions only what happens from now on is shown: one revision of the past may have changed them all. */
+/** With more partitions, past events are omitted: one revision may have changed them all. */
 const PARTITIONS_MAX = 1_000;
-/** What can be told of, and what is counted here. */
+/** The kinds of records that have events. */
 const KINDS = ["alert", "worker", "network", "partition", "member", "setting", "session", "role", "account"];
 
-export async function overview(place, signal) {
-  const members = el("div", { class: "row", id: "members" });
-  const writes = curve("writes a second");
-  const reads = curve("reads a second");
-  const counts = el("p", { class: "soft" });
-  const alerts = el("ul", { class: "plain", id: "alerts" });
-  const lately = el("ul", { class: "plain", id: "lately" });
-  place.append(
-    el("h1", {}, "Overview"), members,
-    el("h2", {}, "Traffic"), el("div", { class: "row" }, writes.element, reads.element), counts,
-    el("h2", {}, "Alerts"), alerts, el("h2", {}, "What happened lately"), lately,
-  );
-
-  const records = { alert: new Map(), worker: new Map(), network: new Map() };
-  const notices = [];
-  const show = soon(() => {
-    const found = [...records.alert.values()].sort((one, other) => one.severity.localeCompare(other.severity));
-    alerts.replaceChildren(...(found.length ? found.map(alert) : [el("li", { class: "good" }, "None: all is well.")]));
-    lately.replaceChildren(...(notices.length ? notices.map(notice) : [el("li", { class: "soft" }, "Nothing yet.")]));
-    counts.textContent = `${count(records.network.size, "network")}, ${count(records.worker.size, "worker")}`;
-  });
-
-  const living = follow("cluster/vitals", {}, vitals(members, writes, reads), signal);
-  const lists = { alert: ["cluster/list-alerts", "alerts"], worker: ["worker/list", "workers"], network: ["network/list", "networks"] };
-  const since = {};
-  await Promise.all(Object.entries(lists).map(async ([kind, [path, field]]) => {
-    const answer = await call(path, {}, signal);
-    since[kind] = answer.revision;
-    for (const found of answer[field]) records[kind].set(kind === "alert" ? `${found.check}/${found.subject}` : found.name, found);
-  }));
-  show();
-  const now = Math.min(...Object.values(since));
-  const partitions = [...records.network.values()].reduce((sum, found) => sum + found.partitions, 0);
-  const from = partitions > PARTITIONS_MAX ? now + 1 : Math.max(1, now - REVISIONS);
-  const step = ({ revision, changes, notices: told = [] }) => {
-    for (const { kind, key, op, value } of changes) {
-      if (!(revision > since[kind])) continue;
-      if (op === "put") records[kind].set(key, value);
-      else records[kind].delete(key);
-    }
-    notices.unshift(...told.reverse());
-    notices.length = Math.min(notices.length, NOTICES);
-    show();
-  };
-  const body = { with_previous: true, resync: true, filter: { kinds: KINDS } };
-  await Promise.all([living, recent(body, from, step, signal)]);
+export async function overview(place, signal, access) {
+  place.append(el("h1", {}, "Overview"));
+  const sections = [
+    [access.readsAll("members"), "Coordinators", coordinators],
+    [access.readsAll("members"), "Alerts", alerts],
+    [access.scopes("networks").length > 0, "Networks", (part) => networkTable(part, signal, access, { hasTools: false })],
+    [access.readsEverything(), "Recent events", events],
+  ].filter(([isAllowed]) => isAllowed);
+  if (!sections.length) place.append(el("p", { class: "soft" }, "Your account may read neither networks nor members."));
+  await Promise.all(sections.map(([, title, fill]) => fill(place.appendChild(el("div", {}, el("h2", {}, title))), signal)));
 }
 
-/** Follows from a revision, or from the oldest that is kept. */
-async function recent(body, from, step, signal) {
-  const { oldest_revision: oldest } = await call("cluster/status", {}, signal);
-  await follow("watch", { ...body, from_revision: Math.max(from, oldest) }, step, signal);
+function coordinators(place, signal) {
+  const members = el("div", { class: "row", id: "members" });
+  const [writes, reads] = [curve("writes per second"), curve("reads per second")];
+  place.append(el("div", { class: "row" }, members, writes.element, reads.element));
+  return follow("cluster/vitals", {}, vitals(members, writes, reads), signal);
+}
+
+function alerts(place, signal) {
+  const list = place.appendChild(el("ul", { class: "plain", id: "alerts" }));
+  const records = new Records(() => {
+    const found = records.values("alert").sort((one, other) => one.severity.localeCompare(other.severity));
+    update(list, found.length ? found.map(alert) : [el("li", { class: "good" }, "No alerts.")]);
+  });
+  return records.follow({ kinds: ["alert"] }, signal);
+}
+
+async function events(place, signal) {
+  const list = place.appendChild(el("ul", { class: "plain", id: "events" }));
+  const notices = [];
+  const show = soon(() => update(list, notices.length ? notices.map(notice) : [el("li", { class: "soft" }, "No events.")]));
+  const read = () => Promise.all([call("network/list", {}, signal), call("cluster/status", {}, signal)]);
+  const [{ networks, revision }, { oldest_revision: oldest }] = await retry(read, signal);
+  const partitions = networks.reduce((sum, it) => sum + it.partitions, 0);
+  const from = partitions > PARTITIONS_MAX ? revision + 1 : Math.max(1, oldest, revision - REVISIONS);
+  await follow("watch", { from_revision: from, with_previous: true, resync: true, filter: { kinds: KINDS } }, (step) => {
+    notices.unshift(...(step.notices ?? []).slice(-NOTICES).reverse());
+    notices.length = Math.min(notices.length, NOTICES);
+    show();
+  }, signal);
 }
 
 const alert = ({ severity, message, subject, since }) => el("li", {},
@@ -82,8 +73,8 @@ const time = (text) => new Date(text).toLocaleTimeString();
 function vitals(place, writes, reads) {
   let before = null;
   return ({ members, leader_id: leader }) => {
-    setOthers(members.filter((member) => member.answers).map((member) => member.page));
-    place.replaceChildren(...members.map((member) => card(member, leader)));
+    setPages(members.map((member) => member.page));
+    update(place, members.map((member) => card(member, leader)));
     const now = {
       at: performance.now(),
       revision: Math.max(0, ...members.map((member) => member.revision)),
@@ -91,7 +82,7 @@ function vitals(place, writes, reads) {
     };
     if (before) {
       const seconds = (now.at - before.at) / 1_000;
-      // A member that was started anew counts from 0.
+      // A restarted member counts from 0.
       const read = [...now.reads].map(([id, count]) => Math.max(0, count - (before.reads.get(id) ?? count)));
       writes.add((now.revision - before.revision) / seconds);
       reads.add(read.reduce((sum, count) => sum + count, 0) / seconds);
@@ -103,15 +94,15 @@ function vitals(place, writes, reads) {
 function card(member, leader) {
   const { member_id: id, answers, role, revision, disk_free_bytes: free, disk_bytes: all, client_address: address, page } = member;
   const isFull = all > 0 && free < all / 10;
-  const name = page && page !== location.origin && answers ? el("a", { href: `${page}/${location.hash}` }, `Member ${id}`) : `Member ${id}`;
+  const name = otherPages().includes(`${page}/${location.hash}`) ? el("a", { href: `${page}/${location.hash}` }, `Member ${id}`) : `Member ${id}`;
   return el("div", { class: "card" }, el("h3", {}, name),
-    el("div", { class: answers ? "good" : "bad" }, answers ? (id === leader ? "leads" : role ?? "answers") : "does not answer"),
+    el("div", { class: answers ? "good" : "bad" }, answers ? (id === leader ? "leader" : role ?? "reachable") : "unreachable"),
     el("div", { class: "soft" }, address),
     answers ? el("div", {}, `revision ${number(revision)}`) : null,
     answers && all ? el("div", { class: isFull && "bad" }, `${bytes(free)} of ${bytes(all)} free`) : null);
 }
 
-/** A figure with its course over the last minute. */
+/** A figure with a sparkline of the last minute. */
 function curve(name) {
   const figure = el("div", { class: "figure" }, "–");
   const line = svg("polyline", { fill: "none", stroke: "currentColor", "stroke-width": 1.5, "vector-effect": "non-scaling-stroke" });

@@ -1,13 +1,17 @@
-// The panel that answers questions: why is it here, why not there, what if this worker goes.
+// The side panel: a process's figures, the reasons for a placement, the effect of losing a worker, and long values.
 
 import { call } from "./api.js";
-import { count, el, number, pairs, percent } from "./dom.js";
+import { bytes, compact, count, el, number, pairs, percent, share } from "./dom.js";
+
+/** Longer values are truncated, and shown in full on a click. */
+const SHORT = 200;
+const ROWS_MAX = 200;
 
 const panel = document.getElementById("panel");
 let asked = new AbortController();
 let opener = null;
 
-/** Closes it, and gives the focus back. */
+/** Closes the panel and restores the focus. */
 export function closePanel() {
   asked.abort();
   panel.hidden = true;
@@ -20,55 +24,72 @@ addEventListener("keydown", (event) => {
   if (event.key === "Escape" && !panel.hidden) closePanel();
 });
 
-/** Opens it with a title, and fills it with what a function finds out. */
+/** Opens the panel with the elements that `fill` returns. */
 async function open(title, fill) {
   asked.abort();
   asked = new AbortController();
   const { signal } = asked;
   if (panel.hidden) opener = document.activeElement;
-  const place = el("div", {}, el("p", { class: "soft" }, "…"));
+  const place = el("div", {}, el("p", { class: "soft" }, "Loading…"));
   const close = el("button", { onclick: closePanel }, "Close");
   panel.replaceChildren(close, el("h1", {}, title), place);
   panel.hidden = false;
   close.focus();
   try {
     const found = await fill(signal);
-    if (!signal.aborted) place.replaceChildren(...found);
+    if (!signal.aborted) place.replaceChildren(...found.filter((it) => it));
   } catch (error) {
     if (!signal.aborted) place.replaceChildren(el("p", { class: "bad", role: "alert" }, error.message));
   }
 }
 
-/** Why a partition is on its worker, and not on another one. */
-export function explainPartition(partition) {
-  return open(`Partition ${partition.id}`, async (signal) => {
-    const why = await call("partition/explain", { partition: partition.id }, signal);
-    const here = why.worker
-      ? [el("strong", {}, why.worker), ` has it. Traffic costs ${number(why.traffic)} there; the worker's load is `
-        + `${percent(why.load_ppm)}, its fair share ${percent(why.fair_ppm)}.`]
-      : ["No worker has it."];
-    const leaving = why.leaving && el("p", { class: "warn" }, `It is moving: ${why.leaving} is asked to release it.`);
-    return [
-      el("h2", {}, "Why is it here?"), el("p", {}, ...here), leaving || null,
-      el("h2", {}, "Why not elsewhere?"),
-      why.others.length
-        ? el("table", {}, why.others.map((other) => el("tr", {}, el("td", {}, other.worker), el("td", {}, verdict(other)))))
-        : el("p", { class: "soft" }, "There is no other worker."),
-      el("h2", {}, "What it is"),
-      facts({
-        state: partition.state, epoch: partition.epoch, needs: pairs(partition.demand),
-        requires: pairs(partition.requires), "apart from others of": partition.apart.join(" "),
-        processes: partition.processes.join(", "),
-      }),
-    ].filter((it) => it);
-  });
+/** Why a partition is on its worker and not on another. `process` is the one that was clicked, if any. */
+export function explainPartition(partition, access, process) {
+  return open(process ? `Process ${process.id}` : `Partition ${partition.id}`, async (signal) => [
+    ...(process ? processFacts(process) : []),
+    ...(access.readsAll("workers")
+      ? placement(await call("partition/explain", { partition: partition.id }, signal))
+      : [el("p", { class: "soft" }, 'The reasons for this placement need the permission "read workers".')]),
+    el("h2", {}, `Partition ${partition.id}`),
+    facts({
+      State: partition.state, Worker: partition.owner, Epoch: partition.epoch, Resources: pairs(partition.demand),
+      "Required labels": pairs(partition.requires), "Anti-affinity": partition.apart.join(" "),
+      Processes: partition.processes.join(", "),
+    }),
+  ]);
 }
 
-function verdict(other) {
-  if (other.blocked) return other.blocked.text;
-  if (other.over_ppm > 0) return `its load would be ${percent(other.over_ppm)} too high`;
-  if (other.traffic > 0) return `traffic would cost ${number(other.traffic)} more`;
-  return other.traffic < 0 ? `traffic would cost ${number(-other.traffic)} less` : "equally good";
+function processFacts({ finding, isMeasured, rate, backlog, busy, instances, failures, blockedBy }) {
+  const measured = isMeasured && { Rate: `${compact(rate)} msg/s`, Backlog: count(backlog, "message"), Busy: share(busy), Instances: number(instances) };
+  return [
+    finding && el("p", { class: finding.level }, `${finding.label}: ${finding.cause}`),
+    facts({ ...measured, Failed: count(failures, "message"), "Backpressure from": blockedBy.join(", ") }),
+  ];
+}
+
+function placement({ worker, leaving, traffic, load_ppm: load, fair_ppm: fair, others }) {
+  const here = worker
+    ? ["It runs on ", el("strong", {}, worker), `, with ${byteRate(traffic)} of cross-worker traffic. `
+      + `The worker's load is ${percent(load)}; its fair share is ${percent(fair)}.`]
+    : ["No worker owns it."];
+  return [
+    el("h2", {}, "Why is it here?"), el("p", {}, ...here),
+    leaving && el("p", { class: "warn" }, `It is moving: ${leaving} was asked to release it.`),
+    el("h2", {}, "Why not elsewhere?"),
+    others.length ? rows(others, (other) => [other.worker, verdict(other)]) : el("p", {}, "There is no other worker."),
+    el("p", { class: "soft" }, "Traffic counts once more for each rack or zone boundary that it crosses."),
+  ];
+}
+
+const byteRate = (value) => `${bytes(Math.abs(value))}/s`;
+
+/** The same reasons as in `quorate partition explain`. */
+function verdict({ blocked, load_ppm: load, over_ppm: over, traffic }) {
+  if (blocked) return blocked.text;
+  if (over > 0) return `its load would be ${percent(load)}, above the balancer's limit of ${percent(load - over)}`;
+  if (traffic > 0) return `would add ${byteRate(traffic)} of cross-worker traffic`;
+  if (traffic === 0) return "no gain: cross-worker traffic would stay the same";
+  return `would save ${byteRate(traffic)} of cross-worker traffic, but even loads, the cost of a move, a cooldown or a pause in balancing take precedence`;
 }
 
 /** What would happen if a worker were lost. */
@@ -76,24 +97,30 @@ export function explainWorker(name) {
   return open(`Worker ${name}`, async (signal) => {
     const { plan } = await call("worker/what-if-lost", { name }, signal);
     const moves = plan.waves.flatMap((wave) => wave.moves);
-    const after = new Map((plan.after?.workers ?? []).map((worker) => [worker.worker, worker]));
+    const after = plan.after?.workers ?? [];
     return [
-      el("h2", {}, "What if it goes?"),
+      el("h2", {}, "What if it is lost?"),
       el("p", {}, moves.length || plan.rejected.length
-        ? `${count(moves.length, "partition")} would go to other workers, ${plan.rejected.length} would have none.`
-        : "Nothing: it owns no partition."),
-      el("table", {}, moves.slice(0, 200).map((move) => el("tr", {}, el("td", {}, move.partition), el("td", {}, `→ ${move.to}`)))),
-      plan.rejected.length ? el("h2", {}, "Without a worker") : null,
-      el("table", {}, plan.rejected.slice(0, 200).map((it) => el("tr", {}, el("td", {}, it.partition), el("td", {}, it.blocked?.text ?? "")))),
-      after.size ? el("h2", {}, "Load of the others then") : null,
-      el("table", {}, [...after.values()].slice(0, 200).map((it) => el("tr", {},
-        el("td", {}, it.worker), el("td", { class: "number" }, count(it.partitions, "partition")), el("td", { class: "number" }, percent(it.load_ppm))))),
-    ].filter((it) => it);
+        ? `${count(moves.length, "partition")} would move to other workers, and ${plan.rejected.length} would be unassigned.`
+        : "Nothing would move: it owns no partition."),
+      rows(moves, (move) => [move.partition, `→ ${move.to}`]),
+      plan.rejected.length ? el("h2", {}, "Unassigned") : null,
+      rows(plan.rejected, (it) => [it.partition, it.blocked?.text ?? ""]),
+      after.length ? el("h2", {}, "Resulting loads") : null,
+      rows(after, (it) => [it.worker, count(it.partitions, "partition"), percent(it.load_ppm)]),
+    ];
   });
 }
 
-/** Shows a value whole. */
-export const showValue = (title, text) => open(title, async () => [el("pre", {}, text)]);
+/** A short text as it is, and a long one as a button that shows all of it. */
+export function expandable(title, text) {
+  if (text.length <= SHORT) return text;
+  // The handler reads the element, so that `update` replaces the button when only the hidden part has changed.
+  const onclick = ({ currentTarget }) => open(title, async () => [el("pre", {}, currentTarget.value)]);
+  return el("button", { title: "Show all", value: text, onclick }, `${text.slice(0, SHORT)}…`);
+}
+
+const rows = (items, cells) => el("table", {}, items.slice(0, ROWS_MAX).map((item) => el("tr", {}, cells(item).map((it) => el("td", {}, it)))));
 
 function facts(values) {
   const known = Object.entries(values).filter(([, value]) => value);

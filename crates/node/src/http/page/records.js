@@ -1,4 +1,4 @@
-// The records of a change stream, as they are now.
+// The current records of a change stream.
 
 import { follow } from "./api.js";
 import { soon } from "./dom.js";
@@ -12,21 +12,16 @@ export class Records {
   constructor(onChange) {
     this.#changed = soon(() => this.isComplete && onChange());
     this.isComplete = false;
-    this.revision = 0;
   }
 
-  /** Follows the records that a filter selects, until `signal` says otherwise. */
-  follow(filter, signal, onStep = () => {}) {
+  /** Follows the records that a filter selects, until `signal` is aborted. */
+  follow(filter, signal) {
     const body = { snapshot: true, resync: true, filter };
-    return follow("watch", body, (step) => {
-      this.apply(step);
-      onStep(step);
-    }, signal);
+    return follow("watch", body, (step) => this.apply(step), signal);
   }
 
-  /** Takes a step of the stream. */
+  /** Applies an event of the stream. */
   apply(step) {
-    this.revision = Math.max(this.revision, step.revision);
     if (step.type === "resync") {
       this.#kinds.clear();
       this.isComplete = false;
@@ -47,7 +42,7 @@ export class Records {
     return this.#kinds.get(kind);
   }
 
-  /** What the records of a kind hold. */
+  /** The values of the records of a kind. */
   values(kind) {
     return [...this.of(kind).values()].map((record) => record.value);
   }

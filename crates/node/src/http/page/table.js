@@ -1,12 +1,12 @@
-// A table that filters, sorts and pages what it is given.
+// A table that filters, sorts and paginates its rows.
 
-import { el } from "./dom.js";
+import { el, update } from "./dom.js";
 
 const PAGE = 100;
 
 /**
- * Columns have a `name`, a `value` to sort and filter by, and perhaps a `cell` to show instead and `isNumber`. Rows are told
- * apart by `key`; one that is new or has another `version` is marked for a moment, unless there is no `version`.
+ * A column has a `name`, a `value` to sort and filter by, and optionally a `cell` to show instead and `isNumber`. `key`
+ * identifies a row. With `version`, new and changed rows are highlighted briefly. `hasTools: false` omits the filter.
  */
 export class Table {
   #columns;
@@ -17,7 +17,7 @@ export class Table {
   #sorted = null;
   #page = 0;
 
-  constructor(columns, { key, version = null, empty = "There are none." }) {
+  constructor(columns, { key, version = null, empty = "None.", hasTools = true }) {
     this.#columns = columns;
     this.#key = key;
     this.#version = version;
@@ -29,21 +29,22 @@ export class Table {
       },
     });
     this.count = el("span", { class: "soft", role: "status" });
-    this.back = el("button", { onclick: () => this.#turn(-1) }, "Back");
-    this.next = el("button", { onclick: () => this.#turn(1) }, "More");
+    this.back = el("button", { onclick: () => this.#turn(-1) }, "Previous");
+    this.next = el("button", { onclick: () => this.#turn(1) }, "Next");
     const head = columns.map((column, at) => el("th", { class: column.isNumber && "number", scope: "col" },
       el("button", { onclick: () => this.#sort(at) }, column.name)));
     this.heads = head;
     this.body = el("tbody");
     this.empty = el("p", { class: "soft" }, empty);
     this.element = el("div", {},
-      el("div", { class: "tools" }, this.search, this.count, this.back, this.next),
+      el("div", { class: "tools" }, hasTools ? [this.search, this.count] : null, this.back, this.next),
       el("div", { class: "scroll" }, el("table", {}, el("thead", {}, el("tr", {}, head)), this.body)),
       this.empty);
-    this.update([]);
+    this.#show();
+    this.empty.hidden = true;
   }
 
-  /** Shows other rows. */
+  /** Replaces the rows. */
   update(rows) {
     this.#rows = rows;
     this.#show();
@@ -90,10 +91,10 @@ export class Table {
     this.back.hidden = this.next.hidden = !last;
     this.back.disabled = this.#page === 0;
     this.next.disabled = this.#page === last;
-    this.empty.hidden = rows.length > 0;
+    this.empty.hidden = this.#rows.length > 0;
     const versions = new Map(this.#version ? this.#rows.map((row) => [this.#key(row), this.#version(row)]) : []);
     const isNew = (key) => this.#seen && this.#seen.get(key) !== versions.get(key);
-    this.body.replaceChildren(...shown.map((row) => el("tr", { class: isNew(this.#key(row)) && "new" },
+    update(this.body, shown.map((row) => el("tr", { class: isNew(this.#key(row)) && "new" },
       this.#columns.map((column) => el("td", { class: column.isNumber && "number" },
         column.cell ? column.cell(row) : String(column.value(row) ?? ""))))));
     if (this.#rows.length || this.#seen) this.#seen = versions;

@@ -1,0 +1,137 @@
+// One network: its health, its graph, its partitions on their workers, and its dead letters.
+
+import { call, poll, retry } from "./api.js";
+import { DeadLetters, readFailures } from "./dead-letters.js";
+import { diagnose } from "./diagnosis.js";
+import { badge, compact, count, el, number, percent, soon, update } from "./dom.js";
+import { Drawing, color, partitionIndex } from "./drawing.js";
+import { explainPartition, explainWorker } from "./panel.js";
+import { Records } from "./records.js";
+
+/** Networks with more processes are drawn by partition, and those with more partitions are not drawn. */
+const BOXES_MAX = 2_000;
+/** The most workers, partitions per worker and findings that are shown. */
+const WORKERS_MAX = 100;
+const CHIPS_MAX = 200;
+const FINDINGS_MAX = 6;
+const KINDS = ["network", "partition", "load", "connection_status", "throughput"];
+
+export async function network(name, place, signal, access) {
+  const title = el("div", { class: "title" }, el("h1", {}, name));
+  const findings = el("ul", { class: "findings", id: "findings" });
+  const boxes = el("div", { class: "workers", id: "workers" });
+  const drawing = new Drawing((id) => choose(id), signal);
+  const letters = new DeadLetters(name, signal);
+  const content = el("div", { hidden: true }, findings, drawing.element, letters.element, el("h2", {}, "Partitions by worker"), boxes);
+  place.append(title, content);
+
+  const show = soon(() => records.isComplete && failures && render());
+  const [records, workers] = [new Records(show), new Records(show)];
+  let [failures, health, drawn] = [null, null, null];
+
+  const load = (id) => records.of("load").get(id)?.value.load_ppm ?? 0;
+  // Looked up at the click: an element outlives the record that it was made from.
+  const explain = (id, process) => explainPartition(records.of("partition").get(id).value, access, process);
+  const choose = (id) => {
+    const process = health.processes.get(id);
+    if (process || records.of("partition").has(id)) explain(process?.partition.id ?? id, process);
+  };
+
+  const render = () => {
+    const spec = records.of("network").get(name)?.value;
+    const partitions = records.values("partition").sort((one, other) => partitionIndex(one) - partitionIndex(other));
+    content.hidden = !spec && !partitions.length;
+    if (content.hidden) {
+      drawn = null;
+      update(title, [el("h1", {}, name), el("span", { class: "soft" }, "This network does not exist.")]);
+      return;
+    }
+    health = diagnose({ partitions, throughput: records.values("throughput"), connections: records.values("connection_status"), ...failures });
+    update(title, summary(name, health, partitions));
+    update(findings, findingItems(health.findings));
+    showWorkers(boxes, workers.values("worker"), partitions, { load, explain, access });
+    const isGrouped = health.processes.size > BOXES_MAX;
+    drawing.element.hidden = !spec || (isGrouped && partitions.length > BOXES_MAX);
+    if (drawing.element.hidden) return;
+    const wanted = `${spec.generation} ${isGrouped ? partitions.length : ""}`;
+    if (drawn !== wanted) draw(wanted, isGrouped);
+    drawing.paint(isGrouped ? grouped(partitions, health) : health.processes);
+  };
+  const draw = async (wanted, isGrouped) => {
+    drawn = wanted;
+    try {
+      const layout = await retry(() => call("network/draw", { name, partitions: isGrouped }, signal), signal);
+      if (drawn === wanted) drawing.draw(layout);
+      show();
+    } catch (error) {
+      if (!signal.aborted) content.prepend(el("p", { class: "bad", role: "alert" }, error.message));
+    }
+  };
+
+  await Promise.all([
+    records.follow({ kinds: KINDS, network: name }, signal),
+    access.readsAll("workers") && workers.follow({ kinds: ["worker"] }, signal),
+    poll(async () => {
+      failures = await readFailures(name, signal);
+      show();
+      await letters.update(failures);
+    }, signal),
+  ]);
+}
+
+function summary(name, { status, rate, backlog, failures, processes }, partitions) {
+  const total = (value, label) => el("span", { class: "total" }, el("strong", {}, value), ` ${label}`);
+  return [
+    el("h1", {}, name), badge(status),
+    ...(rate === null ? [el("span", { class: "soft" }, "No throughput reported yet")] : [total(compact(rate), "msg/s input"), total(number(backlog), "backlog")]),
+    total(number(failures), "failed"),
+    el("span", { class: "soft size" }, `${count(processes.size, "process")} in ${count(partitions.length, "partition")}`),
+  ];
+}
+
+function findingItems(findings) {
+  const item = ({ level, label, subject, cause }) => el("li", { class: level },
+    el("strong", {}, `${label}: ${subject}`), el("span", {}, cause));
+  const more = findings.length - FINDINGS_MAX;
+  return [...findings.slice(0, FINDINGS_MAX).map(item), ...(more > 0 ? [el("li", { class: "soft" }, `and ${number(more)} more`)] : [])];
+}
+
+/** Partitions in the form of processes, each with the worst finding about any of its own. */
+function grouped(partitions, { processes, findings }) {
+  return new Map(partitions.map((partition) => {
+    const own = new Set(partition.processes.map((id) => processes.get(id)?.finding));
+    return [partition.id, { partition, finding: findings.find((it) => own.has(it)), edges: new Map(), blockedBy: [], failures: 0 }];
+  }));
+}
+
+/** Workers as boxes with their partitions. A partition that has just moved is animated. */
+function showWorkers(place, workers, partitions, { load, explain, access }) {
+  const states = new Map(workers.map((it) => [it.name, it.state]));
+  const before = new Map([...place.querySelectorAll(".chip")].map((chip) => [chip.dataset.id, chip.dataset.owner]));
+  const owned = Map.groupBy(partitions, (it) => it.owner ?? "");
+  const names = [...new Set([...(states.size <= WORKERS_MAX ? states.keys() : []), ...owned.keys()])].filter((it) => it).sort();
+  const chip = (partition) => {
+    const owner = partition.owner ?? "";
+    const element = el("button", {
+      class: `chip${(before.get(partition.id) ?? owner) === owner ? "" : " moved"}`,
+      title: `${partition.id}: ${count(partition.processes.length, "process")}, load ${percent(load(partition.id))}`,
+      "data-id": partition.id, "data-owner": owner, onclick: () => explain(partition.id),
+    }, String(partitionIndex(partition)));
+    element.style.backgroundColor = color(partition);
+    return element;
+  };
+  const heading = (name) => {
+    if (!name) return el("strong", { class: "bad" }, "Unassigned");
+    const mayPreview = access.readsAll("workers") && access.readsAll("networks");
+    return mayPreview ? el("button", { title: "Preview the loss of this worker", onclick: () => explainWorker(name) }, name) : el("strong", {}, name);
+  };
+  const box = (name) => {
+    const state = states.get(name) ?? "active";
+    return el("div", { class: `worker${state === "active" ? "" : " down"}`, "data-worker": name },
+      heading(name), state === "active" ? null : el("span", { class: "warn" }, ` ${state}`),
+      el("div", { class: "chips" }, (owned.get(name) ?? []).slice(0, CHIPS_MAX).map(chip)));
+  };
+  const more = names.length - WORKERS_MAX;
+  update(place, [...[...names.slice(0, WORKERS_MAX), ...(owned.has("") ? [""] : [])].map(box),
+    ...(more > 0 ? [el("p", {}, `and ${count(more, "more worker")}`)] : [])]);
+}

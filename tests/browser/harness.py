@@ -1,0 +1,194 @@
+"""What the browser tests run: a cluster, a worker with test networks, nginx, and Chromium."""
+
+import json
+import os
+import pathlib
+import re
+import shutil
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.error
+import urllib.parse
+import urllib.request
+from collections.abc import Callable
+from typing import Any
+
+from selenium import webdriver
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
+PATIENCE_S = 90
+QUIET = os.environ | {"RUST_LOG": "error"}
+NGINX = shutil.which("nginx", path=f"{os.environ.get('PATH', '')}:/usr/sbin")
+
+
+def wait_for(condition: Callable[[], Any], what: str) -> Any:
+    """Returns the first true result of `condition`."""
+    deadline = time.monotonic() + PATIENCE_S
+    while not (found := condition()):
+        if time.monotonic() > deadline:
+            raise AssertionError(f"not within {PATIENCE_S} s: {what}")
+        time.sleep(0.1)
+    return found
+
+
+def stop(process: subprocess.Popen) -> None:
+    process.send_signal(signal.SIGTERM)
+    process.wait(PATIENCE_S)
+
+
+def toml(value: Any) -> str:
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{key} = {toml(it)}" for key, it in value.items()) + "}"
+    return f"[{', '.join(map(toml, value))}]" if isinstance(value, list) else json.dumps(value)
+
+
+class Cluster:
+    """Three coordinators, and workers that run the sample network, each in its own process."""
+
+    def __init__(self, binary: str, workers: int = 3, tls: bool = False) -> None:
+        self.binary, self.tls = binary, tls
+        self.temporary = tempfile.TemporaryDirectory()
+        self.folder = pathlib.Path(self.temporary.name)
+        self.certificates = self.folder / "dev" / "certificates"
+        self.children: list[subprocess.Popen] = []
+        command = [binary, "--output", "json", "dev", "--processes", "--base-port", "0"]
+        command += ["--dir", str(self.folder / "dev"), "--workers", str(workers)]
+        output = self.folder / "dev.out"
+        with output.open("w") as file:
+            self.process = subprocess.Popen(command + ["--tls"] * tls, stdout=file, env=QUIET)
+        ready = r'^\{"event":"ready".*\n'
+        line = wait_for(lambda: re.search(ready, output.read_text(), re.MULTILINE), "a cluster")
+        self.ready = json.loads(line[0])
+        self.page = self.ready["page"]
+        self.context = None
+        if tls:
+            self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            self.context.load_verify_locations(self.certificates / "ca.pem")
+            own = self.certificates / "dev"
+            self.context.load_cert_chain(f"{own}.pem", f"{own}.key")
+
+    def command(self, *arguments: str, account: str = "dev") -> list[str]:
+        command = [self.binary, "--endpoints", ",".join(self.ready["endpoints"])]
+        if self.tls:
+            own = self.certificates / account
+            command += ["--ca", f"{self.certificates}/ca.pem"]
+            command += ["--cert", f"{own}.pem", "--key", f"{own}.key"]
+        return [*command, "--timeout", "30s", *arguments]
+
+    def run(self, *arguments: str) -> None:
+        subprocess.run(self.command(*arguments), check=True, stdout=subprocess.DEVNULL)
+
+    def spawn(self, *arguments: str, account: str = "dev") -> subprocess.Popen:
+        """Starts a command that is stopped with the cluster."""
+        command = self.command(*arguments, account=account)
+        child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, env=QUIET)
+        self.children.append(child)
+        return child
+
+    def call(self, path: str, body: dict) -> dict:
+        """Calls the HTTP API as the administrator."""
+        request = urllib.request.Request(f"{self.page}v1/{path}", json.dumps(body).encode())
+        try:
+            with urllib.request.urlopen(request, timeout=PATIENCE_S, context=self.context) as found:
+                return json.load(found)
+        except urllib.error.HTTPError as error:
+            raise AssertionError(f"{path}: {error.read().decode()}") from None
+
+    def account(self, name: str, *permissions: str) -> str:
+        """Creates an account, and returns its token."""
+        self.run("role", "set", name, *(f"--allow={it}" for it in permissions))
+        self.run("account", "set", name, "--role", name)
+        self.run("account", "token", name, "--file", str(self.folder / f"{name}.token"))
+        return (self.folder / f"{name}.token").read_text().strip()
+
+    def start_worker(self, name: str, *networks: str) -> None:
+        """Starts a worker with the components `timer` and `stage`, and least privilege."""
+        if self.tls:
+            own = [f"write networks:{it}" for it in networks]
+            self.account(name, f"write workers:{name}", "read workers", *own)
+            place = ["--dir", str(self.certificates), "--address", "127.0.0.1"]
+            self.run("certificate", "worker", name, *place)
+        stage = [sys.executable, "-S", str(ROOT / "tests/browser/stage.py")]
+        components = self.folder / f"{name}-components.toml"
+        components.write_text(f"[timer]\nsource = {{ every_ms = 50 }}\n[stage]\ncommand = {json.dumps(stage)}\n")
+        options = ["--name", name, "--listen", "127.0.0.1:0", "--components", str(components)]
+        self.spawn("worker", "run", *options, account=name)
+
+    def apply(self, name: str, edges: str, configs: dict, **policy: Any) -> None:
+        """Applies a network with edges such as `a>b b>c`. A process without input is a timer."""
+        pairs = [edge.split(">") for edge in edges.split()]
+        senders, receivers = ({pair[side] for pair in pairs} for side in (0, 1))
+        processes = [{"id": it, "component": "timer"} for it in sorted(senders - receivers)]
+        for it in sorted(receivers):
+            config = {"is_last": it not in senders} | configs.get(it, {})
+            processes.append({"id": it, "component": "stage", "config": config})
+        connections = [{"from": one, "to": other, "rate": 5000} for one, other in pairs]
+        file = self.folder / f"{name}.toml"
+        network = {"policy": policy, "processes": processes, "connections": connections}
+        file.write_text("".join(f"{key} = {toml(value)}\n" for key, value in network.items()))
+        self.run("network", "apply", str(file))
+
+    def stop(self) -> None:
+        for process in [*reversed(self.children), self.process]:
+            stop(process)
+        self.temporary.cleanup()
+
+
+class Proxy:
+    """nginx with the configuration that docs/http.md prints. It terminates TLS."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.folder = pathlib.Path(tempfile.mkdtemp(dir=cluster.folder))
+        for arguments in (["init"], ["member", "ops", "--address", "127.0.0.1"]):
+            command = [cluster.binary, "certificate", *arguments, "--dir", str(self.folder)]
+            subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        # nginx cannot bind port 0, but it adopts the sockets that the variable NGINX lists.
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            address = f"127.0.0.1:{listener.getsockname()[1]}"
+            (self.folder / "nginx.conf").write_text(self.configuration(cluster, address))
+            self.process = subprocess.Popen(
+                [NGINX, "-p", self.folder, "-c", "nginx.conf", "-e", "error.log"],
+                env={"NGINX": f"{listener.fileno()};"},
+                pass_fds=[listener.fileno()],
+            )
+        self.page = f"https://{address}/quorate/"
+        cluster.children.append(self.process)
+
+    def configuration(self, cluster: Cluster, address: str) -> str:
+        text = (ROOT / "docs/http.md").read_text().split("```nginx\n")[1].split("```")[0]
+        replacements = {
+            "listen 443": f"listen {address}",
+            "/etc/nginx/ca.pem": f"{(cluster.certificates if cluster.tls else self.folder)}/ca.pem",
+            "/etc/nginx": str(self.folder),
+            "coordinators.example.com": "localhost",
+            "https://quorate/": "https://quorate/" if cluster.tls else "http://quorate/",
+        }
+        for member in cluster.ready["members"]:
+            own = urllib.parse.urlsplit(member["metrics"]).netloc
+            replacements[f"10.0.0.{member['member_id']}:7301"] = own
+        for documented, local in replacements.items():
+            assert documented in text, documented
+            text = text.replace(documented, local)
+        kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        paths = "".join(f"{kind}_temp_path {kind};" for kind in kinds)
+        main = "daemon off; pid nginx.pid; events {}" + " user root;" * (os.geteuid() == 0)
+        return f"{main} http {{ access_log off; {paths}\n{text}}}\n"
+
+
+def start_browser(scheme: str = "light") -> webdriver.Chrome:
+    options = webdriver.ChromeOptions()
+    options.binary_location = shutil.which("chromium")
+    options.accept_insecure_certs = True
+    flags = ["headless=new", "disable-gpu", "disable-quic", "no-first-run", "no-proxy-server"]
+    flags += ["disable-background-networking", "disable-component-update", "disable-sync"]
+    flags += ["window-size=1280,860", "host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
+    flags += ["force-dark-mode"] * (scheme == "dark") + ["no-sandbox"] * (os.geteuid() == 0)
+    for flag in flags:
+        options.add_argument(f"--{flag}")
+    options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
+    return webdriver.Chrome(options, webdriver.ChromeService(shutil.which("chromedriver")))
