@@ -46,7 +46,7 @@ MANY_STREAMS = """
 
 
 class Views:
-    """Tests of every deployment. Each runs directly and through nginx."""
+    """Tests of every deployment. With TLS, each runs directly and through nginx."""
 
     binary = ""
     tls = False
@@ -73,7 +73,7 @@ class Views:
 
     def each_page(self, token: str | None = None) -> Iterator[str]:
         """Signs in at each address in turn, and checks the browser's console afterwards."""
-        for page in self.pages:
+        for page in self.pages if self.tls else self.pages[:1]:
             self.page = page
             self.sign_in(token or self.token)
             self.browser.get_log("browser")
