@@ -112,7 +112,10 @@ async fn on_a_full_disk(
             }
         }
     }
-    let (_, records) = coordinator.entries("k").await?;
+    // A write of its own, such as a checkpoint, may stop it before this read.
+    let Ok((_, records)) = coordinator.entries("k").await else {
+        return ensures_stopped(cluster, id, FULL_MESSAGE).map(|()| "stopped");
+    };
     ensure!(records.len() >= acknowledged.len(), "{} of {acknowledged:?}", records.len());
     // What was unknown may have been applied, so from here on numbers are left out.
     let first = acknowledged.last().map_or(0, |last| last + 2);
