@@ -3,7 +3,6 @@
 use std::num::NonZeroU64;
 
 use anyhow::Result;
-use quorate_client::{Code, Error};
 
 use super::Context;
 use crate::{args::QuotaCommand, failure::Failure, output::quotas::QuotaRow};
@@ -18,7 +17,11 @@ pub(super) async fn run(context: &Context, command: QuotaCommand) -> Result<()> 
 }
 
 async fn list(context: &Context) -> Result<Vec<QuotaRow>> {
-    let quotas = context.client()?.list_quotas().await.map_err(|error| explain(context, &error))?;
+    let quotas = context
+        .client()?
+        .list_quotas()
+        .await
+        .map_err(|error| context.explain_new(&error, "quotas"))?;
     Ok(quotas.value.into_iter().map(QuotaRow::from).collect())
 }
 
@@ -33,7 +36,7 @@ async fn reset(context: &Context, prefix: &str) -> Result<()> {
 /// Changes a quota, and shows the result.
 async fn set(context: &Context, prefix: &str, bytes_max: Option<NonZeroU64>) -> Result<()> {
     let call = context.client()?.set_quota(prefix, bytes_max);
-    call.await.map_err(|error| explain(context, &error))?;
+    call.await.map_err(|error| context.explain_new(&error, "quotas"))?;
     match list(context).await?.into_iter().find(|row| row.prefix == prefix) {
         Some(row) => context.output.rows(&[row]),
         None => context.output.one(
@@ -41,15 +44,4 @@ async fn set(context: &Context, prefix: &str, bytes_max: Option<NonZeroU64>) -> 
             &serde_json::json!({ "prefix": prefix, "bytes_max": null }),
         ),
     }
-}
-
-/// A coordinator of an earlier release has no quota service.
-fn explain(context: &Context, error: &Error) -> anyhow::Error {
-    if error.code() != Code::Unimplemented {
-        return context.explain(error);
-    }
-    let endpoint = error.endpoint().map_or("the endpoint".to_owned(), ToString::to_string);
-    Failure::rejected(format!("{endpoint} has no quotas: they need feature level 8"))
-        .hint("upgrade all coordinators; `quorate status` shows their versions")
-        .into()
 }
