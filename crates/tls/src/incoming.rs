@@ -22,6 +22,7 @@ use tokio::{net::TcpStream, time::sleep};
 use crate::{
     accept::{Accepted, Acceptor},
     error::TlsError,
+    pacing::Pacer,
     stream::Stream as Secured,
 };
 
@@ -51,6 +52,7 @@ impl Acceptor {
         }
         let door = Door {
             acceptor: self,
+            pacer: Pacer::default(),
             incoming: Box::pin(incoming.fuse()),
             waiting: FuturesUnordered::new(),
             handles: BTreeMap::new(),
@@ -88,6 +90,7 @@ type Handshake<T> = BoxFuture<'static, (u64, Result<Known<T>, Aborted>)>;
 /// Connections that have yet to say who they are.
 struct Door<S, T> {
     acceptor: Acceptor,
+    pacer: Pacer,
     incoming: Pin<Box<stream::Fuse<S>>>,
     waiting: FuturesUnordered<Handshake<T>>,
     /// To close them, by the order in which they came.
@@ -131,9 +134,9 @@ where
         {
             oldest.abort();
         }
-        let acceptor = self.acceptor.clone();
+        let (acceptor, pacer) = (self.acceptor.clone(), self.pacer.clone());
         let from = stream.peer_addr().ok();
-        let asked = async move { (acceptor.accept(stream).await, with, from) };
+        let asked = async move { (pacer.run(acceptor.accept(stream)).await, with, from) };
         let (handle, registration) = AbortHandle::new_pair();
         self.arrived += 1;
         let number = self.arrived;

@@ -27,6 +27,7 @@ mod incoming;
 mod members;
 mod monitored;
 mod naming;
+mod pacing;
 mod refusal;
 mod reload;
 mod renewal;
