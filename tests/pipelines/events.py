@@ -72,7 +72,7 @@ def _evict(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
 
 
 def _move(pipeline: Pipeline, host: Worker, spare: Worker) -> None:
-    rows = pipeline.cluster.call("partition", "list")
+    rows = pipeline.cluster.call("partition", "list", "--network", NETWORK)
     if partitions := [it["id"] for it in rows if it.get("owner") == host.name and it["state"] == "assigned"]:
         pipeline.cluster.call("partition", "move", *partitions, "--to", spare.name)
 
