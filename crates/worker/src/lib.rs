@@ -25,6 +25,8 @@ mod identity;
 mod link;
 pub mod message;
 mod metrics;
+#[cfg(feature = "nats")]
+mod nats;
 mod problems;
 mod process;
 mod shared_flow;

@@ -6,12 +6,14 @@ use std::{fs, path::Path};
 use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 
 /// MPL-2.0: imbl and its parts, which are used unchanged; the licence asks for no more than that.
+/// CDLA-Permissive-2.0: webpki-roots, which only an unused feature of async-nats names.
 const LICENCES: &[&str] = &[
     "Apache-2.0",
     "Apache-2.0 WITH LLVM-exception",
     "BSD-2-Clause",
     "BSD-3-Clause",
     "BSL-1.0",
+    "CDLA-Permissive-2.0",
     "ISC",
     "MIT",
     "MPL-2.0+",

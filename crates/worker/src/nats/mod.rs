@@ -1,0 +1,1 @@
+//! NATS JetStream as a source and a sink, through [`async_nats::jetstream`].
