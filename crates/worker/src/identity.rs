@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::message::{MessageId, Origin};
 
-/// The label of workers that understand stable ids, and its value.
+/// The label of workers that understand stable ids and packed deduplication records, and its value.
 pub(crate) const PROTOCOL_LABEL: (&str, &str) = ("quorate:protocol", "2");
 
 type Labels = BTreeMap<String, String>;
@@ -66,7 +66,11 @@ pub(crate) async fn workers_are_current(
     client: &Client,
     matter: impl Fn(&Labels) -> bool,
 ) -> Result<bool, Error> {
-    let is_current = |labels: &Labels| labels.contains_key(PROTOCOL_LABEL.0) || !matter(labels);
     let workers = client.list_workers().await?.value;
-    Ok(workers.iter().all(|found| is_current(&found.worker.value.labels)))
+    let mut labels = workers.iter().map(|found| &found.worker.value.labels);
+    Ok(labels.all(|labels| is_current(labels) || !matter(labels)))
+}
+
+pub(crate) fn is_current(labels: &Labels) -> bool {
+    labels.contains_key(PROTOCOL_LABEL.0)
 }

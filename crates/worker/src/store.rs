@@ -65,6 +65,11 @@ impl ProcessStore {
         format!("networks/{}/{area}/{}", self.name.network, self.name.process)
     }
 
+    /// Whether a message key belongs to this shard of the process.
+    pub(crate) fn owns(&self, _key: &[u8]) -> bool {
+        true
+    }
+
     /// Retries a read until it succeeds.
     pub(crate) async fn read<T, F>(&self, what: &str, read: impl Fn() -> F) -> T
     where

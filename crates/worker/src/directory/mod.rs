@@ -20,7 +20,7 @@ use quorate_client::definition::{EdgeShare, NetworkOptions, options_key};
 use quorate_core::{
     Allocation, AllocationState, Connection, ConnectionId, ConnectionStatus, Epoch, Filter, Holder,
     Key, Kind, Name, Network, Partition, PartitionId, PartitionState, ProcessEdge, Record,
-    Resources, Settings, Worker,
+    Resources, Settings, Worker, component::names_components,
 };
 use quorate_proto::convert::WatchEvent;
 
@@ -29,8 +29,11 @@ pub(crate) use self::{
     follow::{WatchedNews, follow},
     placement::{Placement, Placements, Setup},
 };
-use crate::flow::{
-    InletWiring, OutletWiring, PeerId, ProcessName, Share, WindowLimits, WindowName, Wiring,
+use crate::{
+    flow::{
+        InletWiring, OutletWiring, PeerId, ProcessName, Share, WindowLimits, WindowName, Wiring,
+    },
+    identity::is_current,
 };
 
 /// The port of processes that do not name one.
@@ -261,6 +264,11 @@ impl Directory {
             is_elsewhere: view.is_elsewhere(&name.process, own),
             wiring: view.wiring(&name.network, &name.process, placed.parallelism, partition),
         })
+    }
+
+    /// Whether no worker is of release 0.1.
+    pub(crate) fn workers_are_current(&self) -> bool {
+        self.workers.values().all(|it| is_current(&it.labels) || !names_components(&it.labels))
     }
 
     /// Where a worker is reached. None: it is down, or has another session.

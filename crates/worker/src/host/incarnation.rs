@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -139,6 +139,7 @@ impl Incarnation {
                 problems,
                 limits,
                 watchdog,
+                workers_are_current: Arc::default(),
                 session_ttl: options.session.ttl,
                 groups,
             },
@@ -280,7 +281,11 @@ impl Incarnation {
                 }
                 self.sync(network, tell).await;
             }
-            Feed::Workers => self.call_peers(),
+            Feed::Workers => {
+                let are_current = self.directory.workers_are_current();
+                self.surroundings.workers_are_current.store(are_current, Ordering::Relaxed);
+                self.call_peers();
+            }
         }
         self.reports.send(&self.directory, &self.own, &self.peers);
     }

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -37,6 +37,8 @@ pub(super) struct Surroundings {
     pub(super) problems: Problems,
     pub(super) limits: WorkerLimits,
     pub(super) watchdog: Watchdog,
+    /// Whether the cluster is known to have no worker of release 0.1.
+    pub(super) workers_are_current: Arc<AtomicBool>,
     /// How long partitions stay the worker's after a sign of life.
     pub(super) session_ttl: Duration,
     /// What limits commands. None: nothing.
@@ -98,6 +100,7 @@ impl Surroundings {
                 number: 0,
                 maker,
                 state: None,
+                workers_are_current: self.workers_are_current.clone(),
                 batches: Arc::default(),
                 failed,
                 busy_us: running.busy_us.clone(),

@@ -136,7 +136,7 @@ impl BatchLog {
             (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
         for one in work {
             let Message { id, key, origin, .. } = &one.message;
-            self.batches.settle(*origin);
+            self.batches.settle(*origin, |_| {});
             let (name, recorded) = self.find(&one.message).unzip();
             let is_copy = !seen.insert(*id);
             let class = name.ok_or((will_record.then_some(origin.source), is_copy));
@@ -180,7 +180,7 @@ impl BatchLog {
     }
 
     pub(crate) fn expire_callers(&mut self) {
-        self.batches.expire(Instant::now());
+        self.batches.expire(Instant::now(), |_| {});
     }
 }
 

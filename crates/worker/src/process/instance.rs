@@ -1,19 +1,23 @@
 //! One instance of a process: takes messages, has them handled, and reports what came of them.
 //!
 //! Messages are taken and reported several at a time, as many as take about a millisecond, so that fast processes do not pay for
-//! each one and slow ones hold up nobody. Saved state and dead letters are committed before their messages are reported.
+//! each one and slow ones hold up nobody. Saved state and dead letters are committed before their messages are reported;
+//! the instance goes on while a [`Committer`] commits its state.
 
 use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use bytes::Bytes;
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, OptionFuture},
+};
 use tokio::{
     sync::{Mutex, watch},
     time::Instant,
@@ -26,26 +30,24 @@ use super::{
     lanes::{self, Lane},
     output::{Outcome, outgoing},
     pause::CallCounter,
-    state::{Counted, Save},
+    state::{Committer, Counted, Done, Save, report},
     watchdog::Watchdog,
 };
 use crate::{
     directory::Placement,
     failed::{DeadLetterQueue, Letter},
-    flow::{Outgoing, ProcessId, Ticket, Work},
+    flow::{ProcessId, Ticket, Work},
     message::{Cause, Message},
     shared_flow::SharedFlow,
     store::ProcessStore,
 };
 
-/// How long the messages that are taken at once may take, or as long as writing what they save takes, up to the maximum: else a
-/// slow process that keeps state waits for the cluster most of the time.
+/// How long the messages that are taken at once may take.
 const BATCH_TIME: Duration = Duration::from_millis(1);
-const BATCH_TIME_MAX: Duration = Duration::from_millis(20);
-/// How many are taken at once at most. Each may save state, and a transaction is bounded.
+/// How many are taken at once at most.
 const BATCH_MAX: usize = 256;
-/// From how many bytes on saves are committed without waiting for more.
-const COMMIT_BYTES: usize = 512 << 10;
+/// From how many bytes on results are passed on without waiting for the rest of their batch.
+const BATCH_BYTES: usize = 512 << 10;
 
 /// What an instance needs.
 #[derive(Debug, Clone)]
@@ -59,6 +61,8 @@ pub(crate) struct InstanceOptions {
     pub(crate) number: usize,
     pub(crate) maker: ProcessMaker,
     pub(crate) state: Option<Arc<SavedState>>,
+    /// Whether the cluster is known to have no worker of release 0.1.
+    pub(crate) workers_are_current: Arc<AtomicBool>,
     /// Locked while a batch is recorded, so that no message gets into two.
     pub(crate) batches: Arc<Mutex<BatchLog>>,
     pub(crate) failed: Arc<DeadLetterQueue>,
@@ -86,7 +90,10 @@ impl InstanceOptions {
 
     async fn work(self, calls: Vec<CallCounter>) {
         match (&calls[..], self.maker.batch) {
-            ([calls], None) => Instance::new(self, calls.clone(), None).run().await,
+            ([calls], None) => {
+                let committer = Committer::start(&self);
+                Instance::new(self, calls.clone(), committer, None).run().await;
+            }
             ([calls], Some(batch)) => {
                 let handler = Handler::new(&self, calls.clone());
                 BatchInstance { options: self, handler }.run(batch).await;
@@ -123,49 +130,60 @@ pub(super) struct Instance {
     handler: Handler,
     /// See [`Placement::role`]. Fixed at the start, like the ids of what is in flight.
     role: Arc<str>,
-    /// How long a message took lately, and writing what was saved.
+    /// None: the process keeps no state.
+    committer: Option<Committer>,
+    /// How long a message took lately.
     message_time: Duration,
-    save_time: Duration,
-    /// What is neither committed nor reported yet.
-    handled: Vec<Handled>,
-    saves: Vec<Save>,
-    save_bytes: usize,
+    /// Results that are not passed on yet, and their size.
+    done: Vec<Done>,
+    done_bytes: usize,
+    failures: Vec<(Ticket, Letter)>,
 }
 
-/// What came of a message, before anything of it leaves.
-type Handled = (Work, Result<(Vec<Outgoing>, Option<Bytes>), Cause>);
-
 impl Instance {
-    pub(super) fn new(options: InstanceOptions, calls: CallCounter, lane: Option<Lane>) -> Self {
-        let handler = Handler::new(&options, calls);
-        let role = options.placement.borrow().role.clone();
-        let (message_time, save_time) = (BATCH_TIME, Duration::ZERO);
-        let (handled, saves) = (Vec::new(), Vec::new());
+    pub(super) fn new(
+        options: InstanceOptions,
+        calls: CallCounter,
+        committer: Option<Committer>,
+        lane: Option<Lane>,
+    ) -> Self {
         Self {
+            handler: Handler::new(&options, calls),
+            role: options.placement.clone().borrow().role.clone(),
             options,
             lane,
-            handler,
-            role,
-            message_time,
-            save_time,
-            handled,
-            saves,
-            save_bytes: 0,
+            committer,
+            message_time: BATCH_TIME,
+            done: Vec::new(),
+            done_bytes: 0,
+            failures: Vec::new(),
         }
+    }
+
+    fn lane_number(&self) -> usize {
+        self.lane.as_ref().map_or(0, Lane::number)
     }
 
     async fn run(mut self) {
-        let InstanceOptions { flow, process, number, .. } = self.options.clone();
+        let InstanceOptions { flow, process, number, pause, .. } = self.options.clone();
+        let committer = self.committer.clone();
+        let set_busy = |is_busy| committer.iter().for_each(|it| it.set_busy(is_busy));
         loop {
-            let time = self.save_time.clamp(BATCH_TIME, BATCH_TIME_MAX);
-            let count = time.as_nanos() / self.message_time.as_nanos().max(1);
+            let count = BATCH_TIME.as_nanos() / self.message_time.as_nanos().max(1);
             let count = usize::try_from(count).unwrap_or(BATCH_MAX).clamp(1, BATCH_MAX);
-            let Some(work) = flow.work(process, number, count).await else { return };
+            let work = tokio::select! {
+                biased;
+                work = flow.work(process, number, count) => work,
+                Some(()) = OptionFuture::from(committer.as_ref().map(|it| it.refusal(0))) => Some(Vec::new()),
+            };
+            let Some(work) = work else { return pause.working(self.flush()).await };
+            set_busy(true);
             self.handle_all(work).await;
+            set_busy(false);
         }
     }
 
-    /// Handles messages, and commits and reports their results.
+    /// Handles messages, and passes their results on. A lane also waits until they are reported: it holds their keys.
     pub(super) async fn handle_all(&mut self, work: Vec<Work>) {
         let pause = self.options.pause.clone();
         let handle = async {
@@ -175,7 +193,9 @@ impl Instance {
                 self.handle(one).await;
             }
             self.message_time = (self.message_time * 3 + began.elapsed() / count.max(1)) / 4;
-            self.flush().await;
+            if self.pass_on() || self.lane.is_some() || !self.failures.is_empty() {
+                self.flush().await;
+            }
             self.options.count_busy(began);
         };
         pause.working(handle).await;
@@ -183,25 +203,16 @@ impl Instance {
 
     /// Handles one message, again and again until it is done or has failed for good.
     async fn handle(&mut self, work: Work) {
-        let message = &work.message;
-        // Committed alone, so that a refusal does not make its neighbours run twice.
-        let is_suspect = self.options.state.as_ref().is_some_and(|it| it.is_long(&message.key));
-        if is_suspect {
-            self.flush().await;
-        }
         let mut attempts = Attempts::new();
-        let result = loop {
+        let (outcome, save) = loop {
             if self.options.pause.is_set() {
                 self.flush().await;
                 self.options.pause.wait().await;
             }
-            match self.attempt(message).await {
-                Ok(Outcome { sent, answer }) => {
-                    let name = self.options.context.name.process.as_str();
-                    break Ok((outgoing(name, &self.role, message, &sent), answer));
-                }
+            match self.attempt(&work.message).await {
+                Ok(result) => break result,
                 Err(failure) if attempts.is_final(&failure, self.options.attempts_max) => {
-                    break Err(failure.why);
+                    return self.add_failure(work, failure.why);
                 }
                 Err(failure) => {
                     self.flush().await;
@@ -209,63 +220,86 @@ impl Instance {
                 }
             }
         };
-        self.handled.push((work, result));
-        if is_suspect || self.handled.len() >= BATCH_MAX || self.save_bytes >= COMMIT_BYTES {
+        let name = self.options.context.name.process.as_str();
+        let sent = outgoing(name, &self.role, &work.message, &outcome.sent);
+        let (answer, lane) = (outcome.answer.clone(), self.lane_number());
+        let done = Done { work, sent, answer, save, lane };
+        self.done_bytes += done.size();
+        self.done.push(done);
+        if (self.done.len() >= BATCH_MAX || self.done_bytes >= BATCH_BYTES) && self.pass_on() {
             self.flush().await;
         }
     }
 
-    async fn attempt(&mut self, message: &Message) -> Result<Outcome, Failure> {
+    async fn attempt(
+        &mut self,
+        message: &Message,
+    ) -> Result<(Arc<Outcome>, Option<Save>), Failure> {
         let state = self.options.state.as_ref();
-        let counted = state.and_then(|state| state.counted(message));
+        let (counted, value) = state.map(|state| state.read(message)).unwrap_or_default();
         if let Some(Counted::With(outcome)) = counted {
-            return Ok(outcome);
+            return Ok((outcome, None));
         }
-        let value = state.and_then(|state| state.value(&message.key));
         let (outcome, saved) = self.handler.call(&[message], value).await?.into_parts();
-        if let Some(value) = saved.filter(|_| counted.is_none()) {
-            let Some(state) = state else {
+        let outcome = Arc::new(outcome);
+        let save = match (state, saved.filter(|_| counted.is_none())) {
+            (_, None) => None,
+            (Some(state), Some(value)) => Some(state.save(message, value, outcome.clone())?),
+            (None, Some(_)) => {
                 return Err(Failure::refuse(
                     "it saves state and does not say so (KEEPS_STATE); a command needs `state = true`",
                 ));
-            };
-            let save = state.save(message, value, &outcome)?;
-            self.save_bytes += save.size();
-            self.saves.push(save);
-        }
-        Ok(outcome)
+            }
+        };
+        Ok((outcome, save))
     }
 
-    /// Commits and reports what was handled. If the cluster refuses the commit, each message is handled again alone.
+    fn add_failure(&mut self, Work { ticket, message }: Work, why: Cause) {
+        self.failures.push((ticket, Letter { message, why, is_excerpt: false }));
+    }
+
+    /// Passes results to the committer, or reports them if there is no state. Returns whether a flush must follow.
+    fn pass_on(&mut self) -> bool {
+        self.done_bytes = 0;
+        let Some(committer) = &self.committer else {
+            report(&self.options, self.done.drain(..));
+            return false;
+        };
+        committer.push(self.lane_number(), &mut self.done)
+    }
+
+    /// Waits until all that was handled is committed and reported.
     fn flush(&mut self) -> BoxFuture<'_, ()> {
         let flush = async {
-            let (mut handled, saves) =
-                (std::mem::take(&mut self.handled), std::mem::take(&mut self.saves));
-            self.save_bytes = 0;
-            if let Some(state) = self.options.state.as_ref().filter(|_| !saves.is_empty()) {
-                let began = Instant::now();
-                let committed = state.commit(&self.options.store, &saves).await;
-                self.save_time = (self.save_time * 3 + began.elapsed()) / 4;
-                match (committed, &mut handled[..]) {
-                    (Ok(()), _) => {}
-                    (Err(error), [(_, result)]) => {
-                        *result = Err(format!("its key or state cannot be stored: {error}").into());
-                    }
-                    (Err(_), _) => {
-                        for (work, _) in std::mem::take(&mut handled) {
-                            self.handle(work).await;
-                            self.flush().await;
-                        }
-                    }
-                }
+            self.pass_on();
+            let lane = self.lane_number();
+            while let Some(committer) = &self.committer
+                && let Some((why, refused)) = committer.flush(lane).await
+            {
+                self.recover(why, refused).await;
             }
-            let failures = report_done(&self.options, &mut handled);
-            self.handled = handled;
-            if !failures.is_empty() {
+            if !self.failures.is_empty() {
+                let failures = std::mem::take(&mut self.failures);
                 self.fail(failures).await;
             }
         };
         flush.boxed()
+    }
+
+    /// The cluster has refused the first of these results of one key. It fails; the others are handled again without it.
+    async fn recover(&mut self, why: Cause, mut refused: Vec<Done>) {
+        for done in refused.iter_mut().rev() {
+            if let Some((state, save)) = self.options.state.as_ref().zip(done.save.take()) {
+                state.roll_back(&done.work.message, save);
+            }
+        }
+        let mut work = refused.into_iter().map(|it| it.work);
+        work.next().into_iter().for_each(|first| self.add_failure(first, why.clone()));
+        for one in work {
+            self.handle(one).await;
+            // The cause may last, and would then have all others handled again for each.
+            self.flush().await;
+        }
     }
 
     async fn fail(&mut self, failures: Vec<(Ticket, Letter)>) {
@@ -286,25 +320,6 @@ impl Instance {
             flow.with(|flow| flow.handled(process, ticket, Err(letter.why)));
         }
     }
-}
-
-/// Reports the messages that succeeded, and returns the others.
-fn report_done(options: &InstanceOptions, handled: &mut Vec<Handled>) -> Vec<(Ticket, Letter)> {
-    let mut failures = Vec::new();
-    options.flow.with(|flow| {
-        for (Work { ticket, message }, result) in handled.drain(..) {
-            match result {
-                Ok((sent, answer)) => {
-                    if let Some(answer) = answer {
-                        flow.answer(options.process, ticket, answer);
-                    }
-                    flow.handled(options.process, ticket, Ok(sent));
-                }
-                Err(why) => failures.push((ticket, Letter { message, why, is_excerpt: false })),
-            }
-        }
-    });
-    failures
 }
 
 /// The time of day, milliseconds since 1970.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 
-use super::{InstanceOptions, instance::Instance, pause::CallCounter};
+use super::{InstanceOptions, instance::Instance, pause::CallCounter, state::Committer};
 
 /// One lane's view of which lane has which key.
 #[derive(Debug, Clone)]
@@ -21,6 +21,10 @@ pub(super) struct Lane {
 }
 
 impl Lane {
+    pub(super) fn number(&self) -> usize {
+        self.number
+    }
+
     /// Takes a key for this lane, unless another one has it.
     pub(super) fn claim(&self, key: &Bytes) -> bool {
         key.is_empty() && !self.orders_keyless
@@ -35,9 +39,10 @@ impl Lane {
 /// Works with one lane for each counter until the process is over, or has fewer instances.
 pub(super) async fn run(options: InstanceOptions, calls: Vec<CallCounter>) {
     let (keys, orders_keyless) = (Arc::default(), options.maker.keeps_state);
+    let committer = Committer::start(&options);
     let new = |(number, calls)| {
         let lane = Lane { number, keys: Arc::clone(&keys), orders_keyless };
-        (lane.clone(), Instance::new(options.clone(), calls, Some(lane)))
+        (lane.clone(), Instance::new(options.clone(), calls, committer.clone(), Some(lane)))
     };
     let mut idle: Vec<_> = calls.into_iter().enumerate().map(new).collect();
     let mut busy = FuturesUnordered::new();

@@ -54,21 +54,23 @@ impl<T> Ledger<T> {
         Some(value)
     }
 
-    /// Forgets what a message's origin has settled.
-    pub(super) fn settle(&mut self, Origin { source, settled, .. }: Origin) {
+    /// Forgets what a message's origin has settled, and shows it to `forget`.
+    pub(super) fn settle(&mut self, origin: Origin, mut forget: impl FnMut(&T)) {
+        let Origin { source, settled, .. } = origin;
         let range = (source, 0, MessageId(0))..=(source, settled, MessageId(u128::MAX));
         while let Some(&(_, _, id)) = self.by_origin.range(range.clone()).next() {
             let value = self.remove(id).expect("the index has only known ids");
+            forget(&value);
             self.forgotten.insert(id, value);
         }
     }
 
-    /// Forgets the messages of callers that are gone.
-    pub(super) fn expire(&mut self, now: Instant) {
+    /// The same for the messages of callers that are gone.
+    pub(super) fn expire(&mut self, now: Instant, mut forget: impl FnMut(&T)) {
         let gone = self.callers.iter().filter(|(_, at)| now - **at > CALLER_LIFETIME);
         for source in gone.map(|(source, _)| *source).collect::<Vec<_>>() {
             self.callers.remove(&source);
-            self.settle(Origin { source, number: 0, settled: u64::MAX });
+            self.settle(Origin { source, number: 0, settled: u64::MAX }, &mut forget);
         }
     }
 
@@ -89,10 +91,10 @@ mod tests {
         ledger.insert(MessageId(1), source(1, 0), 'a', now);
         ledger.insert(MessageId(2), source(2, 0), 'b', now);
         ledger.insert(MessageId(3), Origin::of_caller(1, 1, 0), 'c', now);
-        ledger.settle(source(3, 1));
-        ledger.expire(now + CALLER_LIFETIME);
+        ledger.settle(source(3, 1), |it| assert_eq!(*it, 'a'));
+        ledger.expire(now + CALLER_LIFETIME, |_| {});
         assert_eq!(ledger.take_forgotten(9), [(MessageId(1), 'a')]);
-        ledger.expire(now + CALLER_LIFETIME * 2);
+        ledger.expire(now + CALLER_LIFETIME * 2, |it| assert_eq!(*it, 'c'));
         assert_eq!(ledger.take_forgotten(9), [(MessageId(3), 'c')]);
         assert_eq!(ledger.get(MessageId(2)), Some(&'b'));
     }

@@ -17,7 +17,8 @@ pub struct Output {
     sent: Vec<Sent>,
     answer: Option<Bytes>,
     state: Option<Bytes>,
-    saved: Option<Bytes>,
+    /// None: the state is unchanged.
+    saved: Option<Option<Bytes>>,
 }
 
 /// A message that is to be sent.
@@ -50,6 +51,15 @@ impl From<&Sent> for StoredOutput {
 impl From<StoredOutput> for Sent {
     fn from(StoredOutput(port, key, data): StoredOutput) -> Self {
         Self { port: port.into(), key, data, id_data: None }
+    }
+}
+
+impl Outcome {
+    /// Its size in a deduplication record, or a little more.
+    pub(super) fn size(&self) -> usize {
+        let sent = self.sent.iter().map(|it| it.port.len() + it.key.len() + it.data.len());
+        let with_length = |bytes| bytes + if bytes < 251 { 3 } else { 11 };
+        sent.chain(self.answer.as_ref().map(Bytes::len)).map(with_length).sum()
     }
 }
 
@@ -87,7 +97,7 @@ impl Output {
     /// What was saved last for the key of the message.
     #[must_use]
     pub fn state(&self) -> Option<&Bytes> {
-        self.saved.as_ref().or(self.state.as_ref())
+        self.saved.as_ref().unwrap_or(&self.state).as_ref()
     }
 
     /// The same, read from text: a number, say.
@@ -102,7 +112,12 @@ impl Output {
     /// Saves a value for the key of the message. It is stored together with the message's id before what was sent leaves, so
     /// that each message counts once. Only for processes that say that they keep state.
     pub fn save(&mut self, value: impl Into<Bytes>) {
-        self.saved = Some(value.into());
+        self.saved = Some(Some(value.into()));
+    }
+
+    /// Deletes the state of the message's key from the store, exactly once like [`Self::save`]. The last of the two counts.
+    pub fn forget(&mut self) {
+        self.saved = Some(None);
     }
 
     /// The size of the largest message or answer.
@@ -112,7 +127,7 @@ impl Output {
     }
 
     /// What leaves, and what is saved.
-    pub(super) fn into_parts(self) -> (Outcome, Option<Bytes>) {
+    pub(super) fn into_parts(self) -> (Outcome, Option<Option<Bytes>>) {
         (Outcome { sent: self.sent, answer: self.answer }, self.saved)
     }
 }

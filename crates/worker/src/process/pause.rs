@@ -23,6 +23,16 @@ pub(crate) struct Pause {
 #[derive(Debug, Clone)]
 pub(crate) struct CallCounter(Arc<AtomicU64>);
 
+/// Counts as a working instance until it is dropped.
+#[derive(Debug)]
+pub(super) struct Working(Arc<Pause>);
+
+impl Drop for Working {
+    fn drop(&mut self) {
+        self.0.working.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
 impl Pause {
     pub(crate) fn set(&self, is_set: bool) {
         self.is_set.send_replace(is_set);
@@ -52,6 +62,11 @@ impl Pause {
 
     pub(super) async fn until_set(&self) {
         self.until(true).await;
+    }
+
+    pub(super) fn hold(self: &Arc<Self>) -> Working {
+        self.working.fetch_add(1, Ordering::SeqCst);
+        Working(self.clone())
     }
 
     /// Counts an instance as working. It is cancelled only with its whole process, so that needs no cleanup.

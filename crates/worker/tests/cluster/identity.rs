@@ -77,27 +77,6 @@ async fn ids_are_new_after_a_wipe() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_corrupt_mark_raises_an_alert_and_counts_nothing_twice() {
-    let mut rig = Rig::start().await;
-    rig.set_down(true);
-    rig.feed(0..3);
-    rig.apply("", &["log", "count", "sink"]).await;
-    rig.reaches("state/", 3).await;
-    rig.cluster.stop("w1").await;
-    for (key, _) in
-        rig.cluster.client.range(entries("networks/net/marks/")).await.unwrap().value.records
-    {
-        rig.cluster.client.put(key, &b"\x01\x01\x01\x01\xfd\0\0\0\0\0\0\0\x10"[..]).await.unwrap();
-    }
-    rig.set_down(false);
-    rig.worker("w2");
-    rig.alerts("state_corrupt/net/count", "marks/count/").await;
-    rig.reaches("position/", 3).await;
-    assert_eq!((rig.sum("state/").await, rig.distinct_ids()), (3, 3));
-    rig.cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn keyless_messages_share_one_state() {
     let rig = Rig::start().await;
     rig.feed(0..500);

@@ -14,6 +14,8 @@ mod requests;
 mod rig;
 mod secured;
 mod state;
+mod state_commits;
+mod state_model;
 mod stopping;
 
 use std::{

@@ -5,7 +5,7 @@ use std::{
     path::Path,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -30,6 +30,8 @@ pub(crate) struct Controls {
     pub(crate) is_down: AtomicBool,
     /// While set, `sink` refuses every message.
     pub(crate) refuses: AtomicBool,
+    /// How often `count` has counted.
+    counted: AtomicU64,
     pub(crate) delivered: Mutex<Vec<Message>>,
 }
 
@@ -66,9 +68,12 @@ impl<const STATE: bool> Process for Step<STATE> {
     async fn handle(&mut self, message: &Message, output: &mut Output) -> Result<(), Failure> {
         let (mut port, mut key, mut data) = ("out", message.key.clone(), message.data.clone());
         match self.0 {
+            "count" if data == "forget" => output.forget(),
+            "count" if data == "grow" => output.save(vec![b'1'; 5_000]),
             "count" => {
                 let before = output.parsed_state::<u64>()?.unwrap_or(0);
                 tokio::task::yield_now().await;
+                self.1.counted.fetch_add(1, Ordering::SeqCst);
                 output.save((before + 1).to_string());
             }
             "stamp" => data = format!("{} {}", data.escape_ascii(), rand::random::<u64>()).into(),
@@ -188,6 +193,10 @@ impl Rig {
 
     pub(crate) async fn reaches(&self, prefix: &str, sum: u64) {
         until(&format!("{prefix} is {sum}"), async || self.sum(prefix).await >= sum).await;
+    }
+
+    pub(crate) fn counted(&self) -> u64 {
+        self.controls.counted.load(Ordering::SeqCst)
     }
 
     pub(crate) fn distinct_ids(&self) -> usize {

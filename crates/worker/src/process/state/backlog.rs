@@ -1,0 +1,167 @@
+//! The results of one instance that wait for a commit, in the order in which they were handled. Pure.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+
+use bytes::Bytes;
+
+use super::{Area, Save};
+use crate::{
+    flow::{Outgoing, Work},
+    message::Cause,
+};
+
+/// So many saves are committed without waiting for more. Below a connection's default window, so that the sender can go on
+/// while they are in flight.
+const SAVES_ENOUGH: usize = 640;
+/// What a transaction takes before its last message. A packed record must fit into one entry.
+const COMMIT_BYTES: usize = 512 << 10;
+/// What a message takes in a record, beside its outputs.
+const MEMBER_BYTES: usize = 16;
+/// Below the default limit of a transaction, with room for the extra deletes.
+const OPERATIONS_MAX: usize = 1_000;
+/// From so many bytes on, the instance waits for the store.
+const BYTES_MAX: usize = 8 << 20;
+
+/// A message that was handled, before anything of it leaves.
+#[derive(Debug)]
+pub(in crate::process) struct Done {
+    pub(in crate::process) work: Work,
+    pub(in crate::process) sent: Vec<Outgoing>,
+    pub(in crate::process) answer: Option<Bytes>,
+    /// None: it changed nothing. It waits all the same, since it may have read uncommitted state.
+    pub(in crate::process) save: Option<Save>,
+    pub(in crate::process) lane: usize,
+}
+
+impl Done {
+    /// What it takes in a transaction or, without a save, in memory.
+    pub(in crate::process) fn size(&self) -> usize {
+        let sent = || self.sent.iter().map(|it| it.message.key.len() + it.message.data.len()).sum();
+        MEMBER_BYTES + self.save.as_ref().map_or_else(sent, |it| it.size)
+    }
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    waiting: VecDeque<Done>,
+    /// Of what waits.
+    saves: usize,
+    bytes: usize,
+    /// Whether somebody waits for the next commit.
+    is_urgent: bool,
+    /// How many results of each lane wait or are in flight.
+    unreported: BTreeMap<usize, usize>,
+    /// Why the cluster refuses the first result. Nothing is committed until its lane has taken it back.
+    refusal: Option<Cause>,
+}
+
+impl Backlog {
+    pub(super) fn push(&mut self, lane: usize, done: &mut Vec<Done>) {
+        if !done.is_empty() {
+            *self.unreported.entry(lane).or_default() += done.len();
+        }
+        for one in done.drain(..) {
+            self.count(&one);
+            self.is_urgent |= one.answer.is_some();
+            self.waiting.push_back(one);
+        }
+    }
+
+    fn count(&mut self, done: &Done) {
+        self.saves += usize::from(done.save.is_some());
+        self.bytes += done.size();
+    }
+
+    fn discount(&mut self, done: &Done) {
+        self.saves -= usize::from(done.save.is_some());
+        self.bytes -= done.size();
+    }
+
+    pub(super) fn hurry(&mut self) {
+        self.is_urgent = !self.waiting.is_empty();
+    }
+
+    /// How many results could be committed.
+    pub(super) fn ready(&self) -> usize {
+        if self.refusal.is_some() { 0 } else { self.waiting.len() }
+    }
+
+    /// Whether nothing is gained by waiting for more results.
+    pub(super) fn is_due(&self) -> bool {
+        self.is_urgent || !(1..SAVES_ENOUGH).contains(&self.saves) || self.bytes >= COMMIT_BYTES
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes >= BYTES_MAX
+    }
+
+    pub(super) fn is_reported(&self, lane: usize) -> bool {
+        !self.unreported.contains_key(&lane)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.unreported.is_empty()
+    }
+
+    /// Takes the oldest results, at most `max` and as many as fit into one transaction.
+    pub(super) fn take(&mut self, max: usize, area: Area) -> Vec<Done> {
+        let (mut keys, mut records) = (HashSet::new(), HashSet::new());
+        let (mut count, mut bytes) = (0, 0);
+        for one in self.waiting.iter().take(max) {
+            let message = &one.work.message;
+            if one.save.is_some() {
+                keys.insert(&message.key);
+                records
+                    .insert((message.origin.source, (area == Area::Marks).then_some(message.id)));
+                bytes += one.size();
+            }
+            // A commit deletes as many records as it adds.
+            if count > 0
+                && (bytes > COMMIT_BYTES || keys.len() + 2 * records.len() > OPERATIONS_MAX)
+            {
+                break;
+            }
+            count += 1;
+        }
+        let taken: Vec<_> = self.waiting.drain(..count).collect();
+        taken.iter().for_each(|it| self.discount(it));
+        self.is_urgent &= !self.waiting.is_empty();
+        taken
+    }
+
+    pub(super) fn reported(&mut self, lanes: impl IntoIterator<Item = usize>) {
+        for lane in lanes {
+            let count = self.unreported.entry(lane).or_insert(1);
+            *count -= 1;
+            if *count == 0 {
+                self.unreported.remove(&lane);
+            }
+        }
+    }
+
+    /// Puts back results that the cluster has refused. A single one is refused for good.
+    pub(super) fn refuse(&mut self, taken: Vec<Done>, why: Cause) {
+        (self.refusal, self.is_urgent) = ((taken.len() == 1).then_some(why), true);
+        for one in taken.into_iter().rev() {
+            self.count(&one);
+            self.waiting.push_front(one);
+        }
+    }
+
+    pub(super) fn has_refusal(&self, lane: usize) -> bool {
+        self.refusal.is_some() && self.waiting.front().is_some_and(|it| it.lane == lane)
+    }
+
+    /// Takes back the refused result of a lane, and the later ones of its key, which have built on it.
+    pub(super) fn take_refused(&mut self, lane: usize) -> Option<(Cause, Vec<Done>)> {
+        let key = self.waiting.front().filter(|it| it.lane == lane)?.work.message.key.clone();
+        let why = self.refusal.take()?;
+        let (taken, others): (Vec<_>, Vec<_>) =
+            self.waiting.drain(..).partition(|it| it.work.message.key == key);
+        self.waiting.extend(others);
+        taken.iter().for_each(|it| self.discount(it));
+        self.reported(taken.iter().map(|it| it.lane));
+        Some((why, taken))
+    }
+}

@@ -1,0 +1,346 @@
+//! Keyed state that counts each message once.
+//!
+//! Handlers read and change the state in memory. One fenced transaction commits many messages: the last value of each changed
+//! key, `networks/NETWORK/state/PROCESS/KEY`, and a [deduplication record](record) with their ids and outputs. A redelivered
+//! message is not handled again: its stored outputs are resent. A record is deleted when its messages cannot come again.
+//!
+//! `tests/cluster/state_model.rs` shows why each of these rules is needed.
+
+mod backlog;
+mod committer;
+mod record;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_client::Error;
+use quorate_core::mutation::{Mutation, planted};
+use tokio::time::{Instant, sleep};
+use xxhash_rust::xxh3::xxh3_64;
+
+use self::record::{Fingerprint, Record};
+pub(super) use self::{
+    backlog::Done,
+    committer::{Committer, report},
+};
+use super::{Failure, ledger::Ledger, now_ms, output::Outcome};
+use crate::{
+    message::{Message, MessageId, Origin},
+    problems::ProblemKind,
+    store::{Listing, ProcessStore},
+};
+
+/// The largest value, and the most that one message may send: what an entry may have by default.
+const BYTES_MAX: usize = 1 << 20;
+/// How many records a commit deletes beyond the number that it adds.
+const DELETES_EXTRA: usize = 16;
+
+/// See the module. Shared by the instances of a process; each key belongs to one of them.
+#[derive(Debug, Default)]
+pub(crate) struct SavedState(Mutex<Saved>);
+
+#[derive(Debug, Default)]
+struct Saved {
+    values: HashMap<Bytes, Bytes>,
+    counted: HashMap<Fingerprint, Counted>,
+    /// The records in the store, by name.
+    records: Ledger<Stored>,
+    /// The source and number that were settled last; most messages repeat them.
+    settled: (u64, u64),
+}
+
+#[derive(Debug)]
+struct Stored {
+    area: Area,
+    members: Vec<Fingerprint>,
+}
+
+/// Where a deduplication record is stored, and so in which format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Area {
+    Commits,
+    /// For workers of release 0.1, which would ignore packed records and count their messages again.
+    Marks,
+}
+
+/// What is known of a message that is counted already.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Counted {
+    With(Arc<Outcome>),
+    /// Its mark is corrupt. It is handled again for its outputs, and what it saves is discarded.
+    OutputsUnknown,
+}
+
+/// A change that is made in memory and is still to be committed. A value of None: the key has no state.
+#[derive(Debug)]
+pub(super) struct Save {
+    value: Option<Bytes>,
+    previous: Option<Bytes>,
+    outcome: Arc<Outcome>,
+    /// Its share of a transaction, in bytes.
+    size: usize,
+}
+
+impl SavedState {
+    /// Reads what a process has saved. Waits while a packed record is unreadable: its messages would count twice.
+    pub(crate) async fn load(store: &ProcessStore) -> Self {
+        loop {
+            let values = store.list("state").await;
+            let marks = store.list(Area::Marks.name()).await;
+            let commits = store.list(Area::Commits.name()).await;
+            // The last commit of a predecessor in the same epoch can land between the reads. Other shards go on committing.
+            let own = format!("{:08x}", writer(store));
+            let own = commits.entries.iter().filter(|it| it.suffix.starts_with(own.as_bytes()));
+            if own.chain(&marks.entries).any(|it| it.modified > values.revision) {
+                continue;
+            }
+            let mut saved = Saved::default();
+            saved.load_marks(store, marks);
+            if let Err(why) = saved.load_commits(store, commits) {
+                store.problems.note(ProblemKind::Corrupt, why);
+                sleep(Duration::from_secs(1)).await;
+                continue;
+            }
+            let owned = values.entries.into_iter().filter(|it| store.owns(&it.suffix));
+            saved.values = owned.map(|entry| (entry.suffix, entry.value)).collect();
+            return Self(saved.into());
+        }
+    }
+
+    /// Whether a message is counted already, and the value of its key.
+    pub(super) fn read(&self, message: &Message) -> (Option<Counted>, Option<Bytes>) {
+        let mut saved = self.0.lock();
+        saved.settle(message.origin);
+        let counted = saved.counted.get(&message.id.into());
+        let counted = counted.filter(|_| !planted(Mutation::CountedTwice)).cloned();
+        (counted, saved.values.get(&message.key).cloned())
+    }
+
+    /// Counts a message in the value of its key; None removes the value. To be committed before any of its outputs leaves.
+    ///
+    /// # Errors
+    /// When it is too large to be written; nothing has changed then.
+    pub(super) fn save(
+        &self,
+        message: &Message,
+        value: Option<Bytes>,
+        outcome: Arc<Outcome>,
+    ) -> Result<Save, Failure> {
+        let sizes = [value.as_ref().map_or(0, Bytes::len), outcome.size()];
+        for (what, bytes) in ["its state", "its output"].into_iter().zip(sizes) {
+            if bytes > BYTES_MAX {
+                let why = format!("{what} has {bytes} bytes; with state it is at most {BYTES_MAX}");
+                return Err(Failure::refuse(why));
+            }
+        }
+        let mut saved = self.0.lock();
+        let previous = saved.set(&message.key, value.clone());
+        saved.counted.insert(message.id.into(), Counted::With(outcome.clone()));
+        Ok(Save { value, previous, outcome, size: message.key.len() + sizes[0] + sizes[1] })
+    }
+
+    /// Undoes the newest save of a key.
+    pub(super) fn roll_back(&self, message: &Message, save: Save) {
+        let mut saved = self.0.lock();
+        saved.counted.remove(&message.id.into());
+        saved.set(&message.key, save.previous);
+    }
+
+    /// Writes saves in one transaction, and deletes records that are no longer needed.
+    ///
+    /// # Errors
+    /// When it exceeds a limit of the cluster. The saves stay in memory.
+    async fn commit(&self, store: &ProcessStore, done: &[Done], area: Area) -> Result<(), Error> {
+        let saves = || done.iter().filter_map(|it| Some((&it.work.message, it.save.as_ref()?)));
+        let values: HashMap<_, _> = saves().map(|(it, save)| (&it.key, &save.value)).collect();
+        let prefix = store.key("state") + "/";
+        let mut changes: Vec<(Bytes, Option<Bytes>)> = values
+            .into_iter()
+            .map(|(key, value)| ([prefix.as_bytes(), key].concat().into(), value.clone()))
+            .collect();
+        let records = area.records(writer(store), saves());
+        changes.extend(records.iter().map(|(name, record)| {
+            let value = if area == Area::Marks { record.mark(now_ms()) } else { record.packed() };
+            (area.key(store, *name).into(), Some(value))
+        }));
+        let forgotten = {
+            let mut saved = self.0.lock();
+            records.iter().for_each(|(name, record)| saved.track(*name, area, record));
+            saved.records.take_forgotten(records.len() + DELETES_EXTRA)
+        };
+        // After a refusal they stay in the store until the process next starts.
+        changes.extend(forgotten.iter().map(|(name, it)| (it.area.key(store, *name).into(), None)));
+        let written = store.write("its state", |transaction| {
+            changes.iter().fold(transaction, |it, (key, value)| match value {
+                Some(value) => it.put(key.clone(), value.clone()),
+                None => it.delete(key.clone()),
+            })
+        });
+        written.await.inspect_err(|_| {
+            let mut saved = self.0.lock();
+            records.iter().for_each(|(name, _)| drop(saved.records.remove(*name)));
+        })
+    }
+
+    pub(crate) fn expire_callers(&self) {
+        let Saved { records, counted, .. } = &mut *self.0.lock();
+        records.expire(Instant::now(), |record| record.forget(counted));
+    }
+}
+
+impl Saved {
+    fn load_marks(&mut self, store: &ProcessStore, marks: Listing) {
+        for entry in marks.entries {
+            let id = MessageId::parse(&entry.suffix);
+            if let Some((id, mark)) =
+                id.and_then(|id| Some((id, Record::from_mark(id, &entry.value)?)))
+            {
+                self.load(id, Area::Marks, mark);
+                continue;
+            }
+            let key = Area::Marks.key(store, entry.suffix.escape_ascii());
+            let text = format!("the deduplication mark {key} is corrupt");
+            store.problems.note(ProblemKind::Corrupt, text);
+            if let Some(id) = id {
+                // Its origin is unknown, so it expires like a caller's.
+                let stored = Stored { area: Area::Marks, members: vec![id.into()] };
+                self.records.insert(id, Origin::of_retry(0, 1), stored, Instant::now());
+                self.counted.insert(id.into(), Counted::OutputsUnknown);
+            }
+        }
+    }
+
+    fn load_commits(&mut self, store: &ProcessStore, commits: Listing) -> Result<(), String> {
+        for entry in commits.entries {
+            let found = MessageId::parse(&entry.suffix).zip(Record::from_packed(&entry.value));
+            let (name, record) = found.ok_or_else(|| {
+                let key = Area::Commits.key(store, entry.suffix.escape_ascii());
+                format!(
+                    "the deduplication record {key} is corrupt or of a newer release; delete it to continue, and its messages may count twice"
+                )
+            })?;
+            self.load(name, Area::Commits, record);
+        }
+        Ok(())
+    }
+
+    fn load(&mut self, name: MessageId, area: Area, record: Record) {
+        self.track(name, area, &record);
+        self.counted.extend(record.members.into_iter().map(|(id, it)| (id, Counted::With(it))));
+    }
+
+    fn track(&mut self, name: MessageId, area: Area, record: &Record) {
+        let members = record.members.iter().map(|(id, _)| *id).collect();
+        self.records.insert(name, record.origin, Stored { area, members }, Instant::now());
+    }
+
+    fn settle(&mut self, origin: Origin) {
+        let settled = (origin.source, origin.settled);
+        if std::mem::replace(&mut self.settled, settled) != settled {
+            self.records.settle(origin, |record| record.forget(&mut self.counted));
+        }
+    }
+
+    /// Returns the previous value.
+    fn set(&mut self, key: &Bytes, value: Option<Bytes>) -> Option<Bytes> {
+        match (self.values.get_mut(key), value) {
+            (Some(known), Some(value)) => Some(std::mem::replace(known, value)),
+            // A copy: the key of a message is a slice of the frame that it came in.
+            (None, Some(value)) => self.values.insert(Bytes::copy_from_slice(key), value),
+            (_, None) => self.values.remove(key),
+        }
+    }
+}
+
+impl Stored {
+    fn forget(&self, counted: &mut HashMap<Fingerprint, Counted>) {
+        self.members.iter().for_each(|id| drop(counted.remove(id)));
+    }
+}
+
+impl Area {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Commits => "commits",
+            Self::Marks => "marks",
+        }
+    }
+
+    fn key(self, store: &ProcessStore, name: impl std::fmt::Display) -> String {
+        format!("{}/{name}", store.key(self.name()))
+    }
+
+    /// The records of one commit, with their names. That of a packed one is random, and begins with its writer.
+    fn records<'a>(
+        self,
+        writer: u32,
+        saves: impl Iterator<Item = (&'a Message, &'a Save)>,
+    ) -> Vec<(MessageId, Record)> {
+        let mut records = BTreeMap::new();
+        for (message, save) in saves {
+            let (source, id) = (message.origin.source, (self == Self::Marks).then_some(message.id));
+            let record = records.entry((source, id)).or_insert_with(|| Record::new(source));
+            record.add(message, save.outcome.clone());
+        }
+        let random = || MessageId(u128::from(writer) << 96 | rand::random::<u128>() >> 32);
+        records.into_iter().map(|((_, id), record)| (id.unwrap_or_else(random), record)).collect()
+    }
+}
+
+/// Distinguishes the shards of a process.
+fn writer(store: &ProcessStore) -> u32 {
+    (xxh3_64(store.name.process.as_str().as_bytes()) >> 32) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    pub(super) fn message(id: u128, number: u64, settled: u64) -> Message {
+        let origin = Origin { source: 1, number, settled };
+        Message { id: MessageId(id), key: "k".into(), data: Bytes::new(), origin, hops: 1 }
+    }
+
+    #[test]
+    fn a_message_is_known_until_the_newest_of_its_commit_is_settled() {
+        let (state, messages) = (SavedState::default(), [message(1, 2, 0), message(2, 1, 0)]);
+        assert_eq!(state.read(&messages[0]), (None, None));
+        let outcome = Arc::new(Outcome { sent: Vec::new(), answer: Some("a".into()) });
+        let save = |it| state.save(it, Some("1".into()), outcome.clone()).unwrap();
+        let saves = messages.each_ref().map(save);
+        let [(name, record)] = &Area::Commits.records(7, messages.iter().zip(&saves))[..] else {
+            panic!("one record for one source");
+        };
+        state.0.lock().track(*name, Area::Commits, record);
+        let known = (Some(Counted::With(outcome.clone())), Some("1".into()));
+        assert_eq!(state.read(&message(2, 1, 1)), known);
+        #[cfg(feature = "mutations")]
+        {
+            quorate_core::mutation::plant(Some(Mutation::CountedTwice));
+            let is_found = state.read(&messages[1]) != known;
+            quorate_core::mutation::plant(None);
+            assert!(is_found, "the planted fault is found by the line before it");
+        }
+        assert_eq!(state.read(&message(3, 3, 2)).0, None);
+        assert!(state.0.lock().counted.is_empty(), "both are settled");
+    }
+
+    #[test]
+    fn what_cannot_be_written_changes_nothing() {
+        let state = SavedState::default();
+        let save = |id, value| state.save(&message(id, 1, 0), value, Arc::default());
+        let refused = save(1, Some(vec![0; BYTES_MAX + 1].into())).unwrap_err();
+        assert!(refused.to_string().contains("its state has 1048577 bytes"), "{refused}");
+        let (first, second) = (save(2, Some("1".into())).unwrap(), save(3, None).unwrap());
+        assert_eq!(state.read(&message(4, 1, 0)), (None, None));
+        state.roll_back(&message(3, 1, 0), second);
+        assert_eq!(state.read(&message(3, 1, 0)), (None, Some("1".into())));
+        state.roll_back(&message(2, 1, 0), first);
+        assert_eq!(state.read(&message(2, 1, 0)), (None, None));
+    }
+}
