@@ -25,7 +25,6 @@ mod identity;
 mod link;
 pub mod message;
 mod metrics;
-#[cfg(feature = "nats")]
 mod nats;
 mod problems;
 mod process;

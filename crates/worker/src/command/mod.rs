@@ -11,22 +11,26 @@ mod reader;
 mod ready;
 mod reply;
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate_core::text_file;
-use quorate_http::{RequestOptions, Secret};
+use quorate_http::RequestOptions;
 use serde::Deserialize;
 
 use self::{
     batch::{BatchCommand, BatchKeys},
     lines::LineCommand,
-    ready::{HttpSink, Respond, ServerOptions, ServerTable},
+    ready::{
+        HttpSink, LocalSource, Respond, ServerOptions, ServerTable, SinkTable, SourceKind,
+        SourceTable,
+    },
 };
 use crate::{
     components::Components,
     files::file_sink,
+    nats::{self, BrokerOptions},
     process::{BatchOptions, ProcessContext, ProcessMaker},
-    source::{Resume, SourceMaker},
+    source::{KeyField, Resume, SourceMaker},
 };
 
 /// How many messages a batch has at most, and how long it waits for them, unless its table says otherwise.
@@ -66,6 +70,8 @@ struct Table {
     respond: Option<Respond>,
     request: Option<RequestOptions>,
     server: Option<ServerTable>,
+    broker: Option<BrokerOptions>,
+    key_field: Option<KeyField>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -74,34 +80,6 @@ struct BatchTable {
     messages: Option<usize>,
     wait_ms: Option<u64>,
     keys: Option<BatchKeys>,
-}
-
-/// Where a ready source has its messages from.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "snake_case")]
-enum SourceTable {
-    /// The lines of a file.
-    File(String),
-    /// The lines of a file that grows.
-    Follow(String),
-    /// The lines of the files of a folder.
-    Directory(String),
-    /// What is posted to this address.
-    Http(SocketAddr),
-    /// The lines that a command writes.
-    Command(Vec<String>),
-    /// A number, again and again.
-    EveryMs(u64),
-}
-
-/// Where a ready sink puts messages.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "snake_case")]
-enum SinkTable {
-    /// At the end of a file, a line each.
-    File(String),
-    /// To a URL, a post each.
-    Http(Secret),
 }
 
 /// A program with its arguments.
@@ -129,32 +107,73 @@ fn syntax_error(error: &toml::de::Error) -> ComponentsError {
 
 impl Table {
     fn broken_rule(&self) -> Option<&'static str> {
-        let Self { command, batch, ok, state, source, sink, respond, request, server } = self;
+        let Self { command, batch, ok, state, source, sink, respond, request, server, .. } = self;
+        let (local, is_nats) = match source.as_ref().map(|it| &it.kind) {
+            Some(SourceKind::Local(local)) => (Some(local), false),
+            Some(SourceKind::Nats { .. }) => (None, true),
+            None => (None, matches!(sink, Some(SinkTable::Nats { .. }))),
+        };
         let given = [command.is_some(), source.is_some(), sink.is_some()];
         Some(if given.iter().filter(|it| **it).count() != 1 {
             "needs one of command, source and sink"
         } else if command.as_ref().is_some_and(|it| it.first().is_none_or(String::is_empty)) {
             "command: needs a program"
-        } else if ok.is_some()
-            && batch.is_none()
-            && !matches!(source, Some(SourceTable::Command(_)))
+        } else if ok.is_some() && batch.is_none() && !matches!(local, Some(LocalSource::Command(_)))
         {
             "ok: only with batch or source.command"
         } else if batch.is_some() && (command.is_none() || *state) {
             "batch: only with command, and without state"
         } else if batch.as_ref().is_some_and(|batch| batch.messages == Some(0)) {
             "batch.messages: at least 1"
-        } else if matches!(source, Some(SourceTable::EveryMs(0))) {
+        } else if matches!(local, Some(LocalSource::EveryMs(0))) {
             "source.every_ms: at least 1"
-        } else if respond.is_some() && !matches!(source, Some(SourceTable::Http(_))) {
+        } else if respond.is_some() && !matches!(local, Some(LocalSource::Http(_))) {
             "respond: only with source.http"
-        } else if server.is_some() && !matches!(source, Some(SourceTable::Http(_))) {
+        } else if server.is_some() && !matches!(local, Some(LocalSource::Http(_))) {
             "server: only with source.http"
         } else if request.is_some() && !matches!(sink, Some(SinkTable::Http(_))) {
             "request: only with sink.http"
+        } else if self.broker.is_some() && !is_nats {
+            "broker: only with source.nats or sink.nats"
+        } else if self.key_field.is_some()
+            && source.as_ref().is_none_or(|it| it.key_field.is_some())
+        {
+            "key_field: only with source, and only once"
         } else {
             return None;
         })
+    }
+
+    fn source_maker(self, source: SourceTable, spec: CommandSpec) -> Result<SourceMaker, String> {
+        let mut maker = match source.kind {
+            SourceKind::Nats { urls, stream, subject } => {
+                nats::source(&urls, self.broker.unwrap_or_default(), stream, subject)
+                    .map_err(|why| format!("source.nats: {why}"))?
+            }
+            SourceKind::Local(local) => {
+                let respond = self.respond.unwrap_or_default();
+                let server = ServerOptions::new(self.server.unwrap_or_default())
+                    .map_err(|error| error.to_string())?;
+                SourceMaker::of_items(move |context: &ProcessContext, resume: &Resume| {
+                    ready::open(&local, &spec, (respond, &server), context, resume)
+                })
+            }
+        };
+        maker.key_field = source.key_field.or(self.key_field);
+        Ok(maker)
+    }
+
+    fn sink_maker(self, sink: SinkTable) -> Result<ProcessMaker, String> {
+        match sink {
+            SinkTable::File(path) => Ok(file_sink(&path)),
+            SinkTable::Http(url) => HttpSink::new(&url, self.request.unwrap_or_default())
+                .map(|sink| ProcessMaker::new(move |_| sink.clone()))
+                .map_err(|error| format!("sink.http: {error}")),
+            SinkTable::Nats { urls, subject } => {
+                nats::sink(&urls, self.broker.unwrap_or_default(), subject)
+                    .map_err(|why| format!("sink.nats: {why}"))
+            }
+        }
     }
 }
 
@@ -174,37 +193,25 @@ impl Components {
         Ok(self)
     }
 
-    fn with_table(self, component: String, table: Table) -> Result<Self, ComponentsError> {
+    fn with_table(self, component: String, mut table: Table) -> Result<Self, ComponentsError> {
         if let Some(rule) = table.broken_rule() {
             return Err(ComponentsError::Rule { component, rule });
         }
-        let Table { command, batch, ok, state, source, sink, respond, request, server } = table;
         let spec = CommandSpec {
             component: component.clone(),
-            command: command.unwrap_or_default(),
-            ok: ok.unwrap_or(vec![0]),
-            is_streaming: batch.is_none(),
+            command: table.command.clone().unwrap_or_default(),
+            ok: table.ok.clone().unwrap_or(vec![0]),
+            is_streaming: table.batch.is_none(),
         };
-        if let Some(source) = source {
-            let server = ServerOptions::new(server.unwrap_or_default())
-                .map_err(|error| ComponentsError::Syntax(format!("[{component}] {error}")))?;
-            let open = move |context: &ProcessContext, resume: &Resume| {
-                ready::open(&source, &spec, (respond.unwrap_or_default(), &server), context, resume)
-            };
-            return Ok(self.with_source(component, SourceMaker::of_items(open)));
+        let unusable = |why| ComponentsError::Syntax(format!("[{component}] {why}"));
+        if let Some(source) = table.source.take() {
+            let maker = table.source_maker(source, spec).map_err(unusable)?;
+            return Ok(self.with_source(component, maker));
+        } else if let Some(sink) = table.sink.take() {
+            let maker = table.sink_maker(sink).map_err(unusable)?;
+            return Ok(self.with_maker(component, maker));
         }
-        match sink {
-            Some(SinkTable::File(path)) => {
-                return Ok(self.with_maker(component, file_sink(&path)));
-            }
-            Some(SinkTable::Http(url)) => {
-                let sink = HttpSink::new(&url, request.unwrap_or_default()).map_err(|error| {
-                    ComponentsError::Syntax(format!("[{component}] sink.http: {error}"))
-                })?;
-                return Ok(self.process(component, move || sink.clone()));
-            }
-            None => {}
-        }
+        let Table { batch, state, .. } = table;
         let spec = Arc::new(spec);
         let maker = match batch {
             None => ProcessMaker::with_context(state, None, move |context| {
@@ -279,6 +286,15 @@ mod tests {
             ("[a]\ncommand = ['x']\nserver.bearer_token = 'secret'", "[a] server: only with"),
             ("[a]\nsource.http = '[::1]:1'\nserver.bearer_token = ' '", "bearer_token: empty"),
             ("[a]\nsource.http = '[::1]:1'\nserver.tls.key = 'secret'", "expected true, or a"),
+            ("[a]\nsource = { file = 'x', follow = 'y' }", "source needs exactly one of"),
+            ("[a]\nsource = { nats = 'u:secret@localhost' }", "source.nats needs source.stream"),
+            ("[a]\nsource = { file = 'x', stream = 'S' }", "only with source.nats"),
+            ("[a]\nsink = { nats = 'localhost' }", "sink.nats needs sink.subject"),
+            ("[a]\nsink = { nats = 'localhost', subject = 'a.*' }", "[a] sink.nats: "),
+            ("[a]\nsource = { nats = 'localhost', stream = 'a.b' }", "[a] source.nats: "),
+            ("[a]\nsink.file = 'x'\nbroker.token = 'secret'", "[a] broker: only with"),
+            ("[a]\nsink.file = 'x'\nkey_field = 'id'", "[a] key_field: only with source"),
+            ("[a]\nsource.file = 'x'\nkey_field = 'a.'", "key_field must be a path"),
             ("[a\n", "line 1"),
         ] {
             let error = names(text).unwrap_err();

@@ -1,1 +1,57 @@
-//! NATS JetStream as a source and a sink, through [`async_nats::jetstream`].
+//! The NATS JetStream source and sink. `docs/nats.md` describes the behavior.
+//!
+//! ```text
+//!   broker (addresses, credentials) -> connection -> stream (API) -> consumer -> source
+//!                                                 -> sink
+//! ```
+//!
+//! The client library's reconnects and ordered consumers are not relied on: after any fault, source and sink start over on a
+//! new connection, from what they know to be done. Without the cargo feature `nats`, such components are refused.
+
+#[cfg(feature = "nats")]
+mod broker;
+#[cfg(feature = "nats")]
+mod connection;
+#[cfg(feature = "nats")]
+mod consumer;
+#[cfg(feature = "nats")]
+mod cursor;
+#[cfg(feature = "nats")]
+mod key_header;
+#[cfg(feature = "nats")]
+mod sink;
+#[cfg(feature = "nats")]
+mod source;
+#[cfg(feature = "nats")]
+mod stream;
+
+#[cfg(not(feature = "nats"))]
+pub(crate) use self::disabled::{BrokerOptions, sink, source};
+#[cfg(feature = "nats")]
+pub(crate) use self::{broker::BrokerOptions, sink::sink, source::source};
+
+#[cfg(not(feature = "nats"))]
+mod disabled {
+    use quorate_http::Secret;
+
+    use crate::{process::ProcessMaker, source::SourceMaker};
+
+    const WHY: &str = "this program was built without NATS support; use the quorate-cli wheel or the container \
+                       image, or build it with `cargo build --release --features nats`";
+
+    #[derive(Debug, Clone, Default, serde::Deserialize)]
+    pub(crate) struct BrokerOptions {}
+
+    pub(crate) fn source(
+        _: &Secret,
+        _: BrokerOptions,
+        _: String,
+        _: Option<String>,
+    ) -> Result<SourceMaker, String> {
+        Err(WHY.into())
+    }
+
+    pub(crate) fn sink(_: &Secret, _: BrokerOptions, _: String) -> Result<ProcessMaker, String> {
+        Err(WHY.into())
+    }
+}

@@ -265,10 +265,14 @@ impl ProcessMaker {
         options: BatchOptions,
         make: impl Fn(&Value) -> P + Send + Sync + 'static,
     ) -> Self {
-        let make = move |context: &ProcessContext| -> Box<dyn AnyProcess> {
-            Box::new(Together(make(&context.config)))
-        };
-        Self::with_context(false, Some(options), make)
+        Self::of_batches_in_context(options, move |context| make(&context.config))
+    }
+
+    pub(crate) fn of_batches_in_context<P: BatchProcess>(
+        options: BatchOptions,
+        make: impl Fn(&ProcessContext) -> P + Send + Sync + 'static,
+    ) -> Self {
+        Self::with_context(false, Some(options), move |context| Box::new(Together(make(context))))
     }
 
     pub(crate) fn with_context(

@@ -4,6 +4,7 @@
 //! everything is finished is stored; whoever runs the source next begins there. So a source hands in a message again that was
 //! not finished when its worker was lost, and forgets none.
 
+mod key_field;
 mod position;
 mod run;
 mod spill;
@@ -19,7 +20,10 @@ use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::oneshot;
 
-pub(crate) use self::run::{SourceOptions, run};
+pub(crate) use self::{
+    key_field::KeyField,
+    run::{SourceOptions, run},
+};
 use crate::{
     message::Cause,
     process::{Failure, ProcessContext},
@@ -102,6 +106,9 @@ pub(crate) enum Item {
     Message { record: Record, detail: Bytes, receipt: Option<oneshot::Sender<Option<Cause>>> },
     /// Input that cannot be a message. Its beginning goes to the dead-letter queue, and the position moves past it.
     Rejected { record: Record, detail: Bytes, why: String },
+    /// Input that the source does not want. The position moves past it once everything before it is finished.
+    #[cfg_attr(not(feature = "nats"), expect(dead_code, reason = "only NATS has filters"))]
+    Progress { position: Bytes, detail: Bytes },
     /// Waits until everything in flight is finished, and stores a position before later messages depend on it.
     Commit { position: Bytes, detail: Bytes },
     /// The same, and later messages get fresh ids: they may differ from what an earlier run read after the stored position.
@@ -138,6 +145,12 @@ pub(crate) trait AnySource: Send {
     fn close(&mut self) -> bool {
         false
     }
+
+    /// Whether position and detail identify a message. Its id then ignores how many messages came before it, so a replay may
+    /// leave some out.
+    fn has_unique_offsets(&self) -> bool {
+        false
+    }
 }
 
 impl<S: Source> AnySource for S {
@@ -156,7 +169,10 @@ type OpenSource =
 
 /// Opens a component that is a source.
 #[derive(Clone)]
-pub(crate) struct SourceMaker(Arc<OpenSource>);
+pub(crate) struct SourceMaker {
+    open: Arc<OpenSource>,
+    pub(crate) key_field: Option<KeyField>,
+}
 
 impl SourceMaker {
     pub(crate) fn new<S: Source>(
@@ -173,7 +189,7 @@ impl SourceMaker {
         + Sync
         + 'static,
     ) -> Self {
-        Self(Arc::new(open))
+        Self { open: Arc::new(open), key_field: None }
     }
 
     fn open(
@@ -181,7 +197,7 @@ impl SourceMaker {
         context: &ProcessContext,
         resume: &Resume,
     ) -> Result<Box<dyn AnySource>, Failure> {
-        catch_unwind(AssertUnwindSafe(|| (self.0)(context, resume))).map_err(|_| panicked())?
+        catch_unwind(AssertUnwindSafe(|| (self.open)(context, resume))).map_err(|_| panicked())?
     }
 }
 

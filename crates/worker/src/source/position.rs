@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use quorate_client::TransactionBuilder;
 
-use crate::store::ProcessStore;
+use crate::{message::MessageId, store::ProcessStore};
 
 /// More than a source can have in flight.
 const NUMBER_GAP: u64 = 1 << 32;
@@ -48,6 +48,14 @@ impl StoredPosition {
         let Self { number, takeovers, position, salt, detail } = self;
         to.put(store.key("position"), text(*number, *takeovers, position.as_ref()))
             .put(store.key("source"), text(*number, *salt, Some(detail)))
+    }
+
+    /// The id of a message that its offset identifies. [`Self::renew_ids`] changes it.
+    pub(super) fn id_by_offset(&self, source: u64, offset: &[u8]) -> MessageId {
+        match self.salt {
+            0 => MessageId::salted(source, self.number / NUMBER_GAP, offset),
+            salt => MessageId::salted(salt, 0, offset).into_stable(),
+        }
     }
 
     /// Makes sure that later messages get ids which no earlier one had.

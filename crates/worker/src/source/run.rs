@@ -197,8 +197,7 @@ impl Running {
         (self.spilled, self.replayed) = (spilled, messages.len() as u64);
         for (id, record) in messages {
             let position = self.stored.position.clone().unwrap_or_default();
-            let outgoing = self.outgoing(id, record);
-            self.submit(vec![outgoing], Submitted { position, ..Submitted::default() });
+            self.admit(id, record, Submitted { position, ..Submitted::default() }, false).await;
         }
     }
 
@@ -262,24 +261,23 @@ impl Running {
     }
 
     async fn take(&mut self, item: Item) {
-        let (is_only_copy, max) = (item.is_only_copy(), self.options.context.message_bytes_max);
+        let is_only_copy = item.is_only_copy();
         match item {
-            Item::Message { record, detail, receipt } if record.size() > max => {
-                let why = format!(
-                    "it has {} bytes; the worker's message_bytes_max allows {max}",
-                    record.size()
-                );
-                self.reject(record, detail, &why).await;
-                // The sender may be gone.
-                let _ = receipt.map(|receipt| receipt.send(Some(why.into())));
+            Item::Message { record, detail, receipt } => {
+                let id = self.next_id(&record, &detail);
+                let submitted =
+                    Submitted { position: record.position.clone(), detail, receipt, copy: None };
+                self.admit(id, record, submitted, is_only_copy).await;
             }
-            Item::Message { mut record, detail, receipt } => {
-                let (id, position) = (self.next_id(&record), std::mem::take(&mut record.position));
-                let copy = is_only_copy.then(|| Box::new((id, record.clone())));
-                let outgoing = self.outgoing(id, record);
-                self.submit(vec![outgoing], Submitted { position, detail, receipt, copy });
+            Item::Rejected { record, detail, why } => {
+                let id = self.next_id(&record, &detail);
+                let submitted =
+                    Submitted { position: record.position.clone(), detail, ..Submitted::default() };
+                self.reject(self.excerpt(id, record, &why), submitted).await;
             }
-            Item::Rejected { record, detail, why } => self.reject(record, detail, &why).await,
+            Item::Progress { position, detail } => {
+                self.submit(Vec::new(), Submitted { position, detail, ..Submitted::default() });
+            }
             Item::Commit { position, detail } => {
                 self.settle().await;
                 self.write(StoredPosition {
@@ -299,13 +297,43 @@ impl Running {
         }
     }
 
-    async fn reject(&mut self, mut record: Record, detail: Bytes, why: &str) {
-        let (id, position) = (self.next_id(&record), record.position.clone());
+    /// Submits a message, or makes it a dead letter if it is too large or lacks its key field.
+    async fn admit(
+        &mut self,
+        id: MessageId,
+        mut record: Record,
+        mut submitted: Submitted,
+        is_only_copy: bool,
+    ) {
+        let key = self.options.maker.key_field.as_ref().map(|field| field.key(&record.data));
+        if let Some(Ok(key)) = &key {
+            record.key = key.clone();
+        }
+        let (size, max) = (record.size(), self.options.context.message_bytes_max);
+        if size > max {
+            let why = format!("it has {size} bytes; the worker's message_bytes_max allows {max}");
+            self.reject(self.excerpt(id, record, &why), submitted).await;
+        } else if let Some(Err(why)) = key {
+            let message = self.outgoing(id, record).message;
+            self.reject(Letter { message, why: why.into(), is_excerpt: false }, submitted).await;
+        } else {
+            submitted.copy = is_only_copy.then(|| Box::new((id, record.clone())));
+            let outgoing = self.outgoing(id, record);
+            self.submit(vec![outgoing], submitted);
+        }
+    }
+
+    fn excerpt(&self, id: MessageId, mut record: Record, why: &str) -> Letter {
         record.key.truncate(EXCERPT_BYTES);
         record.data.truncate(EXCERPT_BYTES);
-        let message = self.outgoing(id, record).message;
-        self.options.failed.keep(&[Letter { message, why: why.into(), is_excerpt: true }]).await;
-        self.submit(Vec::new(), Submitted { position, detail, ..Submitted::default() });
+        Letter { message: self.outgoing(id, record).message, why: why.into(), is_excerpt: true }
+    }
+
+    async fn reject(&mut self, letter: Letter, mut submitted: Submitted) {
+        self.options.failed.keep(std::slice::from_ref(&letter)).await;
+        // The sender may be gone.
+        let _ = submitted.receipt.take().map(|receipt| receipt.send(Some(letter.why)));
+        self.submit(Vec::new(), submitted);
     }
 
     fn next_origin(&self) -> Origin {
@@ -313,8 +341,11 @@ impl Running {
         Origin { source: self.origin, number: settled + self.submitted.len() as u64 + 1, settled }
     }
 
-    fn next_id(&self, record: &Record) -> MessageId {
+    fn next_id(&self, record: &Record, detail: &[u8]) -> MessageId {
         let origin = self.next_origin();
+        if self.source.as_ref().is_some_and(|source| source.has_unique_offsets()) {
+            return self.stored.id_by_offset(origin.source, &[&record.position, detail].concat());
+        }
         let (salt, is_stable) = match self.stored.salt {
             _ if record.position.is_empty() => self.run_salt,
             0 => return MessageId::of_origin(origin),
@@ -413,7 +444,7 @@ impl Running {
         }
         for item in rest.into_iter().filter(Item::is_only_copy) {
             if let Item::Message { record, .. } = item {
-                let copy = Some(Box::new((self.next_id(&record), record)));
+                let copy = Some(Box::new((self.next_id(&record, &[]), record)));
                 self.submitted.push_back(Submitted { copy, ..Submitted::default() });
             }
         }

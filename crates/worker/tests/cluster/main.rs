@@ -8,6 +8,8 @@ mod batch_model;
 mod changes;
 mod dead_letters;
 mod identity;
+#[cfg(feature = "nats")]
+mod nats;
 mod options;
 mod quota;
 mod requests;

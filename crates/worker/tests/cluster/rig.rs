@@ -38,6 +38,8 @@ pub(crate) struct Controls {
 pub(crate) struct Rig {
     pub(crate) cluster: Cluster,
     pub(crate) controls: Arc<Controls>,
+    /// A components file for the workers that start from now on.
+    pub(crate) file: String,
 }
 
 struct Input(Arc<Controls>, Option<usize>);
@@ -116,8 +118,11 @@ impl Rig {
     }
 
     pub(crate) async fn without_workers() -> Self {
-        let mut rig =
-            Self { cluster: Box::pin(Cluster::secured()).await, controls: Arc::default() };
+        let mut rig = Self {
+            cluster: Box::pin(Cluster::secured()).await,
+            controls: Arc::default(),
+            file: String::new(),
+        };
         rig.cluster.ttl = Duration::from_secs(5);
         rig.cluster.limits.move_max = Duration::from_millis(100);
         rig.cluster.limits.failed_messages_max = 20;
@@ -143,7 +148,7 @@ impl Rig {
             let controls = self.controls.clone();
             components = components.process(step, move || Step::<false>(step, controls.clone()));
         }
-        self.cluster.worker(worker, components);
+        self.cluster.worker(worker, components.with_file(self.file.clone().into()).unwrap());
     }
 
     /// Applies the network `net`: a chain of stages in one partition. A stage is `PROCESS [TOML]`, or keyed targets

@@ -4,6 +4,7 @@ mod command;
 mod http_server;
 mod http_sink;
 mod http_source;
+mod table;
 
 use std::time::Duration;
 
@@ -14,8 +15,9 @@ pub(super) use self::{
     http_server::{ServerOptions, ServerTable},
     http_sink::HttpSink,
     http_source::Respond,
+    table::{LocalSource, SinkTable, SourceKind, SourceTable},
 };
-use super::{CommandSpec, SourceTable};
+use super::CommandSpec;
 use crate::{
     files,
     process::{Failure, ProcessContext},
@@ -27,7 +29,7 @@ const KEY_HEADER: &str = "message-key";
 
 /// Opens a source. `spec`, `respond` and `server` hold the keys that stand beside `source` in its table.
 pub(super) fn open(
-    table: &SourceTable,
+    table: &LocalSource,
     spec: &CommandSpec,
     (respond, server): (Respond, &ServerOptions),
     context: &ProcessContext,
@@ -37,19 +39,19 @@ pub(super) fn open(
     let number =
         || position.map_or(Ok(0), |it| Ok::<u64, Failure>(std::str::from_utf8(it)?.parse()?));
     Ok(match table {
-        SourceTable::File(path) => files::file_source(path, context, resume)?,
-        SourceTable::Follow(path) => files::follow_source(path, context, resume)?,
-        SourceTable::Directory(path) => files::directory_source(path, context, resume)?,
-        SourceTable::EveryMs(every) => {
+        LocalSource::File(path) => files::file_source(path, context, resume)?,
+        LocalSource::Follow(path) => files::follow_source(path, context, resume)?,
+        LocalSource::Directory(path) => files::directory_source(path, context, resume)?,
+        LocalSource::EveryMs(every) => {
             let mut ticks = interval(Duration::from_millis(*every));
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             Box::new(Timer { ticks, number: number()? })
         }
-        SourceTable::Command(command) => {
+        LocalSource::Command(command) => {
             let spec = CommandSpec { command: command.clone(), ..spec.clone() };
             Box::new(CommandSource::open(spec, context)?)
         }
-        SourceTable::Http(address) => {
+        LocalSource::Http(address) => {
             let incoming = server.accept(http_source::listen(*address)?, &context.security)?;
             if let Some(exposure) = server.exposure(*address, &context.security) {
                 tracing::warn!(component = spec.component, %address, "{exposure}");

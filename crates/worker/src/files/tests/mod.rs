@@ -125,9 +125,9 @@ impl Run {
                 self.warnings += &why;
                 (record.position, detail, Some("!".to_owned()))
             }
-            Item::Restart { position, detail } | Item::Commit { position, detail } => {
-                (position, detail, None)
-            }
+            Item::Restart { position, detail }
+            | Item::Commit { position, detail }
+            | Item::Progress { position, detail } => (position, detail, None),
         };
         let id = (restarts, self.stored.id.1 + u32::from(line.is_some()));
         self.stored = Stored { position: Some(position), detail, id };
