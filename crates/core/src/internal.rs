@@ -8,8 +8,12 @@ pub use crate::{
         eviction::{Eviction, is_evicted},
     },
     definition::validate::{
-        ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, TIMEOUT_MS_MAX, parse_options, validate_config,
-        validate_options,
+        ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX, parse_options,
+        validate_config, validate_options,
     },
     quota::{QuotaId, QuotaUsage, prefix_quotas, reported_memory, set_quota, store_quota},
+    shard::{
+        PROTOCOL_LABEL, SHARDS_MAX, Shard, logical_id, logical_name, logical_spec, shard_counts,
+        shard_of, sharded_spec,
+    },
 };

@@ -81,6 +81,7 @@ pub mod resources;
 pub mod restore;
 mod session_records;
 pub mod setting;
+mod shard;
 mod size;
 pub mod state;
 mod sums;

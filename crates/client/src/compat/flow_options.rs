@@ -6,7 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 pub use quorate_core::network::options_key;
-use quorate_core::{Name, NetworkSpec, internal::validate_options};
+use quorate_core::{
+    Name, NetworkSpec,
+    internal::{logical_id, validate_options},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -197,8 +200,8 @@ impl Client {
         options: &FlowOptions,
     ) -> Result<(Response<AppliedNetwork>, bool), NotApplied> {
         let mut stored = decode(name, self.options_entry(name).await?).unwrap_or_default();
-        let ids: BTreeSet<_> = spec.processes.iter().map(|process| &process.id).collect();
-        stored.processes.retain(|id, _| ids.contains(id));
+        let ids: BTreeSet<_> = spec.processes.iter().map(|it| logical_id(&it.id)).collect();
+        stored.processes.retain(|id, _| ids.contains(id.as_str()));
         let options = options.overlay(stored);
         // As released, this call accepts options that a definition may not have.
         let is_valid = validate_options(&options, &spec).is_ok();

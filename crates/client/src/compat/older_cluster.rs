@@ -12,7 +12,7 @@ use crate::{
     call::Operation,
     definition::{
         AppliedDefinition, ApplyDefinition, GetDefinition, NetworkDefinition, NetworkOptions,
-        PlanDefinition, PlannedDefinition, options_key,
+        PlanDefinition, PlannedDefinition, ShardCount, options_key,
     },
 };
 
@@ -130,7 +130,14 @@ pub(super) fn decode(name: &Name, entry: Option<Bytes>) -> Result<NetworkOptions
 }
 
 fn validate(options: &NetworkOptions, spec: &NetworkSpec) -> Result<(), Error> {
-    validate_options(options, spec).map_err(|broken| Error::invalid(broken.field, broken.rule))
+    validate_options(options, spec).map_err(|broken| Error::invalid(broken.field, broken.rule))?;
+    // An older coordinator would store the option and ignore it.
+    let Some((id, _)) = options.processes.iter().find(|(_, it)| it.shards != ShardCount::default())
+    else {
+        return Ok(());
+    };
+    let rule = "requires feature level 8: upgrade all coordinators; `quorate status` shows which";
+    Err(Error::invalid(format!("options.processes.{id}.shards"), rule))
 }
 
 fn is_too_old(error: &Error) -> bool {

@@ -33,6 +33,8 @@
 //! attempts = 5                  # for a message that makes it crash; absent: as the worker has it
 //! scale_target_ppm = 500_000    # the load to which it is scaled; absent: as the policy says
 //! timeout_ms = 30_000           # time limit for one call of its handler, or "30s"; absent: none
+//! shards = 4                    # its keys are divided into this many shards, or "auto"; absent: 1
+//! state_ttl_ms = "7d"           # time to live of a key's state; absent: unlimited
 //!
 //! [[connections]]               # optional; at most one per ordered pair
 //! from = "ingest"
@@ -48,7 +50,10 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, Parallelism, PartitionPolicy, Process, Resources,
-    internal::{ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, TIMEOUT_MS_MAX, validate_config},
+    internal::{
+        ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, SHARDS_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX,
+        validate_config,
+    },
     label::{LABEL_BYTES_MAX, LABELS_MAX},
     network::{COMPONENT_BYTES_MAX, PARALLELISM_MAX},
 };
@@ -59,6 +64,7 @@ use super::{
 };
 use crate::definition::{
     DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions, ProcessOptions,
+    ShardCount,
 };
 
 /// Whether partitions wait for what they need of the pool.
@@ -195,6 +201,8 @@ fn process(field: &Field<'_, '_>) -> Result<Process, Invalid> {
         "attempts",
         SCALE_TARGET,
         "timeout_ms",
+        "shards",
+        "state_ttl_ms",
     ])?;
     let group = |key| field.optional(key)?.map(|group| group.name()).transpose();
     let component = field.required("component")?.bounded_text(COMPONENT_BYTES_MAX)?.to_owned();
@@ -227,6 +235,16 @@ fn process_options(field: &Field<'_, '_>) -> Result<ProcessOptions, Invalid> {
     }
     if let Some(attempts) = field.optional("attempts")? {
         options.attempts = Some(attempts.integer_u32(1, ATTEMPTS_MAX)?);
+    }
+    if let Some(ttl) = field.optional("state_ttl_ms")? {
+        options.state_ttl_ms = Some(ttl.millis(1, STATE_TTL_MS_MAX)?);
+    }
+    if let Some(shards) = field.optional("shards")? {
+        options.shards = match shards.text() {
+            Ok("auto") => ShardCount::Auto,
+            Ok(_) => return Err(shards.invalid("must be a whole number or \"auto\"")),
+            Err(_) => ShardCount::Fixed(shards.integer_u32(1, SHARDS_MAX)?),
+        };
     }
     options.scale_target_ppm = scale_target(field)?;
     Ok(options)

@@ -10,6 +10,7 @@ use quorate_core::{
 
 use crate::definition::{
     DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions, ProcessOptions,
+    ShardCount,
 };
 
 /// Writes a network in Quorate's own format.
@@ -65,6 +66,14 @@ fn write_process_options(out: &mut String, options: &ProcessOptions) -> fmt::Res
     }
     if let Some(timeout_ms) = timeout_ms {
         writeln!(out, "timeout_ms = {timeout_ms}")?;
+    }
+    if let Some(state_ttl_ms) = options.state_ttl_ms {
+        writeln!(out, "state_ttl_ms = {state_ttl_ms}")?;
+    }
+    match options.shards {
+        ShardCount::Fixed(1) => {}
+        ShardCount::Fixed(count) => writeln!(out, "shards = {count}")?,
+        _ => writeln!(out, "shards = \"auto\"")?,
     }
     if let Some(attempts) = attempts {
         writeln!(out, "attempts = {attempts}")?;

@@ -114,7 +114,8 @@ fn unknown_keys_at_every_level() {
     assert_eq!(
         at_end("need = {}"),
         "net.toml:4:1: processes[0].need: unknown key; known: id, component, needs, parallelism, \
-         requires, affinity, anti_affinity, config, attempts, scale_target_ppm, timeout_ms"
+         requires, affinity, anti_affinity, config, attempts, scale_target_ppm, timeout_ms, shards, \
+         state_ttl_ms"
     );
     assert_eq!(
         at_end("parallelism = { mni = 1 }"),

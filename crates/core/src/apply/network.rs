@@ -20,7 +20,7 @@ use crate::{
     described::DescribedPartitions,
     id::{Generation, Revision},
     key::{ConnectionId, Key, KeyRange, Kind, PartitionId},
-    level::WITH_LEAVING,
+    level::{WITH_DEFINITIONS, WITH_LEAVING},
     mutation::{Mutation, planted},
     name::Name,
     network::demand,
@@ -32,6 +32,7 @@ use crate::{
     reply::{ApplyOutcome, Reply},
     resources::Resources,
     setting::Settings,
+    shard::{Shard, logical_name},
     size,
 };
 
@@ -176,6 +177,8 @@ fn partitions(
 ) -> BTreeMap<Key, Record> {
     let total = demand(&spec.processes);
     let runs = parallelism(draft, network);
+    let mut totals: BTreeMap<Name, u32> = BTreeMap::new();
+    runs.iter().for_each(|(id, now)| *totals.entry(logical(draft, id)).or_default() += now);
     let mut members: BTreeMap<u32, Vec<&Process>> = BTreeMap::new();
     for (process, partition) in spec.processes.iter().zip(assignment) {
         members.entry(*partition).or_default().push(process);
@@ -198,7 +201,11 @@ fn partitions(
         };
         let placed = |p: &&Process| {
             let Parallelism { min, max } = p.parallelism;
-            let parallelism = runs.get(&p.id).map_or(min, |now| (*now).clamp(min, max));
+            // New shards divide the instances of the old ones among them.
+            let share =
+                || Some(totals.get(&logical(draft, &p.id))?.div_ceil(Shard::of(&p.id).count));
+            let now = runs.get(&p.id).copied().or_else(share);
+            let parallelism = now.map_or(min, |now| now.clamp(min, max));
             PlacedProcess { id: p.id.clone(), parallelism }
         };
         let processes: Vec<PlacedProcess> = members.iter().map(placed).collect();
@@ -231,7 +238,7 @@ fn leaving(
     };
     let all = partitions.values().filter_map(of);
     let all: BTreeSet<Name> =
-        all.flat_map(|it| it.processes.clone()).map(|process| process.id).collect();
+        all.flat_map(|it| it.processes.clone()).map(|it| logical(draft, &it.id)).collect();
     let range = KeyRange::in_network(Kind::Partition, network);
     let known = draft.range(&range).filter_map(|(key, record)| Some((key, of(&record.value)?)));
     let known: Vec<(&Key, Arc<Partition>)> = known.collect();
@@ -242,7 +249,7 @@ fn leaving(
         // One that goes as a whole is listed as it is.
         let after = of(partitions.get(key)?)?;
         let stays = |id: &Name| after.processes.binary_search_by(|it| it.id.cmp(id)).is_ok();
-        let goes = |it: &&PlacedProcess| !stays(&it.id) && all.contains(&it.id);
+        let goes = |it: &&PlacedProcess| !stays(&it.id) && all.contains(&logical(draft, &it.id));
         let processes: Vec<_> = before.processes.iter().filter(goes).cloned().collect();
         let owner = before.owner.clone().filter(|_| !processes.is_empty())?;
         Some(Partition {
@@ -262,6 +269,11 @@ fn leaving(
         (key, Record::Partition(Arc::new(partition)))
     };
     free.zip(left).map(record).collect()
+}
+
+/// A resharded process moves like any other, although its shards change their names.
+fn logical(draft: &Draft<'_>, process: &Name) -> Name {
+    if draft.state().level() < WITH_DEFINITIONS { process.clone() } else { logical_name(process) }
 }
 
 /// Whether a partition has exactly these processes now. Both are sorted by id; what was deleted has none.

@@ -6,6 +6,7 @@
 //! [`NetworkOptions::decode`] is the only parser of that entry.
 
 mod config;
+mod shards;
 #[cfg(test)]
 mod tests;
 pub(crate) mod validate;
@@ -14,7 +15,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::config::ProcessConfig;
+pub use self::{config::ProcessConfig, shards::ShardCount};
 use crate::{
     extensible::{Since, extensible},
     level::{Level, WITH_DEFINITIONS},
@@ -59,6 +60,10 @@ extensible! {
         3 => scale_target_ppm: Option<u32>, since WITH_DEFINITIONS;
         /// Time limit for one call of its handler, from 1 ms to 30 days. None: unlimited.
         4 => timeout_ms: Option<u64>, since WITH_DEFINITIONS;
+        /// Into how many shards its keys are divided.
+        5 => shards: ShardCount, since WITH_DEFINITIONS;
+        /// Time to live of a key's state, from 1 ms to 3,650 days. None: unlimited.
+        6 => state_ttl_ms: Option<u64>, since WITH_DEFINITIONS;
     }
 }
 
@@ -149,6 +154,13 @@ impl ProcessOptions {
     #[must_use]
     pub fn timeout(&self) -> Option<Duration> {
         let valid = self.timeout_ms.filter(|ms| (1..=validate::TIMEOUT_MS_MAX).contains(ms));
+        valid.map(Duration::from_millis)
+    }
+
+    /// `state_ttl_ms` as a duration. An out-of-range value counts as unlimited.
+    #[must_use]
+    pub fn state_ttl(&self) -> Option<Duration> {
+        let valid = self.state_ttl_ms.filter(|ms| (1..=validate::STATE_TTL_MS_MAX).contains(ms));
         valid.map(Duration::from_millis)
     }
 }

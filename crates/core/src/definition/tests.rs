@@ -8,7 +8,7 @@ use crate::{
     internal::{define_network, parse_options},
 };
 
-const OPTIONS: &str = r#"{"scale_target_ppm":6,"processes":{"p0":{"config":{"a":[0.1,"é"]},"attempts":5,"timeout_ms":7}},"connections":{"p0":{"p1":{"port":"x","share":"key"}}},"dead_letter_overflow":"block"}"#;
+const OPTIONS: &str = r#"{"scale_target_ppm":6,"processes":{"p0":{"config":{"a":[0.1,"é"]},"attempts":5,"timeout_ms":7,"shards":"auto","state_ttl_ms":8}},"connections":{"p0":{"p1":{"port":"x","share":"key"}}},"dead_letter_overflow":"block"}"#;
 
 fn at_level(level: u8) -> State {
     let mut state = empty_state();
@@ -66,6 +66,9 @@ fn a_rejected_definition_changes_nothing() {
         ("[]", "expected an object"),
         (&process(r#""timeout":1"#), "options.processes.p0.timeout: unknown field"),
         (&process(r#""timeout_ms":0"#), "options.processes.p0.timeout_ms: must be 1 to"),
+        (&process(r#""state_ttl_ms":0"#), "p0.state_ttl_ms: must be 1 to"),
+        (&process(r#""shards":65"#), "p0.shards: must be 1 to 64"),
+        (&process(r#""shards":"many""#), "shards: must be a whole number or \"auto\""),
         (&process(r#""attempts":0"#), "attempts: must be 1 to 1000"),
         (&process(r#""config":"\u0000""#), "no zero byte"),
         (&config(70_000), "at most 65536 bytes"),

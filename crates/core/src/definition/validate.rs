@@ -3,12 +3,17 @@
 //! Invariant: what apply can reject quotes no message of the JSON library, because rejections count in
 //! the state hash.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{EdgeOptions, NetworkOptions, ProcessConfig, ProcessOptions};
-use crate::{extensible::Fields, record::NetworkSpec, rejection::Rejection};
+use super::{EdgeOptions, NetworkOptions, ProcessConfig, ProcessOptions, ShardCount};
+use crate::{
+    extensible::Fields,
+    record::{NetworkSpec, Process},
+    rejection::Rejection,
+    shard::{ID_BYTES_MAX, SHARDS_MAX, logical_id},
+};
 
 /// Maximum attempts for a message that crashes its process.
 pub const ATTEMPTS_MAX: u32 = 1_000;
@@ -16,6 +21,8 @@ pub const ATTEMPTS_MAX: u32 = 1_000;
 pub const SCALE_TARGET_PPM_MAX: u32 = 1_000_000;
 /// Maximum handler timeout: 30 days.
 pub const TIMEOUT_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
+/// Maximum time to live of state: 3,650 days.
+pub const STATE_TTL_MS_MAX: u64 = 3_650 * 24 * 60 * 60 * 1_000;
 /// Maximum size of a configuration as JSON: commands receive it in their environment.
 const CONFIG_BYTES_MAX: usize = 64 << 10;
 
@@ -40,7 +47,7 @@ pub fn parse_options(json: &str) -> Result<NetworkOptions, Rejection> {
     Ok(options)
 }
 
-/// Checks options against their bounds and against the spec.
+/// Checks options against their bounds and against the spec, which may be logical or sharded.
 ///
 /// # Errors
 /// The first rule that is broken, with the path of the field.
@@ -49,27 +56,58 @@ pub fn validate_options(options: &NetworkOptions, spec: &NetworkSpec) -> Result<
     if options.wait_for_grant && spec.policy.pool.is_none() {
         return Err(Rejection::invalid("options.wait_for_grant", "requires policy.pool"));
     }
-    let ids: BTreeSet<_> = spec.processes.iter().map(|process| &process.id).collect();
+    let ids: BTreeMap<_, _> = spec.processes.iter().map(|it| (logical_id(&it.id), it)).collect();
     for (id, process) in &options.processes {
         let path = format!("options.processes.{id}");
-        if !ids.contains(id) {
+        let Some(described) = ids.get(id.as_str()) else {
             return Err(Rejection::invalid(path, "the network has no such process"));
-        }
-        let ProcessOptions { config, attempts, scale_target_ppm, timeout_ms } = process;
+        };
+        let ProcessOptions { config, attempts, scale_target_ppm, timeout_ms, shards, state_ttl_ms } =
+            process;
         validate_config(config)
             .map_err(|rule| Rejection::invalid(format!("{path}.config"), rule))?;
         in_range(&path, "attempts", *attempts, ATTEMPTS_MAX)?;
         in_range(&path, "scale_target_ppm", *scale_target_ppm, SCALE_TARGET_PPM_MAX)?;
         in_range(&path, "timeout_ms", *timeout_ms, TIMEOUT_MS_MAX)?;
+        in_range(&path, "state_ttl_ms", *state_ttl_ms, STATE_TTL_MS_MAX)?;
+        if let ShardCount::Fixed(count) = shards {
+            in_range(&path, "shards", Some(*count), SHARDS_MAX)?;
+        }
+        validate_shards(*shards, described, spec, options)
+            .map_err(|rule| Rejection::invalid(format!("{path}.shards"), rule))?;
     }
-    let edges: BTreeSet<_> = spec.connections.iter().map(|edge| (&edge.from, &edge.to)).collect();
+    let edges = spec.connections.iter().map(|edge| (logical_id(&edge.from), logical_id(&edge.to)));
+    let edges: BTreeSet<_> = edges.collect();
     for (from, receivers) in &options.connections {
-        if let Some(to) = receivers.keys().find(|to| !edges.contains(&(from, *to))) {
+        if let Some(to) = receivers.keys().find(|to| !edges.contains(&(from.as_str(), to.as_str())))
+        {
             let path = format!("options.connections.{from}.{to}");
             return Err(Rejection::invalid(path, "the network has no such connection"));
         }
     }
     Ok(())
+}
+
+fn validate_shards(
+    shards: ShardCount,
+    process: &Process,
+    spec: &NetworkSpec,
+    options: &NetworkOptions,
+) -> Result<(), String> {
+    let conflict = if shards == ShardCount::default() {
+        return Ok(());
+    } else if logical_id(&process.id).len() > ID_BYTES_MAX {
+        return Err(format!("requires a process id of at most {ID_BYTES_MAX} bytes"));
+    } else if process.affinity.is_some() {
+        "affinity: shards are in different partitions"
+    } else if !spec.policy.shares.is_empty() {
+        "policy.shares: shards add partitions"
+    } else if shards == ShardCount::Auto && options.wait_for_grant {
+        "wait_for_grant when it is \"auto\": the keys of a new shard would wait for its grant"
+    } else {
+        return Ok(());
+    };
+    Err(format!("cannot be combined with {conflict}"))
 }
 
 /// Checks that workers can read a configuration and pass it to a command.

@@ -104,11 +104,11 @@ impl Usage {
     }
 }
 
-/// Whether a key is below `networks/NAME/spilled/`.
+/// Whether a key is below `networks/NAME/spilled/`, or is the journal of a command that frees a network's state.
 fn is_spilled(key: &Key) -> bool {
     let rest = key.bytes.strip_prefix(b"networks/").unwrap_or_default();
     let name_bytes = rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len());
-    rest[name_bytes..].starts_with(b"/spilled/")
+    [&b"/spilled/"[..], b"/suspend/"].iter().any(|area| rest[name_bytes..].starts_with(area))
 }
 
 impl Add for Usage {

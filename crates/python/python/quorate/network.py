@@ -49,10 +49,13 @@ class Network:
         needs: Mapping[str, int] | None = None,
         instances: int | tuple[int, int] | None = None,
         timeout_ms: int | None = None,
+        shards: int | Literal["auto"] | None = None,
+        state_ttl_ms: int | None = None,
     ) -> Self:
         """Adds a process. `instances` is how many of it run, or the fewest and the most between which the cluster chooses.
 
-        `timeout_ms` is the time limit for one call of the function.
+        `timeout_ms` is the time limit for one call of the function. `shards` spreads its keys over workers.
+        `state_ttl_ms` is the time to live of a key's state.
         """
         component = component_of(process)
         self.components = collect([*self.components.values(), component])
@@ -63,6 +66,8 @@ class Network:
             "needs": needs,
             "parallelism": parallelism,
             "timeout_ms": timeout_ms,
+            "shards": shards,
+            "state_ttl_ms": state_ttl_ms,
         }
         self._processes[id or component.name] = {name: it for name, it in said.items() if it is not None}
         return self

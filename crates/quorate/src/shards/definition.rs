@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, net::SocketAddr};
 
 use quorate_client::{ErrorKind, LockError, SessionOptions, WorkerProfile};
+pub(super) use quorate_core::internal::shard_of;
 use quorate_core::{
     Name, NetworkSpec, Partition, PartitionPolicy, PlacedProcess, Process, Resources,
     component::{COMPONENT_VALUE, component_label},
@@ -18,11 +19,6 @@ const COUNT_MAX: u32 = 4_096;
 const NAME_BYTES_MAX: usize = 64;
 const COMPONENT: &str = "shard";
 const PROCESS_PREFIX: &str = "shard-";
-
-/// The shard of a key: CRC-32, as in zlib, modulo the count.
-pub(super) fn shard_of(key: &[u8], count: u32) -> u32 {
-    crc32fast::hash(key) % count
-}
 
 /// The shard numbers of a partition's processes. There is one, unless an operator merged partitions.
 pub(super) fn numbers(processes: &[PlacedProcess]) -> impl Iterator<Item = u32> {

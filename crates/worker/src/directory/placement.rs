@@ -21,6 +21,7 @@ pub(crate) struct Setup {
     pub(crate) config: Value,
     pub(crate) attempts: Option<u32>,
     pub(crate) timeout: Option<Duration>,
+    pub(crate) state_ttl: Option<Duration>,
 }
 
 /// What can change while a process runs.
@@ -64,6 +65,7 @@ impl Directory {
             config: own.config.to_value(),
             attempts: own.attempts,
             timeout: own.timeout(),
+            state_ttl: own.state_ttl(),
         })
     }
 

@@ -24,5 +24,8 @@ pub(super) fn add(golden: &mut Golden) {
     let mut state = empty_state();
     accept(&mut state, &Command::RaiseLevel { to: Level::new(8) });
     golden.add("definition.outcome", &apply(&mut state, Stamp::at(1), &command).outcome);
+    let sharded =
+        r#"{"processes": {"p0": {"shards": "auto"}, "p1": {"shards": 4, "state_ttl_ms": 9}}}"#;
+    golden.add("definition.shards", &parse_options(sharded).expect("valid options"));
     golden.add_text("definition.hash", &state.hash().to_string());
 }
