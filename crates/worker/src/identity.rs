@@ -11,12 +11,10 @@ use std::collections::BTreeMap;
 
 use quorate_client::{Client, Error};
 use quorate_core::component::names_components;
+pub(crate) use quorate_core::internal::PROTOCOL_LABEL;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::message::{MessageId, Origin};
-
-/// The label of workers that understand stable ids and packed deduplication records, and its value.
-pub(crate) const PROTOCOL_LABEL: (&str, &str) = ("quorate:protocol", "2");
 
 type Labels = BTreeMap<String, String>;
 

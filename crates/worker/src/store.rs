@@ -2,13 +2,19 @@
 //!
 //! Invariants: a write is fenced by the partition's epoch. An error that a retry cannot fix is returned; any other is
 //! retried, and reported when it lasts.
+//!
+//! The shards of a process share its entries. A reshard ends the epochs of all former shards at one revision, and they learn
+//! no later one, since no partition has their names any more. So nothing that they write lands after a successor has loaded.
 
 use std::{collections::BTreeMap, future::IntoFuture, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use quorate_client::{Client, Error, OwnedPartition, Reason, TransactionBuilder, entries};
-use quorate_core::{Record, Revision, SessionId};
+use quorate_core::{
+    Record, Revision, SessionId,
+    internal::{Shard, logical_id},
+};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::watch;
 use tonic::Code;
@@ -60,14 +66,18 @@ pub(crate) struct StoredEntry {
 }
 
 impl ProcessStore {
-    /// `networks/NETWORK/AREA/PROCESS`.
+    /// `networks/NETWORK/AREA/PROCESS`, with the logical process.
     pub(crate) fn key(&self, area: &str) -> String {
-        format!("networks/{}/{area}/{}", self.name.network, self.name.process)
+        format!("networks/{}/{area}/{}", self.name.network, logical_id(&self.name.process))
+    }
+
+    pub(crate) fn shard(&self) -> Shard {
+        Shard::of(&self.name.process)
     }
 
     /// Whether a message key belongs to this shard of the process.
-    pub(crate) fn owns(&self, _key: &[u8]) -> bool {
-        true
+    pub(crate) fn owns(&self, key: &[u8]) -> bool {
+        self.shard().owns(key)
     }
 
     /// Retries a read until it succeeds.
@@ -112,6 +122,15 @@ impl ProcessStore {
         what: &str,
         build: impl Fn(TransactionBuilder) -> TransactionBuilder,
     ) -> Result<(), Error> {
+        self.write_if(what, build).await.map(drop)
+    }
+
+    /// Like [`Self::write`], and returns whether the preconditions held.
+    pub(crate) async fn write_if(
+        &self,
+        what: &str,
+        build: impl Fn(TransactionBuilder) -> TransactionBuilder,
+    ) -> Result<bool, Error> {
         let (mut retrying, mut backoff) = (Retrying::default(), Backoff::up_to(RETRY_MAX));
         let mut fence = self.fence.clone();
         loop {
@@ -122,7 +141,10 @@ impl ProcessStore {
                 }
                 Fence::Session(session) => self.client.transaction().guard_session(*session),
             };
-            let Err(error) = build(transaction).commit().await else { return Ok(()) };
+            let error = match build(transaction).commit().await {
+                Ok(reply) => return Ok(reply.value.succeeded),
+                Err(error) => error,
+            };
             match (&mut fence, error.reason()) {
                 (_, Some(Reason::LimitExceeded | Reason::InvalidField)) => return Err(error),
                 (Fence::Partition(partition), Some(Reason::StaleEpoch)) => {

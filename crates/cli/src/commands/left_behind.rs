@@ -62,7 +62,7 @@ async fn warning(
     Ok(Some(match (change, has("state").await?) {
         (Change::Rekeyed, true) => format!(
             "the state of process {process} does not follow its keys to other targets: a moved key starts from zero, and its \
-             messages in flight may count at both"
+             messages in flight may count at both. One process with `shards = N` keeps its state when N changes"
         ),
         (Change::Rerouted, true) => format!(
             "the path to process {process} has changed: its state may count messages twice that are in flight now"

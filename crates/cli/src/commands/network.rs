@@ -9,7 +9,10 @@ use quorate_client::{
     flow_options::NotApplied,
     network_file::{self, FileError},
 };
-use quorate_core::{ApplyOutcome, Name, PartitionId, Record};
+use quorate_core::{
+    ApplyOutcome, Name, PartitionId, Record,
+    internal::{logical_spec, shard_counts},
+};
 use quorate_json::values::{PartitionRow, ProcessRow, network_value};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -197,14 +200,15 @@ async fn get(context: &Context, name: &Name) -> Result<()> {
                 "version": found.network.version,
             }),
         );
+        value["shards"] = json!(shard_counts(&network.spec));
         value["options"] = json!(options(context, name).await?);
         return context.output.one("", &value);
     }
     let numbers = context.output.table(&[summary]);
-    let processes: Vec<_> = network.spec.processes.iter().map(ProcessRow::new).collect();
+    let spec = logical_spec(&network.spec);
+    let processes: Vec<_> = spec.processes.iter().map(ProcessRow::new).collect();
     let processes = context.output.table(&processes);
-    let edges: String = network
-        .spec
+    let edges: String = spec
         .connections
         .iter()
         .map(|edge| format!("{} -> {}  {} bytes/s\n", edge.from, edge.to, edge.rate))
@@ -213,7 +217,11 @@ async fn get(context: &Context, name: &Name) -> Result<()> {
         format!("\nIts partitions take their resources from pool {pool}, as tenant {tenant}.\n")
     });
     let source = source.unwrap_or_default();
-    context.output.text(&format!("{numbers}{source}\n{processes}\n{edges}"))
+    let shards: String = shard_counts(&network.spec)
+        .iter()
+        .map(|(id, count)| format!("\nProcess {id} has {count} shards.\n"))
+        .collect();
+    context.output.text(&format!("{numbers}{source}{shards}\n{processes}\n{edges}"))
 }
 
 /// A network's options. None: a direct write has made the entry invalid.

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use quorate_core::{
     ConnectionId, Key, LoadId, Name, Partition, PartitionId, PartitionState, PlacedProcess,
-    ProcessThroughput, Record, RecordValue as _, Throughput, Versioned,
+    ProcessThroughput, Record, RecordValue as _, Throughput, Versioned, internal::logical_id,
 };
 use serde::Serialize;
 
@@ -44,6 +44,9 @@ pub(crate) fn add_problems(
     let mut lines = String::new();
     for row in rows {
         row.problems.extend(problems.remove(&row.process).unwrap_or_default());
+        // What concerns all shards of a process is shown once.
+        let logical = Name::new(&row.process).ok().and_then(|id| problems.remove(logical_id(&id)));
+        row.problems.extend(logical.unwrap_or_default());
         lines.extend(
             row.problems
                 .iter()

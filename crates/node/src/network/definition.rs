@@ -8,7 +8,7 @@ use quorate_core::{
 };
 use quorate_plan::Strategies;
 
-use super::planned::{Planned, asked_for, places, plan_apply, stored};
+use super::planned::{Planned, asked_for, places, plan_with_options, stored};
 
 /// A network's options. Only a direct write of the entry can make them invalid.
 pub(crate) fn stored_options(state: &State, name: &Name) -> serde_json::Result<NetworkOptions> {
@@ -18,9 +18,9 @@ pub(crate) fn stored_options(state: &State, name: &Name) -> serde_json::Result<N
     }
 }
 
-/// Like [`plan_apply`], but the command also replaces the options. It carries them even if they are
+/// Like [`plan_apply`](super::plan_apply), but the command also replaces the options. It carries them even if they are
 /// unchanged, so that two concurrent applies cannot leave one's spec with the other's options.
-pub(super) fn plan_definition(
+pub(crate) fn plan_definition(
     state: &State,
     strategies: &Strategies,
     name: &Name,
@@ -28,7 +28,7 @@ pub(super) fn plan_definition(
     options: NetworkOptions,
 ) -> Result<Planned, Rejection> {
     let options_change = changes_options(state, name, &spec, &options)?;
-    let spec_only = plan_apply(state, strategies, name, spec)?;
+    let spec_only = plan_with_options(state, strategies, name, spec, Some(&options))?;
     let (network, described, numbers) = match spec_only.clone() {
         Planned::Unchanged(_) if !options_change => return Ok(spec_only),
         Planned::Unchanged(numbers) => {

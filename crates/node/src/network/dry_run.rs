@@ -8,6 +8,7 @@ use std::{
 use quorate_core::{
     ApplyOutcome, KeyRange, Kind, Name, NetworkSpec, PartitionId, PartitionState, Process,
     ProcessEdge, Record, Rejection, Reply, Resources, Stamp, State, apply,
+    definition::NetworkOptions,
     plan::{
         GranularityLimit, Layout, NetworkPlan, PartitionLayout, Plan, ProcessMove, ProcessReason,
     },
@@ -20,7 +21,7 @@ use quorate_plan::{
 };
 use quorate_proto::convert::NetworkNumbers;
 
-use super::planned::{Planned, plan_apply, stored};
+use super::planned::{Planned, plan_with_options, stored};
 
 /// What applying a network would do, and the network in numbers as it would be.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,8 +44,20 @@ pub fn dry_run(
     spec: NetworkSpec,
     workers: Option<Vec<WorkerSpec>>,
 ) -> Result<DryRun, Rejection> {
+    dry_run_with(state, strategies, name, spec, None, workers)
+}
+
+/// Like [`dry_run`], with the shards of these options. None: of the stored ones.
+pub(crate) fn dry_run_with(
+    state: &State,
+    strategies: &Strategies,
+    name: &Name,
+    spec: NetworkSpec,
+    options: Option<&NetworkOptions>,
+    workers: Option<Vec<WorkerSpec>>,
+) -> Result<DryRun, Rejection> {
     let mut then = state.clone();
-    let (outcome, numbers) = match plan_apply(state, strategies, name, spec)? {
+    let (outcome, numbers) = match plan_with_options(state, strategies, name, spec, options)? {
         Planned::Unchanged(numbers) => (ApplyOutcome::Unchanged, numbers),
         Planned::Change(command, mut numbers) => {
             let applied = apply(&mut then, Stamp::at(state.time_ms()), &command);

@@ -19,6 +19,7 @@ mod definition;
 mod dry_run;
 mod planned;
 mod reshape;
+mod shards;
 mod summary;
 
 #[cfg(test)]
@@ -28,9 +29,14 @@ mod tests;
 
 pub(crate) use apply::apply_definition;
 pub use apply::{AppliedNetwork, ApplyError, Wanted, apply_network};
+#[cfg(test)]
+pub(crate) use definition::plan_definition;
 pub(crate) use definition::stored_options;
+pub(crate) use dry_run::dry_run_with;
 pub use dry_run::{DryRun, dry_run};
+pub(crate) use planned::plan_reshard;
 pub use planned::{PARTITIONS_DEFAULT, Planned, choose_policy, plan_apply};
 pub(crate) use reshape::plan_reshape_by_load;
 pub use reshape::{PlannedReshape, Reshape, plan_reshape, reshaped_at};
+pub(crate) use shards::has_own_partition;
 pub use summary::{summaries, summary};

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use quorate_core::{
     ApplyNetwork, Command, DescribedPartitions, Generation, Key, KeyRange, Kind, Name, Network,
     NetworkSpec, PartitionId, PartitionPolicy, PartitionState, Record, Rejection, ReshapeNetwork,
-    Revision, State, rejection::Reason,
+    Revision, State,
+    definition::{NetworkOptions, ShardCount},
+    internal::sharded_spec,
+    rejection::Reason,
 };
 use quorate_plan::{
     Multilevel, NetworkView, PartitionPlan, PartitionRequest, PlanError, Seed, Strategies,
@@ -13,7 +16,11 @@ use quorate_plan::{
 };
 use quorate_proto::convert::NetworkNumbers;
 
-use super::summary::summary;
+use super::{
+    definition::stored_options,
+    shards::{Counts, Logical, added, check_size, check_support},
+    summary::summary,
+};
 
 /// How many partitions a new network gets when its policy does not say, unless it has fewer processes.
 pub const PARTITIONS_DEFAULT: u32 = 4;
@@ -38,44 +45,112 @@ pub fn plan_apply(
     state: &State,
     strategies: &Strategies,
     name: &Name,
-    mut spec: NetworkSpec,
+    spec: NetworkSpec,
 ) -> Result<Planned, Rejection> {
+    plan_with_options(state, strategies, name, spec, None)
+}
+
+/// Like [`plan_apply`], with the shards of these options. None: of the stored ones.
+pub(super) fn plan_with_options(
+    state: &State,
+    strategies: &Strategies,
+    name: &Name,
+    spec: NetworkSpec,
+    options: Option<&NetworkOptions>,
+) -> Result<Planned, Rejection> {
+    let now = Logical::of(state, name);
+    let mut spec = now.read(spec)?;
     spec.validate(state.settings())?;
     spec.canonicalize();
-    let existing = stored(state, name);
-    let asked = asked_for(state, name);
-    let is_claimed = asked.is_some_and(|asked| !asked.is_meant_by(&spec.policy));
+    let counts = match options {
+        Some(options) => now.counts_for(&spec, options)?,
+        None => now.counts_for(&spec, &stored_options(state, name).unwrap_or_default())?,
+    };
+    let asked = logically_asked_for(state, name, &now);
+    let is_claimed = asked.as_ref().is_some_and(|asked| !asked.is_meant_by(&spec.policy));
     // What the leader has split stays as it is, as long as nobody asks for another number.
-    let kept = asked.filter(|_| !is_claimed).zip(existing);
-    if let Some((_, (_, network))) = kept {
-        let PartitionPolicy { partitions, shares, .. } = &network.spec.policy;
+    let kept = asked.filter(|_| !is_claimed);
+    if let Some(existing) = now.spec.as_ref().filter(|_| kept.is_some()) {
+        let PartitionPolicy { partitions, shares, .. } = &existing.policy;
         if spec.partitions_possible().contains(partitions) {
             (spec.policy.partitions, spec.policy.shares) = (*partitions, shares.clone());
         }
     }
-    spec.policy = choose_policy(&spec, existing.map(|(_, network)| &network.spec.policy));
-    if !is_claimed
-        && existing.is_some_and(|(_, network)| network.spec == spec)
+    spec.policy = choose_policy(&spec, now.spec.as_ref().map(|it| &it.policy));
+    let is_same = !is_claimed && now.spec.as_ref() == Some(&spec);
+    if is_same
+        && counts == now.counts
         && let Some(numbers) = summary(state, name)
     {
         return Ok(Planned::Unchanged(numbers));
     }
     // A network that is to be partitioned in another way is partitioned anew.
-    let same = existing.filter(|(_, now)| now.spec.policy.strategy == spec.policy.strategy);
-    let current = same.map(|_| places(state, name, &spec));
-    let plan = plan(strategies, &spec, current.as_deref()).map_err(rejection)?;
+    let same = now.spec.as_ref().filter(|it| it.policy.strategy == spec.policy.strategy);
+    let places = match same.map(|_| now.places(&spec)) {
+        Some(current) if is_same => current.into_iter().flatten().collect(),
+        current => {
+            let plan = plan(strategies, &spec, current.as_deref()).map_err(rejection)?;
+            plan.assignment.into_of_process()
+        }
+    };
+    change(state, name, &now, (&spec, &places), &counts, kept)
+}
+
+/// The command that changes only the numbers of shards. None: there is no such network.
+pub(crate) fn plan_reshard(
+    state: &State,
+    name: &Name,
+    counts: &Counts,
+) -> Result<Option<Command>, Rejection> {
+    let now = Logical::of(state, name);
+    let Some(spec) = &now.spec else { return Ok(None) };
+    let mut options = NetworkOptions::default();
+    for (id, count) in counts {
+        options.processes.entry(id.clone()).or_default().shards = ShardCount::Fixed(*count);
+    }
+    let counts = now.counts_for(spec, &options)?;
+    let places: Vec<u32> = now.places(spec).into_iter().flatten().collect();
+    let asked = logically_asked_for(state, name, &now);
+    Ok(match change(state, name, &now, (spec, &places), &counts, asked)? {
+        Planned::Change(command, _) => Some(command),
+        Planned::Unchanged(_) => None,
+    })
+}
+
+/// Stores a partitioned logical network with these shards. `asked`: the logical partitions that its author asked for.
+fn change(
+    state: &State,
+    name: &Name,
+    now: &Logical,
+    logical: (&NetworkSpec, &[u32]),
+    counts: &Counts,
+    asked: Option<DescribedPartitions>,
+) -> Result<Planned, Rejection> {
+    if counts.iter().any(|(id, count)| now.counts.get(id) != Some(count)) {
+        check_support(state, logical.0)?;
+    }
+    check_size(state.settings(), logical.0, counts)?;
+    let spec = sharded_spec(logical.0, counts);
+    let assignment = now.assignment(logical, &spec);
+    let existing = stored(state, name);
     let generation = existing.map_or(Generation(1), |(_, network)| network.generation.next());
-    let numbers = numbers(name, generation, &spec, &plan);
+    let numbers = numbers(name, generation, &spec, &assignment);
     let basis = existing.map(|(modified, _)| modified);
-    let assignment = plan.assignment.into_of_process();
     let network = ApplyNetwork { name: name.clone(), spec, assignment, basis };
-    let command = match kept {
-        Some((described, _)) => {
-            Command::ReshapeNetwork(ReshapeNetwork { network, described: described.clone() })
+    let command = match asked {
+        Some(asked) => {
+            let described = DescribedPartitions { count: asked.count + added(counts), ..asked };
+            Command::ReshapeNetwork(ReshapeNetwork { network, described })
         }
         None => Command::ApplyNetwork(network),
     };
     Ok(Planned::Change(command, numbers))
+}
+
+/// [`asked_for`], without the partitions that shards add.
+fn logically_asked_for(state: &State, name: &Name, now: &Logical) -> Option<DescribedPartitions> {
+    let asked = asked_for(state, name)?.clone();
+    Some(DescribedPartitions { count: asked.count.saturating_sub(added(&now.counts)), ..asked })
 }
 
 /// The partitions that a network's author asked for, if the leader has split some since.
@@ -167,29 +242,31 @@ fn numbers(
     name: &Name,
     generation: Generation,
     spec: &NetworkSpec,
-    plan: &PartitionPlan,
+    assignment: &[u32],
 ) -> NetworkNumbers {
+    let partition_of = |id: &Name| {
+        let at = spec.processes.binary_search_by(|process| process.id.cmp(id)).ok()?;
+        assignment.get(at).copied()
+    };
+    let (mut crossings, mut cut_rate, mut total_rate) = (BTreeSet::new(), 0_u64, 0_u64);
+    for edge in &spec.connections {
+        let (from, to) = (partition_of(&edge.from), partition_of(&edge.to));
+        total_rate = total_rate.saturating_add(edge.rate);
+        if from != to {
+            crossings.insert((from, to));
+            cut_rate = cut_rate.saturating_add(edge.rate);
+        }
+    }
     let count = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
     NetworkNumbers {
         name: name.clone(),
         generation,
         processes: count(spec.processes.len()),
         partitions: spec.policy.partitions,
-        connections: count(crossings(spec, plan)),
+        connections: count(crossings.len()),
         edges: count(spec.connections.len()),
-        cut_rate: plan.facts.cut_rate,
-        total_rate: plan.facts.total_rate,
+        cut_rate,
+        total_rate,
         strategy: spec.policy.strategy.clone(),
     }
-}
-
-/// How many ordered pairs of partitions have an edge between them.
-fn crossings(spec: &NetworkSpec, plan: &PartitionPlan) -> usize {
-    let of_process = plan.assignment.of_process();
-    let partition_of = |id: &Name| {
-        let at = spec.processes.binary_search_by(|process| process.id.cmp(id)).ok()?;
-        of_process.get(at).copied()
-    };
-    let pairs = spec.connections.iter().map(|e| (partition_of(&e.from), partition_of(&e.to)));
-    pairs.filter(|(from, to)| from != to).collect::<BTreeSet<_>>().len()
 }

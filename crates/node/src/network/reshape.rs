@@ -292,6 +292,11 @@ fn merge(state: &State, ids: &[PartitionId]) -> Result<ApplyNetwork, Rejection> 
             ));
         }
         now.has(id).map_err(|rejection| Rejection { field: field(), ..rejection })?;
+        let mut placed = state.partition(id).into_iter().flat_map(|it| &it.processes);
+        if let Some(shard) = placed.find(|it| super::has_own_partition(&it.id)) {
+            let rule = format!("not {id}, which is the shard {}: reduce shards instead", shard.id);
+            return Err(Rejection::invalid(field(), rule));
+        }
         if !merged.insert(id.index) {
             return Err(Rejection::invalid(field(), format!("not {id} twice")));
         }

@@ -1,6 +1,10 @@
 //! `DefinitionService`: a network's spec and options as one unit.
 
-use quorate_core::{Key, Record, Right, definition::NetworkOptions, internal::parse_options};
+use quorate_core::{
+    Key, Record, Right,
+    definition::NetworkOptions,
+    internal::{logical_spec, parse_options},
+};
 use quorate_proto::{
     ErrorDetails, Reason,
     convert::{self, network::network_spec},
@@ -53,7 +57,7 @@ impl DefinitionService for Networks {
         })?;
         let mut response = v1::GetDefinitionResponse::default();
         response.header = Some(header.into());
-        response.spec = Some((&network.spec).into());
+        response.spec = Some((&logical_spec(&network.spec)).into());
         response.options = Some((&options).into());
         Ok(Response::new(response))
     }

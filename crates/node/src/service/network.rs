@@ -26,7 +26,9 @@ use super::{
     write::{Sender, Writer, wrong_reply},
 };
 use crate::{
-    network::{AppliedNetwork, ApplyError, Wanted, apply_definition, dry_run, summaries, summary},
+    network::{
+        AppliedNetwork, ApplyError, Wanted, apply_definition, dry_run_with, summaries, summary,
+    },
     rpc::{header, status},
 };
 
@@ -203,14 +205,17 @@ impl Networks {
         let strategies = planner.strategies();
         let viewer = caller.identity.limited_account(&view.state)?;
         let plan = move || {
+            let options = options.as_ref();
             let changed =
-                options.map(|it| changes_options(&view.state, &name, &spec, &it)).transpose()?;
-            dry_run(&view.state, &strategies, &name, spec, workers).map(|mut planned| {
-                if let Some(viewer) = &viewer {
-                    hide_unreadable(&mut planned.plan.placement, &view.state, viewer);
-                }
-                (planned, changed == Some(true))
-            })
+                options.map(|it| changes_options(&view.state, &name, &spec, it)).transpose()?;
+            dry_run_with(&view.state, &strategies, &name, spec, options, workers).map(
+                |mut planned| {
+                    if let Some(viewer) = &viewer {
+                        hide_unreadable(&mut planned.plan.placement, &view.state, viewer);
+                    }
+                    (planned, changed == Some(true))
+                },
+            )
         };
         let planned = planner.ask(caller.deadline, plan).await.map_err(status::plan)?;
         let (planned, options_changed) = planned.map_err(ErrorDetails::from)?;

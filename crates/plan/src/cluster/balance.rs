@@ -177,7 +177,7 @@ pub(super) fn between(draft: &Draft<'_>, givers: &mut Givers, from: u32, to: u32
     let rank = |partition: u32| {
         let (gets, keeps) = (usage.load_with(to, partition), usage.load_without(from, partition));
         let larger = gets.max(keeps);
-        if larger >= had || !usage.fits(partition, to) {
+        if larger >= had || !usage.fits(partition, to) || usage.crowds(partition, from, to) {
             return None;
         }
         let loses = usage.traffic(partition, to).saturating_sub(usage.traffic(partition, from));

@@ -7,6 +7,7 @@ use quorate_core::{
     Record, RecordValue, Revision, State, Throughput, Versioned, Worker,
     access::{PERMISSION_VALUE, permission_label},
     component::{COMPONENT_VALUE, component_label, components, names_components},
+    internal::{PROTOCOL_LABEL, Shard},
     plan::counts_on,
 };
 
@@ -24,6 +25,8 @@ impl ClusterView {
     ) -> Result<Self, ClusterError> {
         let mut partitions = partitions(state, CountedAt::Target);
         partitions.retain(|it| it.id.network == *network);
+        // Hypothetical workers are of this release.
+        partitions.iter_mut().for_each(|it| drop(it.requires.remove(PROTOCOL_LABEL.0)));
         let homeless = |it| PartitionSpec { worker: None, leaving: None, rests: false, ..it };
         let partitions = partitions.into_iter().map(homeless).collect();
         let mut traffic = traffic(state);
@@ -88,13 +91,12 @@ pub(super) fn workers(state: &State) -> Vec<WorkerSpec> {
     let all = implied.components.then(|| records::<Partition>(state));
     let required = all.into_iter().flatten();
     let required = required.flat_map(|(id, it, _)| required_components(state, &id, it));
-    let components: BTreeSet<String> = required.collect();
+    let components: BTreeSet<(String, String)> = required.collect();
     let worker = |(name, worker, version): (Name, &Worker, Revision)| {
         let mut labels = worker.labels.clone();
         if !names_components(&labels) {
             // One that names none takes any.
-            let any = components.iter().map(|label| (label.clone(), COMPONENT_VALUE.to_owned()));
-            labels.extend(any);
+            labels.extend(components.iter().cloned());
         }
         for network in &implied.restricted {
             match state.may_run(worker, network) {
@@ -113,14 +115,29 @@ fn components_count(state: &State) -> bool {
     records::<Worker>(state).any(|(_, worker, _)| names_components(&worker.labels))
 }
 
-/// The components that a partition requires, as labels.
-fn required_components(state: &State, id: &PartitionId, partition: &Partition) -> Vec<String> {
-    match state.get(&Key::network(&id.network)).map(|record| &record.value) {
-        Some(Record::Network(network)) => {
-            components(&network.spec, &partition.processes).map(component_label).collect()
-        }
-        _ => Vec::new(),
-    }
+/// The components that a partition requires, as labels. Shards and their senders also need a worker that knows shards.
+fn required_components(
+    state: &State,
+    id: &PartitionId,
+    partition: &Partition,
+) -> Vec<(String, String)> {
+    let network = state.get(&Key::network(&id.network)).and_then(|it| Network::of(&it.value));
+    let Some(Network { spec, .. }) = network else { return Vec::new() };
+    let involves_shards = partition.processes.iter().any(|process| {
+        let edges =
+            &spec.connections[spec.connections.partition_point(|it| it.from < process.id)..];
+        let receivers = edges.iter().take_while(|it| it.from == process.id).map(|it| &it.to);
+        receivers.chain([&process.id]).any(|id| Shard::of(id).count > 1)
+    });
+    let protocol = involves_shards.then(|| (PROTOCOL_LABEL.0.into(), PROTOCOL_LABEL.1.into()));
+    let label = |component| (component_label(component), COMPONENT_VALUE.to_owned());
+    components(spec, &partition.processes).map(label).chain(protocol).collect()
+}
+
+/// The soft groups of a partition's shards.
+fn shard_groups(partition: &Partition) -> impl Iterator<Item = Name> {
+    let shards = partition.processes.iter().map(|it| (&it.id, Shard::of(&it.id).count));
+    shards.filter(|(_, count)| *count > 1).map(|(id, count)| Shard { index: 0, count }.name(id))
 }
 
 pub(super) fn partitions(state: &State, at: CountedAt) -> Vec<PartitionSpec> {
@@ -159,8 +176,7 @@ pub(super) fn partition_spec(
         requires.insert(permission_label(&id.network), PERMISSION_VALUE.to_owned());
     }
     if implied.components {
-        let labels = required_components(state, &id, partition).into_iter();
-        requires.extend(labels.map(|label| (label, COMPONENT_VALUE.to_owned())));
+        requires.extend(required_components(state, &id, partition));
     }
     Some(PartitionSpec {
         id,
@@ -169,7 +185,7 @@ pub(super) fn partition_spec(
         observed_ppm,
         worker,
         requires,
-        apart: partition.apart.clone(),
+        apart: partition.apart.iter().cloned().chain(shard_groups(partition)).collect(),
         leaving,
         rests: moving || deleted,
         wish: Wish { target, avoid: None },

@@ -2,10 +2,12 @@
 //!
 //! Invariants: a group is one of its network, so that the same name in two networks is two groups; numbers are
 //! positions by network and name. Where nobody has a group, nothing is kept.
+//!
+//! The shards of a process form a soft group, named after the first of them: see [`spread`](super::spread).
 
 use std::collections::BTreeSet;
 
-use quorate_core::Name;
+use quorate_core::{Name, internal::Shard};
 
 use super::view::PartitionSpec;
 
@@ -14,6 +16,7 @@ use super::view::PartitionSpec;
 pub(super) struct Groups {
     /// By number.
     names: Vec<Name>,
+    is_soft: Vec<bool>,
     /// The groups of each partition, one after the other.
     of: Vec<u32>,
     /// Where those of a partition begin; one more than there are partitions. Empty: nobody has any.
@@ -41,6 +44,7 @@ impl Groups {
             groups.starts.push(groups.of.len());
         }
         groups.names = all.into_iter().map(|(_, group)| group).collect();
+        groups.is_soft = groups.names.iter().map(|name| Shard::of(name).count > 1).collect();
         groups
     }
 
@@ -80,17 +84,25 @@ impl GroupPlaces {
         }
     }
 
-    /// The first group of a partition of which a worker has another, and the first of those.
+    /// The first hard group of a partition of which a worker has another, and the first of those.
     pub(super) fn shared(
         &self,
         groups: &Groups,
         partition: u32,
         worker: u32,
     ) -> Option<(u32, u32)> {
-        groups.of(partition).iter().find_map(|group| {
-            let there = self.0.range((*group, worker, 0)..=(*group, worker, u32::MAX));
-            let mut others = there.map(|(.., other)| *other).filter(|other| *other != partition);
-            others.next().map(|other| (*group, other))
-        })
+        let mut hard = groups.of(partition).iter().filter(|it| !groups.is_soft[**it as usize]);
+        hard.find_map(|group| Some((*group, self.others(*group, partition, worker).next()?)))
+    }
+
+    /// How many other members of a partition's soft groups a worker has.
+    pub(super) fn siblings(&self, groups: &Groups, partition: u32, worker: u32) -> usize {
+        let soft = groups.of(partition).iter().filter(|it| groups.is_soft[**it as usize]);
+        soft.map(|group| self.others(*group, partition, worker).count()).sum()
+    }
+
+    fn others(&self, group: u32, partition: u32, worker: u32) -> impl Iterator<Item = u32> {
+        let there = self.0.range((group, worker, 0)..=(group, worker, u32::MAX));
+        there.map(|(.., other)| *other).filter(move |other| *other != partition)
     }
 }

@@ -4,8 +4,8 @@
 //! State -> one view per fleet with a joiner -> joiners take up to their share -> joiners give back any excess
 //! ```
 //!
-//! Invariants: every move has a joiner at one end and lowers the larger of two loads, so planning again
-//! converges. Partitions that are being moved count at their target, and those without an owner count where
+//! Invariants: every move has a joiner at one end and spreads shards or lowers the larger of two loads, so planning
+//! again converges. Partitions that are being moved count at their target, and those without an owner count where
 //! they would be granted. Cooldowns and move budgets do not apply.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -203,6 +203,7 @@ fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> Vec<Mov
         names.iter().filter_map(|name| view.worker(name)).filter(|it| view.takes(*it)).collect()
     };
     let (due, expected) = (numbers(&joiners.due), numbers(&joiners.expected));
+    draft.spread(|worker| due.contains(&worker) || expected.contains(&worker), None);
     let takers = due.union(&expected).filter(|it| draft.usage.load(**it) < thresholds.start);
     let takers = takers.copied().collect();
     let mut givers = Givers::default();

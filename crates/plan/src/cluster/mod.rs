@@ -5,7 +5,7 @@
 //!          ^          \-> explain, what_if_lost
 //! ```
 //!
-//! Objective, in this order: labels, groups, capacities and counts are kept; loads of workers are about their
+//! Objective, in this order: labels, groups, capacities and counts are kept; shards of a process are spread; loads of workers are about their
 //! fair shares; partitions that exchange much are near each other; little is moved.
 //!
 //! Invariants: the same view and policy give the same plan on every machine; every prefix of a plan's
@@ -32,6 +32,7 @@ mod policy;
 mod rebalance;
 mod rejected;
 mod rules;
+mod spread;
 mod sums;
 mod traffic;
 mod usage;

@@ -1,8 +1,8 @@
 //! From where partitions are to where they should be.
 //!
 //! ```text
-//! nobody's and leaving ones -> labels -> groups -> overload -> balance -> traffic
-//! \---------------- needed ---------------------------------/  \--- worthwhile ---/
+//! nobody's and leaving ones -> labels -> groups -> overload -> spread -> balance -> traffic
+//! \---------------- needed ---------------------------------/  \-------- worthwhile --------/
 //! ```
 //!
 //! Each step makes one move after the other, and each move keeps what workers give: so does every prefix
@@ -54,6 +54,8 @@ pub fn rebalance(view: &ClusterView, policy: &BalancePolicy) -> Plan {
         draft.settle();
     }
     if policy.moves == MoveScope::Worthwhile {
+        let budget = balance::Budget::of(&draft);
+        draft.spread(|_| true, Some(budget));
         balance::balance(&mut draft);
         let all = if draft.moves.is_empty() { before.traffic } else { draft.usage.all_traffic() };
         traffic::bring_together(&mut draft, all);
@@ -209,8 +211,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The best place for a partition but for one worker: within the ceiling if there is one, near what
-    /// it exchanges with, and then where there is most room.
+    /// The best place for a partition but for one worker: away from sibling shards, within the ceiling if there is one, near
+    /// what it exchanges with, and then where there is most room.
     fn best(&self, partition: u32, avoid: Option<u32>) -> Option<u32> {
         let home = self.usage.of(partition);
         let may = |worker: &u32| avoid != Some(*worker) && home != Some(*worker);
@@ -220,14 +222,16 @@ impl<'a> Draft<'a> {
         near.extend(by_load.iter().take(LEAST_LOADED).map(|(.., worker)| *worker));
         let near = near.into_iter().filter(may);
         let mut best = near.filter_map(|worker| self.rank(partition, worker)).min();
-        if let Some((0, .., worker)) = best {
+        if let Some((0, 0, .., worker)) = best {
             return Some(worker);
         }
         let mut tried = 0;
         for (load, _, worker) in by_load.iter().filter(|it| may(&it.2)) {
             // The load there only grows, and so does that of all after it.
-            let is_worse = best.is_some_and(|(over, ..)| load.saturating_sub(self.ceiling) > over);
-            if is_worse || (*load > self.ceiling && tried >= TRIED) {
+            let is_worse =
+                best.is_some_and(|(_, over, ..)| load.saturating_sub(self.ceiling) > over);
+            let is_crowded = best.is_some_and(|(siblings, ..)| siblings > 0);
+            if !is_crowded && (is_worse || (*load > self.ceiling && tried >= TRIED)) {
                 break;
             }
             let rank = self.rank(partition, *worker);
@@ -238,14 +242,21 @@ impl<'a> Draft<'a> {
     }
 
     /// How good a worker is for a partition, if it can take it; less is better.
-    fn rank(&self, partition: u32, worker: u32) -> Option<(u64, i64, u64, usize, u32)> {
+    fn rank(&self, partition: u32, worker: u32) -> Option<(usize, u64, i64, u64, usize, u32)> {
         if !self.usage.fits(partition, worker) {
             return None;
         }
         let load = self.usage.load_with(worker, partition);
         let over = load.saturating_sub(self.ceiling);
         let has = self.usage.members(worker).len();
-        Some((over, self.usage.traffic(partition, worker), load, has, worker))
+        Some((
+            self.usage.siblings(partition, worker),
+            over,
+            self.usage.traffic(partition, worker),
+            load,
+            has,
+            worker,
+        ))
     }
 
     /// Nobody's partitions, and those whose worker must give them away: the largest first.

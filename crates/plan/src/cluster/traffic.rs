@@ -213,7 +213,9 @@ impl Prices {
     }
 
     fn may(&self, draft: &Draft<'_>, partition: u32, from: u32, to: u32) -> bool {
-        self.allows(draft, partition, from, to) && draft.usage.fits(partition, to)
+        self.allows(draft, partition, from, to)
+            && draft.usage.fits(partition, to)
+            && !draft.usage.crowds(partition, from, to)
     }
 
     /// Whether loads allow a move.

@@ -124,6 +124,16 @@ impl<'a> Usage<'a> {
         self.spread.shared(&self.view.groups, partition, worker)
     }
 
+    /// How many shards a worker has of the same processes as a partition, apart from its own.
+    pub(super) fn siblings(&self, partition: u32, worker: u32) -> usize {
+        self.spread.siblings(&self.view.groups, partition, worker)
+    }
+
+    /// Whether a move would put a shard beside more of its siblings.
+    pub(super) fn crowds(&self, partition: u32, from: u32, to: u32) -> bool {
+        self.siblings(partition, to) > self.siblings(partition, from)
+    }
+
     /// The bytes that a partition's record takes on a worker; 0 when nobody asks.
     pub(super) fn bytes(&self, partition: u32, worker: u32) -> u64 {
         let bytes = self.view.bytes.as_ref();

@@ -16,7 +16,10 @@ use std::{
 
 use bytes::Bytes;
 use quorate_client::{Client, Error};
-use quorate_core::Name;
+use quorate_core::{
+    Name,
+    internal::{Shard, logical_id},
+};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::timeout,
@@ -197,10 +200,11 @@ impl Caller {
         access::authorize(client, network, client.config().timeout).await?;
         let found = client.get_network(network).await?;
         let spec = &found.value.network.value.spec;
-        if !spec.processes.iter().any(|it| it.id == *process) {
+        let Some(shard) = spec.processes.iter().find(|it| logical_id(&it.id) == process.as_str())
+        else {
             let (network, process) = (network.clone(), process.clone());
             return Err(CallerError::NoProcess { network, process });
-        }
+        };
         let uses_stable_ids = all_workers_are_current(client).await?;
         let CallerOptions { messages_max, bytes_max, message_bytes_max } = options;
         let caller = WindowLimits { messages_max, bytes_max };
@@ -226,6 +230,7 @@ impl Caller {
             run,
             uses_stable_ids,
             to: name,
+            shards: Shard::of(&shard.id).count,
             limits: caller,
             directory: Directory::default(),
             heard,
@@ -308,7 +313,9 @@ struct Work {
     id: ProcessId,
     run: RunId,
     uses_stable_ids: bool,
+    /// The logical process, and its last known number of shards.
     to: ProcessName,
+    shards: u32,
     limits: WindowLimits,
     directory: Directory,
     peers: Peers,
@@ -353,22 +360,31 @@ impl Work {
         }
     }
 
-    /// Connects to whoever owns the process now.
+    /// Connects to whoever owns the process, or its shards, now.
     fn wire(&mut self) {
-        let owner = self.directory.owner(&self.to);
-        let window = WindowName { network: self.to.network.clone(), from: 0, to: 0 };
-        let outlet = OutletWiring {
-            to: self.to.process.clone(),
-            port: PORT.into(),
-            share: Share::Copy,
-            window: Some((window, self.limits)),
-            owner: owner.clone(),
+        self.shards = self.directory.shard_count(&self.to).unwrap_or(self.shards);
+        let network = &self.to.network;
+        let outlet = |shard: Shard| {
+            let to =
+                ProcessName { network: network.clone(), process: shard.name(&self.to.process) };
+            let window = WindowName { network: network.clone(), from: 0, to: 0 };
+            OutletWiring {
+                owner: self.directory.owner(&to),
+                to: to.process,
+                port: PORT.into(),
+                share: Share::Copy,
+                window: Some((window, self.limits)),
+            }
         };
-        let wiring = Wiring { instances: 1, outlets: vec![outlet], ..Wiring::default() };
+        let outlets = Shard::all(self.shards).map(outlet).collect();
+        let wiring = Wiring { instances: 1, outlets, ..Wiring::default() };
         self.flow.with(|flow| flow.wire(self.id, &wiring));
-        let peer = owner.map(|(peer, _)| peer);
-        let reached = peer.and_then(|peer| Some((self.directory.address(&peer)?.to_owned(), peer)));
-        self.peers.set(reached.into_iter().map(|(address, peer)| (peer, address)).collect());
+        let peers = wiring.outlets.into_iter().filter_map(|outlet| {
+            let (peer, _) = outlet.owner?;
+            let address = self.directory.address(&peer)?.to_owned();
+            Some((peer, address))
+        });
+        self.peers.set(peers.collect());
     }
 
     /// Fails the messages in flight, and starts a new run so that none of them is sent when access is restored.

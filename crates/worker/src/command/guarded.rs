@@ -77,7 +77,8 @@ impl GuardedCommand {
         if spec.is_streaming && std::env::var_os(UNBUFFERED).is_none() {
             environment.push((UNBUFFERED, "1".to_owned()));
         }
-        let groups = context.groups.as_ref().map(|groups| groups.of(&context.name)).transpose();
+        let groups =
+            context.groups.as_ref().map(|groups| groups.of(&context.stored_name)).transpose();
         let groups = groups.map_err(|error| {
             Failure::retry(format!("its control group cannot be made: {error}"))
         })?;

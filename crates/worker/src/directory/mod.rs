@@ -16,11 +16,13 @@ use std::{
     sync::Arc,
 };
 
-use quorate_client::definition::{EdgeShare, NetworkOptions, options_key};
+use quorate_client::definition::{EdgeOptions, EdgeShare, NetworkOptions, options_key};
 use quorate_core::{
     Allocation, AllocationState, Connection, ConnectionId, ConnectionStatus, Epoch, Filter, Holder,
     Key, Kind, Name, Network, Partition, PartitionId, PartitionState, ProcessEdge, Record,
-    Resources, Settings, Worker, component::names_components,
+    Resources, Settings, Worker,
+    component::names_components,
+    internal::{Shard, logical_id, logical_name},
 };
 use quorate_proto::convert::WatchEvent;
 
@@ -283,6 +285,14 @@ impl Directory {
         owner(view.partitions.get(view.places.get(&name.process)?)?)
     }
 
+    /// How many shards a logical process has according to the partitions. None: it is in none.
+    pub(crate) fn shard_count(&self, name: &ProcessName) -> Option<u32> {
+        let places = &self.networks.get(&name.network)?.places;
+        let ids = places.range(&name.process..).map(|(id, _)| id);
+        let mut ids = ids.take_while(|id| id.as_str().starts_with(name.process.as_str()));
+        ids.find(|id| logical_id(id) == name.process.as_str()).map(|id| Shard::of(id).count)
+    }
+
     /// The connections that leave partitions of this worker for others.
     pub(crate) fn outbound(&self, own: &PeerId) -> Vec<Outbound> {
         let mut all = Vec::new();
@@ -413,11 +423,12 @@ impl NetworkView {
         self.places.extend(processes.map(|process| (process.id.clone(), index)));
     }
 
-    /// Whether a partition that the network has no more still has a process, at another worker.
+    /// Whether a partition that the network has no more still has a process, or shards that it replaces, at another worker.
     fn is_elsewhere(&self, process: &Name, own: &PeerId) -> bool {
+        let is_replaced = replaced_by(process);
         self.partitions.values().any(|partition| {
             partition.state == PartitionState::Deleted
-                && partition.processes.iter().any(|it| it.id == *process)
+                && partition.processes.iter().any(|it| it.id == *process || is_replaced(&it.id))
                 && owner(partition).is_some_and(|(peer, _)| peer != *own)
         })
     }
@@ -449,8 +460,7 @@ impl NetworkView {
                 to,
             });
             let owner = to.and_then(|to| owner(self.partitions.get(&to)?));
-            let options = self.options.as_ref().map(|it| it.edge(&edge.from, &edge.to));
-            let options = options.unwrap_or_default();
+            let options = self.edge_options(edge);
             wiring.outlets.push(OutletWiring {
                 to: edge.to.clone(),
                 port: options.port.as_ref().map_or(PORT, Name::as_str).into(),
@@ -478,6 +488,11 @@ impl NetworkView {
         wiring
     }
 
+    fn edge_options(&self, edge: &ProcessEdge) -> EdgeOptions {
+        let (from, to) = (logical_name(&edge.from), logical_name(&edge.to));
+        self.options.as_ref().map(|it| it.edge(&from, &to)).unwrap_or_default()
+    }
+
     /// The window between two partitions, or within one.
     fn limits(&self, from: u32, to: u32) -> WindowLimits {
         let policy = self.connections.get(&(from, to)).map(|connection| connection.policy);
@@ -489,6 +504,12 @@ impl NetworkView {
         let (messages_max, bytes_max) = (policy.messages_in_flight_max, policy.bytes_in_flight_max);
         WindowLimits { messages_max, bytes_max }
     }
+}
+
+/// Tests for processes that are the same logical one as this, with another number of shards.
+pub(crate) fn replaced_by(process: &Name) -> impl Fn(&Name) -> bool {
+    let (id, count) = (logical_id(process), Shard::of(process).count);
+    move |it| it.as_str().starts_with(id) && logical_id(it) == id && Shard::of(it).count != count
 }
 
 /// Who owns a partition, and in which epoch.

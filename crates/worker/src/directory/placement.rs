@@ -2,10 +2,17 @@
 //!
 //! A component that this worker does not have is assumed to keep state.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use quorate_client::definition::{DeadLetterOverflow, EdgeShare};
-use quorate_core::{Name, ProcessEdge};
+use quorate_core::{
+    Name, ProcessEdge,
+    internal::{Shard, logical_id, logical_name},
+};
 use serde_json::Value;
 
 use super::{Directory, Feed, NetworkView, PORT};
@@ -29,7 +36,7 @@ pub(crate) struct Setup {
 pub(crate) struct Placement {
     pub(crate) instances: usize,
     /// Stands for the process in the stable ids of its outputs. Targets that share the same ports by key have one role, so
-    /// that a message which is redelivered to another of them yields the same ids.
+    /// that a message which is redelivered to another of them yields the same ids. Shards, its own or its senders', do not change it.
     pub(crate) role: Arc<str>,
     pub(crate) downstream: Downstream,
     /// Whether a full dead-letter queue applies backpressure.
@@ -58,7 +65,7 @@ impl Directory {
         let view = self.networks.get(&name.network)?;
         let (spec, options) = (&view.network.as_ref()?.spec, view.options.as_ref()?);
         let at = spec.processes.binary_search_by(|it| it.id.cmp(&name.process)).ok()?;
-        let own = options.processes.get(&name.process).cloned().unwrap_or_default();
+        let own = options.processes.get(&logical_name(&name.process)).cloned().unwrap_or_default();
         let component = spec.processes[at].component.clone();
         Some(Setup {
             component,
@@ -85,10 +92,12 @@ impl Directory {
             .collect()
     }
 
-    /// Whether its network exists and lacks it.
+    /// Whether its network exists and lacks it, with any number of shards.
     pub(crate) fn is_removed(&self, name: &ProcessName) -> bool {
-        self.networks.get(&name.network).is_some_and(|view| view.network.is_some())
-            && self.setup(name).is_none()
+        let network = self.networks.get(&name.network).and_then(|view| view.network.as_ref());
+        let is_it = |id: &Name| logical_id(id) == logical_id(&name.process);
+        self.setup(name).is_none()
+            && network.is_some_and(|it| !it.spec.processes.iter().any(|it| is_it(&it.id)))
     }
 
     pub(crate) fn placements(&self, network: &Name, components: &Components) -> Placements {
@@ -102,7 +111,8 @@ impl Directory {
                 None => (true, true, true),
             };
             let id = &process.id;
-            let is_keyed = view.inbound(id).iter().any(|edge| view.keyed_port(edge).is_some());
+            let is_keyed = Shard::of(id).count > 1
+                || view.inbound(id).iter().any(|edge| view.keyed_port(edge).is_some());
             all.stateful.extend(keeps_state.then(|| id.clone()));
             all.batching.extend(is_batch.then(|| id.clone()));
             id_users.extend((keeps_state || sees_ids).then_some(id));
@@ -130,7 +140,8 @@ impl Directory {
             uses_ids: all.before_id_users.contains(process),
             uses_keys: all.before_key_users.contains(process),
         };
-        let role = view.shared_role(process).unwrap_or_else(|| process.to_string()).into();
+        let role =
+            view.shared_role(process).unwrap_or_else(|| logical_id(process).to_owned()).into();
         let blocks_on_overflow = view
             .options
             .as_ref()
@@ -153,15 +164,16 @@ impl NetworkView {
 
     /// `SENDER/PORT`, if the edge shares its port by key.
     fn keyed_port(&self, edge: &ProcessEdge) -> Option<String> {
-        let options = self.options.as_ref()?.edge(&edge.from, &edge.to);
+        let options = self.edge_options(edge);
         let port = options.port.as_ref().map_or(PORT, Name::as_str);
-        (options.share == EdgeShare::Key).then(|| format!("{}/{port}", edge.from))
+        (options.share == EdgeShare::Key).then(|| format!("{}/{port}", logical_id(&edge.from)))
     }
 
     /// None: the process is not only a keyed target.
     fn shared_role(&self, process: &Name) -> Option<String> {
-        let ports: Option<Vec<_>> =
-            self.inbound(process).iter().map(|it| self.keyed_port(it)).collect();
+        let edges = self.inbound(process).iter();
+        let senders: BTreeMap<_, _> = edges.map(|edge| (logical_id(&edge.from), edge)).collect();
+        let ports: Option<Vec<_>> = senders.values().map(|edge| self.keyed_port(edge)).collect();
         ports.filter(|ports| !ports.is_empty()).map(|ports| ports.join(" "))
     }
 

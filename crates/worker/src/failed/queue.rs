@@ -133,7 +133,8 @@ impl DeadLetterQueue {
         letters: Vec<&'a Letter>,
     ) -> Vec<&'a Letter> {
         let mut is_stored = vec![false; letters.len()];
-        if state.room < letters.len() as u64 {
+        // Other shards take places too.
+        if state.room < letters.len() as u64 || self.store.shard().count > 1 {
             state.room = self.max.saturating_sub(self.count("failed").await);
         }
         if state.room < letters.len() as u64 {
@@ -208,17 +209,29 @@ impl DeadLetterQueue {
     }
 
     async fn count_overflow(&self, count: u64) {
-        let before = self.store.get("overflow").await;
-        let before = before.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok());
-        let total = count.saturating_add(before.unwrap_or(0));
         let (network, process) = (&self.store.name.network, &self.store.name.process);
-        tracing::warn!(%network, %process, total, "the dead-letter queue is full: dead_letter_overflow = \"drop\" discards failed messages");
-        let written =
-            self.store.write(WHAT, |it| it.put(self.store.key("overflow"), total.to_string()));
-        if let Err(error) = written.await {
-            self.store
-                .problems
-                .note(ProblemKind::DeadLetters, format!("cannot count an overflow: {error}"));
+        tracing::warn!(%network, %process, count, "the dead-letter queue is full: dead_letter_overflow = \"drop\" discards failed messages");
+        let key = self.store.key("overflow");
+        // Shards count concurrently.
+        loop {
+            let text = self.store.get("overflow").await;
+            let before = text.as_ref().and_then(|it| std::str::from_utf8(it).ok()?.parse().ok());
+            let total = count.saturating_add(before.unwrap_or(0));
+            let written = self.store.write_if(WHAT, |it| {
+                let unchanged = match &text {
+                    Some(text) => it.when_value(key.as_str(), text.clone()),
+                    None => it.when_absent(key.as_str()),
+                };
+                unchanged.put(key.clone(), total.to_string())
+            });
+            match written.await {
+                Ok(true) => return,
+                Ok(false) => {}
+                Err(error) => {
+                    let text = format!("cannot count an overflow: {error}");
+                    return self.store.problems.note(ProblemKind::DeadLetters, text);
+                }
+            }
         }
     }
 

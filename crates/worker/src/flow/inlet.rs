@@ -3,7 +3,7 @@
 //! A sender that was lost has a successor, which sends again what was unfinished. What the lost one had sent and nobody has
 //! begun is dropped then; and nothing of the successor's begins before what was begun of the lost one's is finished, so
 //! that no message is handled twice at the same time. On an edge of a cycle only the same message waits: others may be what
-//! came of the one that is waited for.
+//! came of the one that is waited for. The shards of a resharded sender are the successors of all its former shards.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,6 +15,9 @@ use super::{
     outlet::Numbered,
 };
 use crate::message::{Cause, Message, MessageId};
+
+/// How many begun messages of earlier senders are unfinished, by generation.
+pub(super) type Orphans = BTreeMap<u64, u32>;
 
 /// See the module.
 #[derive(Debug)]
@@ -48,8 +51,7 @@ pub(super) struct Inlet {
     received: u64,
     finished: DoneNumbers,
     begun: u32,
-    /// How much is unfinished that was begun of earlier senders, by generation.
-    orphans: BTreeMap<u64, u32>,
+    pub(super) orphans: Orphans,
     /// What was received and must wait: for orphans, or because the partition is about to move.
     held: VecDeque<(u64, Message)>,
     /// What was not confirmed by the sender, which has forgotten everything below what it keeps.
@@ -139,6 +141,12 @@ impl Inlet {
         true
     }
 
+    /// The sender is gone: what its successors must wait for.
+    pub(super) fn into_orphans(mut self) -> Orphans {
+        self.orphans.extend((self.begun > 0).then_some((self.generation, self.begun)));
+        self.orphans
+    }
+
     pub(super) fn received(&self) -> u64 {
         self.received
     }
@@ -159,7 +167,7 @@ impl Inlet {
     pub(super) fn receive(
         &mut self,
         numbered: &Numbered,
-        is_begun: impl FnOnce(MessageId) -> bool,
+        is_begun: impl FnOnce(&Orphans, MessageId) -> bool,
     ) -> Received {
         let Numbered { after, number, message } = numbered;
         if !self.is_taking || *after > self.received || *number <= self.received {
@@ -174,7 +182,7 @@ impl Inlet {
             self.finished = DoneNumbers::up_to(number - 1);
         }
         self.received = *number;
-        if self.orphans.is_empty() || (self.is_cyclic && !is_begun(message.id)) {
+        if self.orphans.is_empty() || (self.is_cyclic && !is_begun(&self.orphans, message.id)) {
             return Received::Ready;
         }
         self.held.push_back((*number, message.clone()));
@@ -219,13 +227,13 @@ impl Inlet {
     /// What was held and may begin now. `is_begun`: as for [`Inlet::receive`].
     pub(super) fn release_held(
         &mut self,
-        is_begun: impl Fn(MessageId) -> bool,
+        is_begun: impl Fn(&Orphans, MessageId) -> bool,
     ) -> VecDeque<(u64, Message)> {
         if !self.is_taking || (!self.is_cyclic && !self.orphans.is_empty()) {
             return VecDeque::new();
         }
         let held = std::mem::take(&mut self.held);
-        let (free, held) = held.into_iter().partition(|(_, message)| !is_begun(message.id));
+        let (free, held) = held.into_iter().partition(|(_, it)| !is_begun(&self.orphans, it.id));
         self.held = held;
         free
     }
@@ -234,17 +242,18 @@ impl Inlet {
         self.begun += 1;
     }
 
-    /// A message that was begun is finished. True: there is something to tell the sender. Held messages may be free now.
-    pub(super) fn finish(&mut self, generation: u64, number: u64, failure: Option<Cause>) -> bool {
-        if generation != self.generation {
-            if let Some(left) = self.orphans.get_mut(&generation) {
-                *left -= 1;
-                if *left == 0 {
-                    self.orphans.remove(&generation);
-                }
-            }
-            return false;
+    /// A message of an earlier sender is finished. True: this inlet waited for it, and held messages may be free now.
+    pub(super) fn finish_orphan(&mut self, generation: u64) -> bool {
+        let Some(left) = self.orphans.get_mut(&generation) else { return false };
+        *left -= 1;
+        if *left == 0 {
+            self.orphans.remove(&generation);
         }
+        true
+    }
+
+    /// A message of the current sender is finished. True: there is something to tell the sender.
+    pub(super) fn finish(&mut self, number: u64, failure: Option<Cause>) -> bool {
         self.begun -= 1;
         let failed = failure.is_some();
         self.notes.extend(failure.map(|why| (number, Note::Failed(why))));

@@ -54,7 +54,7 @@ pub use self::{
     wiring::{InletWiring, OutletWiring, Wiring},
 };
 use self::{
-    inlet::{Inlet, Received, ReturnRoute},
+    inlet::{Inlet, Orphans, Received, ReturnRoute},
     link::Link,
     outlet::{Numbered, Outlet, Route},
     process::{Arrival, Process, Waiting},
@@ -383,7 +383,7 @@ impl Flow {
         let Some(inlet) = self.inlets.get_mut(place) else { return };
         let (to, generation) = (inlet.to, inlet.generation);
         let process = &self.processes[to];
-        let is_begun = |id| process.has_begun_of_earlier(place, generation, id);
+        let is_begun = |orphans: &Orphans, id| process.has_begun_of(orphans, id);
         if inlet.receive(&numbered, is_begun) == Received::Ready {
             let Numbered { number, message, .. } = numbered;
             self.enqueue(to, Waiting { inlet: place, generation, number, message });
@@ -391,6 +391,9 @@ impl Flow {
     }
 
     fn enqueue(&mut self, process: usize, waiting: Waiting) {
+        if !self.processes[process].shard.owns(&waiting.message.key) {
+            return self.refuse_foreign_key(process, waiting);
+        }
         let from = self.inlets.get(waiting.inlet).map(|inlet| &inlet.from);
         let process = &mut self.processes[process];
         process.arrived += u64::from(matches!(from, Some(Sender::Caller(_))));
@@ -416,10 +419,23 @@ impl Flow {
                 self.wakers.extend(process.roots.waker.take());
             }
             Arrival::Inlet { inlet: at, generation, number } => {
-                let Some(inlet) = self.inlets.get_mut(at) else { return };
-                if inlet.finish(generation, number, begun.failure) {
+                let Some(inlet) = self.inlets.get_mut(at).filter(|it| it.generation == generation)
+                else {
+                    return self.orphan_finished(place, generation);
+                };
+                if inlet.finish(number, begun.failure) {
                     self.steps.push_back(Step::Tell(at));
                 }
+                self.begin_held(at);
+            }
+        }
+    }
+
+    /// A message of a sender that is gone has finished.
+    fn orphan_finished(&mut self, process: usize, generation: u64) {
+        let inlets: Vec<usize> = self.processes[process].inlets.values().copied().collect();
+        for at in inlets {
+            if self.inlets[at].finish_orphan(generation) {
                 self.begin_held(at);
             }
         }
@@ -430,7 +446,7 @@ impl Flow {
         let inlet = &mut self.inlets[place];
         let (to, generation) = (inlet.to, inlet.generation);
         let process = &self.processes[to];
-        let is_begun = |id| process.has_begun_of_earlier(place, generation, id);
+        let is_begun = |orphans: &Orphans, id| process.has_begun_of(orphans, id);
         for (number, message) in inlet.release_held(is_begun) {
             self.enqueue(to, Waiting { inlet: place, generation, number, message });
         }

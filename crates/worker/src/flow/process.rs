@@ -11,13 +11,15 @@ use std::{
 use bytes::Bytes;
 use quorate_core::{
     Epoch, Name,
+    internal::{Shard, logical_name},
     mutation::{Mutation, planted},
 };
 use slab::Slab;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
     frame::{RunId, Sender},
+    inlet::Orphans,
     routing::Routing,
 };
 use crate::message::{Cause, Message, MessageId};
@@ -34,6 +36,13 @@ pub struct ProcessName {
     pub process: Name,
 }
 
+impl ProcessName {
+    /// The process of which it is a shard; itself if it is none.
+    pub(crate) fn logical(&self) -> Self {
+        Self { network: self.network.clone(), process: logical_name(&self.process) }
+    }
+}
+
 /// Names a message that was begun, within its process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(usize);
@@ -42,6 +51,7 @@ pub struct Ticket(usize);
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) name: ProcessName,
+    pub(super) shard: Shard,
     /// How its edges name it.
     pub(super) sender: Sender,
     /// Whether its partition is about to move.
@@ -50,6 +60,8 @@ pub(super) struct Process {
     pub(super) epoch: Epoch,
     /// By receiver.
     pub(super) outlets: BTreeMap<Name, Exit>,
+    /// The same by logical receiver.
+    pub(super) receivers: BTreeMap<Name, Receiver>,
     /// Their places, by sender.
     pub(super) inlets: BTreeMap<Sender, usize>,
     /// How many of its outlets wait for room. Nothing begins meanwhile.
@@ -73,6 +85,23 @@ pub(super) struct Exit {
     pub(super) outlet: usize,
     pub(super) port: Arc<str>,
     pub(super) share: Share,
+}
+
+/// The edges to the shards of a process, or the one edge to a process without shards.
+#[derive(Debug)]
+pub(super) struct Receiver {
+    pub(super) port: Arc<str>,
+    pub(super) share: Share,
+    /// The places of the outlets, by shard.
+    outlets: Vec<usize>,
+}
+
+impl Receiver {
+    /// The outlet that gets a key.
+    pub(super) fn outlet(&self, key: &[u8]) -> usize {
+        let count = u32::try_from(self.outlets.len()).unwrap_or(u32::MAX);
+        self.outlets[Shard::of_key(key, count).index as usize]
+    }
 }
 
 /// Which of the edges of a port get an output.
@@ -135,12 +164,14 @@ pub enum RootEvent {
 impl Process {
     pub(super) fn new(name: ProcessName, sender: Sender, run: RunId) -> Self {
         Self {
+            shard: Shard::of(&name.process),
             name,
             sender,
             is_moving: false,
             run,
             epoch: Epoch::default(),
             outlets: BTreeMap::new(),
+            receivers: BTreeMap::new(),
             inlets: BTreeMap::new(),
             full_outlets: 0,
             handling: 0,
@@ -165,11 +196,11 @@ impl Process {
         }))
     }
 
-    /// Whether a message that an earlier sender had sent to an inlet was begun and is not finished.
-    pub(super) fn has_begun_of_earlier(&self, at: usize, current: u64, id: MessageId) -> bool {
+    /// Whether a message that one of these generations of senders had sent was begun and is not finished.
+    pub(super) fn has_begun_of(&self, generations: &Orphans, id: MessageId) -> bool {
         self.begun.iter().any(|(_, begun)| match begun.arrival {
-            Arrival::Inlet { inlet, generation, .. } => {
-                inlet == at && generation != current && begun.id == id
+            Arrival::Inlet { generation, .. } => {
+                begun.id == id && generations.contains_key(&generation)
             }
             Arrival::Root(_) => false,
         })
@@ -211,16 +242,26 @@ impl Process {
         (begun.open == 0).then(|| self.begun.remove(ticket.0))
     }
 
-    /// The places of the outlets of a port that share its outputs in this way.
-    pub(super) fn exits(&self, port: &str, share: Share) -> impl Iterator<Item = usize> {
-        let fits = move |exit: &&Exit| exit.share == share && *exit.port == *port;
-        self.outlets.values().filter(fits).map(|exit| exit.outlet)
+    /// Derives the receivers from the outlets.
+    pub(super) fn group_outlets(&mut self) {
+        let mut exits: Vec<_> = self.outlets.iter().collect();
+        exits.sort_by_cached_key(|(to, _)| Shard::of(to));
+        self.receivers.clear();
+        for (to, Exit { outlet, port, share }) in exits {
+            let new = || Receiver { port: port.clone(), share: *share, outlets: Vec::new() };
+            self.receivers.entry(logical_name(to)).or_insert_with(new).outlets.push(*outlet);
+        }
+    }
+
+    /// The receivers on a port that share its outputs in this way.
+    pub(super) fn receivers(&self, port: &str, share: Share) -> impl Iterator<Item = &Receiver> {
+        self.receivers.values().filter(move |it| it.share == share && *it.port == *port)
     }
 
     /// The outlet that gets a key, of those that share a port by key.
     pub(super) fn keyed_exit(&self, port: &str, key: &[u8]) -> Option<usize> {
-        let count = Some(self.exits(port, Share::Key).count()).filter(|count| *count > 0)?;
-        self.exits(port, Share::Key).nth(instance_of(key, count))
+        let count = Some(self.receivers(port, Share::Key).count()).filter(|count| *count > 0)?;
+        Some(self.receivers(port, Share::Key).nth(bucket(xxh3_64(key), count))?.outlet(key))
     }
 }
 
@@ -377,10 +418,15 @@ impl Queue {
     }
 }
 
-/// Which of so many has a key.
+/// The instance that has a key. The hash is independent of those that choose keyed targets and shards: with the same one,
+/// each of two targets with two instances would leave one idle.
 fn instance_of(key: &[u8], count: usize) -> usize {
+    bucket(xxh3_64_with_seed(key, 1), count)
+}
+
+fn bucket(hash: u64, count: usize) -> usize {
     let of = u64::try_from(count.max(1)).unwrap_or(1);
-    usize::try_from(xxh3_64(key) % of).unwrap_or(0)
+    usize::try_from(hash % of).unwrap_or(0)
 }
 
 #[cfg(test)]

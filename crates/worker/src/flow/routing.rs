@@ -2,6 +2,9 @@
 //!
 //! When the targets that share a port by key change, keys move between them. To keep their order, keyed outputs are held
 //! until everything that was sent under the old assignment is finished.
+//!
+//! Resharding needs no hold. All former shards stop, and the new ones share their deduplication records. So the unfinished
+//! messages of each former shard are redelivered, in order and before any newer one, to the shards that have their keys now.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -9,10 +12,15 @@ use std::{
     task::{Poll, Waker},
 };
 
-use quorate_core::Name;
+use quorate_core::{
+    Name,
+    internal::{logical_id, logical_name},
+};
 
 use super::{
-    Flow, Outgoing, OutletWiring, ProcessId, Share, Step, Ticket, fail, process::Exit, process_mut,
+    Flow, Outgoing, OutletWiring, ProcessId, Share, Step, Ticket, begin_one, fail,
+    process::{Exit, Waiting},
+    process_mut,
 };
 use crate::message::{Cause, Message};
 
@@ -83,7 +91,9 @@ impl Flow {
     pub(super) fn send(&mut self, place: usize, parent: Ticket, output: Outgoing) {
         let process = &mut self.processes[place];
         let keyed = process.keyed_exit(&output.port, &output.message.key);
-        let exits: Vec<usize> = process.exits(&output.port, Share::Copy).chain(keyed).collect();
+        let copies = process.receivers(&output.port, Share::Copy);
+        let exits: Vec<usize> =
+            copies.map(|it| it.outlet(&output.message.key)).chain(keyed).collect();
         // The last process of a pipeline may emit what nobody needs.
         if exits.is_empty() && !process.outlets.is_empty() {
             process.routing.unconnected_port = Some(output.port.clone());
@@ -116,10 +126,11 @@ impl Flow {
     /// Starts to hold keyed outputs if these edges assign keys differently.
     pub(super) fn hold_if_keys_move(&mut self, place: usize, wanted: &[OutletWiring]) {
         let process = &mut self.processes[place];
-        let before = process.outlets.iter().filter(|(_, exit)| exit.share == Share::Key);
+        let before = process.receivers.iter().filter(|(_, it)| it.share == Share::Key);
+        let before = before.map(|(to, it)| (to.as_str(), &it.port));
         let after = wanted.iter().filter(|it| it.share == Share::Key);
-        let after: BTreeSet<_> = after.map(|it| (&it.to, &it.port)).collect();
-        if process.routing.held.is_none() && !before.map(|(to, exit)| (to, &exit.port)).eq(after) {
+        let after: BTreeSet<_> = after.map(|it| (logical_id(&it.to), &it.port)).collect();
+        if process.routing.held.is_none() && !before.eq(after) {
             process.routing.held = Some(VecDeque::new());
             self.outlet_is_full(place, true);
         }
@@ -154,6 +165,14 @@ impl Flow {
             self.outlet_is_full(place, false);
         }
         self.remove_outlet(exit.outlet);
+        let logical = logical_name(&former);
+        if self.processes[place].receivers.contains_key(&logical) {
+            for (parent, message) in unfinished {
+                let heir = self.processes[place].receivers[&logical].outlet(&message.key);
+                self.push(heir, parent, message);
+            }
+            return;
+        }
         let (why, mut rerouted) = (removed(&former), VecDeque::new());
         for (parent, message) in unfinished {
             let process = &self.processes[place];
@@ -176,6 +195,18 @@ impl Flow {
         }
     }
 
+    /// Fails a message that was sent to the wrong shard. Only a sender of release 0.1 does that.
+    pub(super) fn refuse_foreign_key(&mut self, place: usize, waiting: Waiting) {
+        let process = &mut self.processes[place];
+        let to = logical_id(&process.name.process);
+        let why =
+            format!("its key belongs to another shard: send it to {to}, with version 0.2 or later");
+        let ticket = begin_one(process, &mut self.inlets, waiting).ticket;
+        process.handled(false);
+        fail(process, ticket, &why.into());
+        self.steps.push_back(Step::PartFinished(place, ticket));
+    }
+
     fn give_up(&mut self, place: usize, output: Undeliverable) {
         let routing = &mut self.processes[place].routing;
         if routing.rules.is_some() {
@@ -193,5 +224,6 @@ impl Flow {
 }
 
 fn removed(to: &Name) -> Cause {
+    let to = logical_id(to);
     format!("the connection to {to} was removed; the message may have been handled already").into()
 }

@@ -135,3 +135,93 @@ fn what_was_finished_before_the_partition_came_needs_no_room() {
     assert_eq!(send(100, 9), Ok(()));
     assert_eq!(edge.receiver.0.begin(edge.receiver.1, 0, 10).len(), 9);
 }
+
+/// A flow in which every process is local.
+fn local_flow() -> Flow {
+    let caller = WindowLimits { messages_max: 10, bytes_max: 1_000 };
+    let mut flow = Flow::new(FlowLimits { memory_bytes_max: 1 << 20, hops_max: 10, caller });
+    flow.set_own_id(receiver());
+    flow
+}
+
+fn start(flow: &mut Flow, process: &str, wiring: &Wiring) -> ProcessId {
+    let id = flow.start(ProcessName { network: name("net"), process: name(process) }, RunId(1));
+    flow.wire(id, wiring);
+    id
+}
+
+fn wiring(from: &[&str], to: &[&str], instances: usize) -> Wiring {
+    let epoch = Epoch::default();
+    let inlet =
+        |from: &&str| InletWiring { from: name(from), is_cyclic: false, epoch, unfinished_max: 99 };
+    let outlet = |to: &&str| {
+        let (port, owner) = ("out".into(), Some((receiver(), epoch)));
+        OutletWiring { to: name(to), port, share: Share::Copy, window: None, owner }
+    };
+    let (inlets, outlets) = (from.iter().map(inlet).collect(), to.iter().map(outlet).collect());
+    Wiring { epoch, instances, inlets, outlets }
+}
+
+fn submit(flow: &mut Flow, process: ProcessId, id: u128, key: &str) {
+    let message = Message { key: key.to_owned().into(), ..message(id) };
+    flow.hand_in(process, vec![Outgoing { port: "out".into(), message }]);
+}
+
+const SHARDS: [&str; 2] = ["a--shard-0-of-2", "a--shard-1-of-2"];
+
+#[test]
+fn a_reshard_redelivers_in_order_to_the_shard_that_has_the_key() {
+    let mut flow = local_flow();
+    let source = start(&mut flow, "source", &wiring(&[], &["a"], 1));
+    // The empty key belongs to the first shard, and "1" to the second.
+    (1..=4).zip(["", "1", "", "1"]).for_each(|(id, key)| submit(&mut flow, source, id, key));
+    flow.wire(source, &wiring(&[], &SHARDS, 1));
+    submit(&mut flow, source, 5, "1");
+    let ids = SHARDS.map(|shard| {
+        let shard = start(&mut flow, shard, &wiring(&["source"], &[], 1));
+        flow.begin(shard, 0, 9).iter().map(|it| it.message.id.0).collect::<Vec<_>>()
+    });
+    assert_eq!(ids, [vec![1, 3], vec![2, 4, 5]]);
+}
+
+#[test]
+fn a_shard_refuses_the_keys_of_another() {
+    let mut flow = local_flow();
+    let source = start(&mut flow, "source", &wiring(&[], &SHARDS[..1], 1));
+    let shard = start(&mut flow, SHARDS[0], &wiring(&["source"], &[], 1));
+    submit(&mut flow, source, 1, "1");
+    assert_eq!(flow.begin(shard, 0, 9), []);
+    assert!(matches!(flow.root_events(source)[0], (1, RootEvent::Finished(Some(_)))));
+}
+
+#[test]
+fn the_output_of_a_new_shard_waits_for_what_was_begun_of_a_former_one() {
+    let mut flow = local_flow();
+    let sink = start(&mut flow, "sink", &wiring(&["a"], &[], 2));
+    let former = start(&mut flow, "a", &wiring(&[], &["sink"], 1));
+    submit(&mut flow, former, 1, "");
+    let first = flow.begin(sink, 0, 1).remove(0);
+    flow.stop(former);
+    flow.wire(sink, &wiring(&SHARDS, &[], 2));
+    let shard = start(&mut flow, SHARDS[1], &wiring(&[], &["sink"], 1));
+    submit(&mut flow, shard, 1, "");
+    assert_eq!(flow.begin(sink, 1, 1), []);
+    flow.handled(sink, first.ticket, Ok(vec![]));
+    assert_eq!(flow.begin(sink, 1, 1).len(), 1);
+}
+
+#[test]
+fn keyed_targets_and_shards_use_all_their_instances() {
+    for share in [Share::Key, Share::Copy] {
+        let (mut flow, targets) =
+            (local_flow(), if share == Share::Key { ["a", "b"] } else { SHARDS });
+        let mut sends = wiring(&[], &targets, 1);
+        sends.outlets.iter_mut().for_each(|outlet| outlet.share = share);
+        let source = start(&mut flow, "source", &sends);
+        (0..64).for_each(|id| submit(&mut flow, source, id, &format!("k{id}")));
+        for target in targets {
+            let id = start(&mut flow, target, &wiring(&["source"], &[], 2));
+            assert!((0..2).all(|instance| !flow.begin(id, instance, 1).is_empty()), "{target}");
+        }
+    }
+}

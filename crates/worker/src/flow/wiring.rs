@@ -10,13 +10,14 @@ use std::{
 
 use quorate_core::{
     Epoch, Name,
+    internal::logical_id,
     mutation::{Mutation, planted},
 };
 
 use super::{
     Flow, PeerId, ProcessId, ProcessName, RunId, Sender, Share, Step, WindowLimits, WindowName,
     frame::{Accept, Open},
-    inlet::{Inlet, ReturnRoute},
+    inlet::{Inlet, Orphans, ReturnRoute},
     outlet::{Outlet, Route, Target},
     process::{Exit, Process},
     window::Window,
@@ -116,10 +117,14 @@ impl Flow {
         let goes = |sender: &Sender| matches!(sender, Sender::Process(it) if !names.contains(it));
         let known = &self.processes[place].inlets;
         let gone: Vec<Sender> = known.keys().filter(|sender| goes(sender)).cloned().collect();
-        for sender in gone {
-            if let Some(inlet) = self.processes[place].inlets.remove(&sender) {
+        let mut orphans: BTreeMap<&str, Orphans> = BTreeMap::new();
+        for sender in &gone {
+            if let Some(inlet) = self.processes[place].inlets.remove(sender)
+                && let Sender::Process(from) = sender
+            {
                 self.processes[place].queue.take_all(|waiting| waiting.inlet == inlet);
-                self.remove_inlet(inlet);
+                let left = self.remove_inlet(inlet).into_orphans();
+                orphans.entry(logical_id(from)).or_default().extend(left);
             }
         }
         for InletWiring { from, is_cyclic, epoch, unfinished_max } in wanted {
@@ -127,7 +132,8 @@ impl Flow {
             let at = match self.processes[place].inlets.entry(sender) {
                 Entry::Occupied(known) => *known.get(),
                 Entry::Vacant(new) => {
-                    let inlet = Inlet::new(place, new.key().clone(), *epoch);
+                    let mut inlet = Inlet::new(place, new.key().clone(), *epoch);
+                    inlet.orphans = orphans.get(logical_id(from)).cloned().unwrap_or_default();
                     *new.insert(self.inlets.insert(inlet))
                 }
             };
@@ -186,6 +192,7 @@ impl Flow {
                 self.connect(at);
             }
         }
+        self.processes[place].group_outlets();
         for exit in gone {
             self.remove_edge(place, &exit);
         }
@@ -339,7 +346,7 @@ impl Flow {
         }
     }
 
-    fn remove_inlet(&mut self, place: usize) {
+    fn remove_inlet(&mut self, place: usize) -> Inlet {
         let inlet = self.inlets.remove(place);
         match inlet.route {
             ReturnRoute::Here(outlet) => {
@@ -357,6 +364,7 @@ impl Flow {
             }
             ReturnRoute::Closed => {}
         }
+        inlet
     }
 
     pub(super) fn remove_outlet(&mut self, place: usize) {

@@ -31,7 +31,7 @@ use crate::{
     components::Components,
     control_groups::ControlGroups,
     denial::{Denials, is_denial},
-    directory::{Directory, Feed, Placements, WatchedNews, follow},
+    directory::{Directory, Feed, Placements, WatchedNews, follow, replaced_by},
     flow::{PeerId, ProcessId, ProcessName, RunId},
     link::{Authorizer, Identity, LinkServer},
     metrics::WorkerMetrics,
@@ -368,7 +368,7 @@ impl Incarnation {
             running.update(partition, placement);
             return flow.with(|flow| wire(flow, running.id));
         }
-        if view.is_elsewhere {
+        if view.is_elsewhere || self.runs_former_shard(name) {
             return;
         }
         if self.directory.waits_for_grant(partition.id()) {
@@ -397,6 +397,15 @@ impl Incarnation {
         self.metrics.add(name, running.busy_us());
         self.running.insert(name.clone(), running);
         tell(WorkerEvent::Started { network, process, component });
+    }
+
+    /// Whether the process still runs here as it was before a reshard: the events of its partitions come one by one.
+    fn runs_former_shard(&self, name: &ProcessName) -> bool {
+        let (logical, is_replaced) = (name.logical(), replaced_by(&name.process));
+        let ids = self.running.range(&logical..).take_while(|(it, _)| {
+            it.network == name.network && it.process.as_str().starts_with(logical.process.as_str())
+        });
+        ids.map(|(it, _)| &it.process).any(is_replaced)
     }
 
     /// Stops processes concurrently: one that is slow to end must not keep the others running.

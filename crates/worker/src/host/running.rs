@@ -10,8 +10,8 @@ use std::{
 
 use futures::FutureExt as _;
 use quorate_client::{Client, OwnedPartition};
-use quorate_core::{PartitionId, SessionId};
-use tokio::sync::watch;
+use quorate_core::{PartitionId, SessionId, internal::Shard};
+use tokio::{sync::watch, time::sleep};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::{WorkerLimits, throughput::Sample, undelivered::Undelivered};
@@ -21,7 +21,7 @@ use crate::{
     directory::{Placement, Setup},
     failed::DeadLetterQueue,
     flow::{ProcessId, ProcessName, ProcessStats},
-    problems::{Problems, ProcessProblems},
+    problems::{ProblemKind, Problems, ProcessProblems},
     process::{InstanceOptions, Pause, ProcessContext, Watchdog, supervise},
     shared_flow::SharedFlow,
     source::{self, SourceOptions},
@@ -54,7 +54,8 @@ impl Surroundings {
     ) -> ProcessContext {
         ProcessContext {
             problems: self.problems.of_process(name.clone()),
-            name,
+            name: name.logical(),
+            stored_name: name,
             config: Arc::new(setup.config.clone()),
             partition,
             tasks: TaskTracker::new(),
@@ -66,7 +67,7 @@ impl Surroundings {
     }
 
     fn store(&self, context: &ProcessContext) -> ProcessStore {
-        let ProcessContext { name, problems, partition, .. } = context.clone();
+        let ProcessContext { stored_name: name, problems, partition, .. } = context.clone();
         ProcessStore {
             client: self.client.clone(),
             name,
@@ -86,7 +87,7 @@ impl Surroundings {
         let (store, flow, process) = (self.store(&context), self.flow.clone(), running.id);
         let (placement, max) = (running.placement.subscribe(), self.limits.failed_messages_max);
         let failed = Arc::new(DeadLetterQueue::new(store.clone(), placement.clone(), max));
-        let problems = context.problems.clone();
+        let (problems, shard) = (context.problems.clone(), Shard::of(&running.name.process));
         let undelivered =
             Undelivered { flow: flow.clone(), process, failed: failed.clone(), problems };
         let undelivered = undelivered.run(running.is_source);
@@ -110,6 +111,9 @@ impl Surroundings {
                 pause: running.pause.clone(),
             })
             .boxed(),
+            Component::Source(_) if shard.index > 0 => {
+                idle(context.problems, running.stop.subscribe(), placement).boxed()
+            }
             Component::Source(maker) => source::run(SourceOptions {
                 store,
                 session: self.session,
@@ -129,6 +133,25 @@ impl Surroundings {
             work.await;
             drop(alive);
         }))
+    }
+}
+
+/// A source has one offset, so only its first shard reads. Coordinators cannot refuse this: they do not know components.
+async fn idle(
+    problems: ProcessProblems,
+    mut stop: watch::Receiver<bool>,
+    mut placement: watch::Receiver<Placement>,
+) {
+    loop {
+        let text = "a source cannot be sharded, and only its first shard reads; put shards on the next process instead";
+        problems.note(ProblemKind::Source, text);
+        tokio::select! {
+            () = sleep(Duration::from_secs(5)) => {}
+            _ = stop.changed() => return,
+            changed = placement.changed() => if changed.is_err() {
+                return;
+            },
+        }
     }
 }
 

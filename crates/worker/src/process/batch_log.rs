@@ -99,6 +99,11 @@ impl BatchLog {
             let name = key.rsplit('/').next().and_then(|name| MessageId::parse(name.as_bytes()));
             if let Some((name, batch)) = name.zip(decode(&bytes)) {
                 log.insert(name, Arc::new(batch));
+            } else if store.shard().count > 1 {
+                tracing::info!(
+                    key,
+                    "skipping an incomplete batch record: another shard may be writing it"
+                );
             } else {
                 // After a crash between two parts this is harmless: no output had left.
                 let text = format!(

@@ -189,7 +189,10 @@ pub struct BatchOptions {
 /// Where an instance runs.
 #[derive(Debug, Clone)]
 pub(crate) struct ProcessContext {
+    /// The logical process: the same for all its shards.
     pub(crate) name: ProcessName,
+    /// The shard, if there are several.
+    pub(crate) stored_name: ProcessName,
     /// What its network says for its component.
     pub(crate) config: Arc<Value>,
     /// The partition in its newest epoch.

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use quorate_client::{Error, TransactionBuilder, entries};
+use quorate_core::internal::logical_id;
 use tokio::sync::watch;
 
 use super::Record;
@@ -57,7 +58,8 @@ impl Spilled {
     ) -> Result<(), Error> {
         let network = store.client.get_network(&store.name.network).await;
         let processes = network.as_ref().map(|it| &it.value.network.value.spec.processes);
-        if processes.is_ok_and(|all| all.iter().all(|it| it.id != store.name.process)) {
+        let id = logical_id(&store.name.process);
+        if processes.is_ok_and(|all| all.iter().all(|it| logical_id(&it.id) != id)) {
             let (spilled, earlier) = Self::load(store).await;
             let letters: Vec<_> = earlier.into_iter().chain(messages).map(letter).collect();
             DeadLetterQueue::new(store.clone(), placement, u64::MAX).keep(&letters).await;

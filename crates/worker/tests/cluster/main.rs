@@ -15,6 +15,7 @@ mod quota;
 mod requests;
 mod rig;
 mod secured;
+mod shards;
 mod state;
 mod state_commits;
 mod state_model;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, btree_map::Entry};
 use anyhow::Result;
 use futures::future::try_join_all;
 use quorate_client::Client;
-use quorate_core::Name;
+use quorate_core::{Name, internal::logical_name};
 use quorate_worker::{
     Caller, CallerError, CallerOptions, RequestError, Sending,
     internal::{DeadLetter, reported_problems},
@@ -42,9 +42,10 @@ pub(super) async fn retry(
         letters.into_iter().partition(|it| it.is_excerpt);
     // A process that a full queue blocks comes first: letters from upstream could not pass it.
     let problems = reported_problems(&client, network).await.map_err(explain)?;
-    letters.sort_by_key(|letter| {
-        !problems.iter().any(|it| it.is_blocking && it.process == letter.process)
-    });
+    let blocked = problems.iter().filter(|it| it.is_blocking);
+    let blocked: Vec<_> =
+        blocked.filter_map(|it| Some(logical_name(&Name::new(&it.process).ok()?))).collect();
+    letters.sort_by_key(|letter| !blocked.iter().any(|it| it.as_str() == letter.process));
     let mut row = RetriedRow { skipped: excerpts.len() as u64, ..RetriedRow::default() };
     let (mut callers, mut missing) = (BTreeMap::new(), None);
     // One process at a time: a key's letters may have failed at different ones.

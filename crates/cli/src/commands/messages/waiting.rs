@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::{Client, Error};
-use quorate_core::Name;
+use quorate_core::{Name, internal::logical_id};
 use quorate_worker::{Caller, internal::reported_problems};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
@@ -50,7 +50,8 @@ async fn cause(
         return Ok(format!("process {process}: {error}"));
     }
     let partitions = client.list_partitions(Some(network)).await?.value;
-    if !partitions.iter().flat_map(|(_, it)| &it.value.processes).any(|it| it.id == *process) {
+    let mut placed = partitions.iter().flat_map(|(_, it)| &it.value.processes);
+    if !placed.any(|it| logical_id(&it.id) == process.as_str()) {
         return Ok(format!("process {process}, which was removed from network {network}"));
     }
     if let Some((id, partition)) = partitions.iter().find(|(_, it)| it.value.owner.is_none()) {

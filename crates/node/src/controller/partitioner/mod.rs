@@ -217,7 +217,7 @@ fn excess(settings: &Settings, it: &Size) -> Option<Excess> {
 fn pairs(settings: &Settings, sizes: &[Size], below: u64) -> Vec<Wanted> {
     let small = sizes.iter().filter_map(|it| {
         let load = it.load.as_ref()?.ppm;
-        (load < below).then_some((load, it))
+        (load < below && !it.is_shard).then_some((load, it))
     });
     let mut small: Vec<_> = small.collect();
     small.sort_by(|(load, a), (other, b)| (load, &a.id).cmp(&(other, &b.id)));

@@ -11,13 +11,18 @@ use quorate_core::{
     Resources, Settings, State, Throughput, Worker, WorkerState,
 };
 
-use crate::controller::scaler::{load, needed, throughput};
+use crate::{
+    controller::scaler::{load, needed, throughput},
+    network::has_own_partition,
+};
 
 /// A partition, as far as it matters here.
 #[derive(Debug, Clone)]
 pub(super) struct Size {
     pub(super) id: PartitionId,
     pub(super) processes: u64,
+    /// Whether a shard has added it.
+    pub(super) is_shard: bool,
     /// None: it was not observed since it changed last.
     pub(super) load: Option<SeenLoad>,
 }
@@ -85,7 +90,8 @@ pub(super) fn sizes(state: &State, is_wanted: impl Fn(&Name) -> bool) -> BTreeMa
         let live = live.filter(|(_, it)| it.state != PartitionState::Deleted);
         let size = |(id, partition): (PartitionId, &Partition)| {
             let load = seen_load(state, &id, partition, needed.get(&id), &busy);
-            Size { processes: partition.processes.len() as u64, id, load }
+            let is_shard = partition.processes.iter().any(|it| has_own_partition(&it.id));
+            Size { processes: partition.processes.len() as u64, is_shard, id, load }
         };
         let sizes = live.map(size).collect();
         networks.insert(name, sizes);

@@ -4,6 +4,7 @@
 //! every scale_interval_ms, network by network:
 //!   what went through processes -> plan::scale (bounds, stabilisation, up limit)
 //!                                -> as far as worker and pool have the resources -> ScaleProcesses { changes, basis }
+//!   or, where that is not enough -> shards -> ApplyNetwork { another number of shards, basis }
 //! ```
 //!
 //! Where owners do not report rates, the load of a partition counts as that of each of its processes. A new leader
@@ -13,20 +14,24 @@
 mod instances;
 mod observed;
 mod room;
+mod shards;
 mod targets;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Kind, Name, Network, Settings, State};
+use quorate_core::{Name, Network, Settings, State};
 use quorate_plan::{ScaleHistory, Strategies};
 
 pub(super) use self::instances::needed;
 pub(crate) use self::instances::{ScalePlan, plan_now};
 use self::instances::{plan, policy};
 pub(super) use self::observed::{load, throughput};
-use self::room::Room;
+use self::{
+    room::Room,
+    shards::{Pass, Resharder},
+};
 use super::runner::{Controller, Now, Pace, Plan, held};
 
 use crate::activity::{ControllerName, HoldReason};
@@ -36,6 +41,7 @@ use crate::activity::{ControllerName, HoldReason};
 pub(super) struct Scaler {
     /// What was recommended and what ran, by network.
     histories: BTreeMap<Name, ScaleHistory>,
+    resharders: BTreeMap<Name, Resharder>,
 }
 
 impl Controller for Scaler {
@@ -51,14 +57,23 @@ impl Controller for Scaler {
         let mut room = Room::of(state);
         let mut histories = BTreeMap::new();
         let mut acts = Vec::new();
-        for (key, _) in state.records_of(Kind::Network) {
-            let name = key.id::<Network>();
-            let Some(name) = name else { continue };
+        let mut resharders = std::mem::take(&mut self.resharders);
+        for (name, Network { spec, .. }) in state.all::<Network>() {
+            let mut resharder = resharders.remove(&name).unwrap_or_default();
+            let pass = Pass { state, name: &name, spec, room: &room, now_ms: now.elapsed_ms };
+            let reshard = resharder.plan(&pass).unwrap_or_else(|error| {
+                tracing::warn!(network = %name, %error, "a network cannot be resharded");
+                None
+            });
+            self.resharders.insert(name.clone(), resharder);
+            let is_resharded = reshard.is_some();
+            acts.extend(reshard);
             let history = self.histories.remove(&name).unwrap_or_default();
             match plan(state, &name, &policy, &history, now.elapsed_ms, &mut room) {
                 Ok(None) => {}
                 Ok(Some(planned)) => {
-                    acts.extend(planned.act());
+                    // A reshard makes its basis stale.
+                    acts.extend(planned.act().filter(|_| !is_resharded));
                     histories.insert(name, planned.history);
                 }
                 Err(error) => {

@@ -15,7 +15,7 @@ use quorate_plan::{FlowCounts, NetworkView, Observation, ObservedProcess};
 pub(super) struct Place {
     pub(super) id: PartitionId,
     pub(super) partition: Arc<Partition>,
-    parallelism: u32,
+    pub(super) parallelism: u32,
     /// The load of its partition.
     load_ppm: Option<u64>,
     seen: Option<ProcessThroughput>,
@@ -29,6 +29,11 @@ impl Place {
     /// Whether it is known what goes through it.
     pub(super) fn has_rates(&self) -> bool {
         self.seen.is_some()
+    }
+
+    /// How much of their time its own instances worked.
+    pub(super) fn process_load_ppm(&self) -> Option<u64> {
+        self.seen.as_ref().map(ProcessThroughput::load_ppm)
     }
 
     /// What was seen of it, which has this number.

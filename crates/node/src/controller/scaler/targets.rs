@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Name, State, definition::ProcessOptions, internal::SCALE_TARGET_PPM_MAX};
+use quorate_core::{
+    Key, Name, Network, RecordValue as _, State,
+    internal::{SCALE_TARGET_PPM_MAX, logical_name},
+};
 
 use crate::network::stored_options;
 
@@ -11,7 +14,7 @@ use crate::network::stored_options;
 pub(super) struct Targets {
     /// Of all that have no own.
     pub(super) network: Option<u32>,
-    /// By process.
+    /// By process of the stored spec.
     pub(super) processes: BTreeMap<Name, u32>,
 }
 
@@ -27,10 +30,15 @@ impl Targets {
         };
         let valid =
             |target: Option<u32>| target.filter(|it| (1..=SCALE_TARGET_PPM_MAX).contains(it));
-        let of_process = |(id, it): (Name, ProcessOptions)| Some((id, valid(it.scale_target_ppm)?));
+        let stored = state.get(&Key::network(network)).and_then(|it| Network::of(&it.value));
+        let of_process = |id: &Name| {
+            let target = options.processes.get(&logical_name(id))?.scale_target_ppm;
+            Some((id.clone(), valid(target)?))
+        };
+        let ids = stored.into_iter().flat_map(|it| &it.spec.processes).map(|it| &it.id);
         Self {
             network: valid(options.scale_target_ppm),
-            processes: options.processes.into_iter().filter_map(of_process).collect(),
+            processes: ids.filter_map(of_process).collect(),
         }
     }
 }
@@ -38,8 +46,8 @@ impl Targets {
 #[cfg(test)]
 mod tests {
     use quorate_core::{
-        Key, Record,
-        fixtures::{accept, empty_state, name, put},
+        Command, Record,
+        fixtures::{accept, chain, empty_state, name, put},
         network::options_key,
     };
 
@@ -48,15 +56,17 @@ mod tests {
     #[test]
     fn targets_are_read_beside_what_workers_need() {
         let mut state = empty_state();
+        accept(&mut state, &Command::ApplyNetwork(chain("net", 2)));
         let mut targets = |options: &'static str| {
             let entry = Record::Entry(options.into());
             accept(&mut state, &put(Key::entry(options_key(&name("net"))), entry));
             Targets::of(&state, &name("net"))
         };
         let read = targets(
-            r#"{"scale_target_ppm":600000,"processes":{"a":{"config":{"x":1},"scale_target_ppm":500000},"b":{"scale_target_ppm":0}}}"#,
+            r#"{"scale_target_ppm":600000,"processes":{"p0":{"config":{"x":1},"scale_target_ppm":500000},"p1":{"scale_target_ppm":0}}}"#,
         );
-        let expected = Targets { network: Some(600_000), processes: [(name("a"), 500_000)].into() };
+        let expected =
+            Targets { network: Some(600_000), processes: [(name("p0"), 500_000)].into() };
         assert_eq!(read, expected);
         assert_eq!(targets("no JSON"), Targets::default());
     }

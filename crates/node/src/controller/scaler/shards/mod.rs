@@ -1,0 +1,141 @@
+//! Reshards processes with `shards = "auto"` by their load. Pure.
+//!
+//! A process with a fixed count is brought to that count if it has another: an apply that changes only the options does not
+//! make a concurrent decision of the scaler stale.
+
+mod decision;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{
+    Key, Load, LoadId, Name, NetworkSpec, Partition, Process, RecordValue as _, State, Worker,
+    WorkerState,
+    component::{component_label, names_components},
+    definition::ShardCount,
+    internal::{Shard, logical_id, logical_name, shard_counts},
+};
+
+use self::decision::{Demand, History};
+use super::{
+    observed::{Place, places},
+    room::{Room, Source},
+    targets::Targets,
+};
+use crate::{
+    controller::runner::{Act, Tally},
+    network::{plan_reshard, stored_options},
+};
+
+/// What is remembered of the processes of one network.
+#[derive(Debug, Default)]
+pub(super) struct Resharder(BTreeMap<Name, History>);
+
+/// A network at one pass.
+pub(super) struct Pass<'a> {
+    pub(super) state: &'a State,
+    pub(super) name: &'a Name,
+    pub(super) spec: &'a NetworkSpec,
+    pub(super) room: &'a Room,
+    pub(super) now_ms: u64,
+}
+
+impl Resharder {
+    /// Reshards at most one process.
+    pub(super) fn plan(&mut self, pass: &Pass<'_>) -> Result<Option<Act>, String> {
+        let Ok(options) = stored_options(pass.state, pass.name) else { return Ok(None) };
+        let option = |id: &Name| options.processes.get(id).map(|it| it.shards).unwrap_or_default();
+        self.0.retain(|id, _| option(id) == ShardCount::Auto);
+        let mut change = None;
+        for first in pass.spec.processes.iter().filter(|it| Shard::of(&it.id).index == 0) {
+            let (id, count) = (logical_name(&first.id), Shard::of(&first.id).count);
+            let (wanted, why) = match option(&id) {
+                ShardCount::Fixed(wanted) if wanted == count => continue,
+                ShardCount::Fixed(wanted) => (wanted, "as its options say".to_owned()),
+                _ => {
+                    let Some(demand) = pass.demand(first)? else { continue };
+                    let history = self.0.entry(id.clone()).or_default();
+                    (
+                        history.decide(&demand, pass.state.settings(), pass.now_ms),
+                        demand.to_string(),
+                    )
+                }
+            };
+            if wanted != count && change.is_none() {
+                change = Some((id, count, wanted, why));
+            }
+        }
+        let Some((id, count, wanted, why)) = change else { return Ok(None) };
+        let mut counts = shard_counts(pass.spec);
+        counts.insert(id.clone(), wanted);
+        let command = plan_reshard(pass.state, pass.name, &counts)
+            .map_err(|rejection| format!("process {id} cannot get {wanted} shards: {rejection}"))?;
+        Ok(command.map(|command| Act {
+            command,
+            reason: format!("{id} {count} -> {wanted} shards: {why}"),
+            tally: Tally::Planned(vec![(if wanted > count { "up" } else { "down" }, 1)]),
+        }))
+    }
+}
+
+impl Pass<'_> {
+    /// What a process needs, given its first shard. None: some shard has not been observed since it last changed.
+    fn demand(&self, first: &Process) -> Result<Option<Demand>, String> {
+        let all = self.spec.processes.iter().zip(places(self.state, self.name, self.spec)?);
+        let own = all.filter(|(it, _)| logical_id(&it.id) == logical_id(&first.id));
+        let shards: Vec<Place> = own.map(|(_, place)| place).collect();
+        let loads: Option<Vec<u64>> = shards.iter().map(Place::process_load_ppm).collect();
+        let Some(loads) = loads else { return Ok(None) };
+        let (targets, count) = (Targets::of(self.state, self.name), Shard::of(&first.id).count);
+        let target = targets.processes.get(&first.id).copied().or(targets.network);
+        let target_ppm = target.map_or(self.state.settings().scale_target_ppm, u64::from);
+        let hosts: BTreeSet<&Name> = shards.iter().filter_map(Place::owner).collect();
+        let instances = shards.iter().map(|it| it.parallelism).max().unwrap_or(1);
+        let is_free = |(name, worker): &(Name, &Worker)| {
+            !hosts.contains(name)
+                && self.can_run(name, worker, first)
+                && self.has_room(name, first, instances)
+                && self.load_ppm(name) < target_ppm
+        };
+        let free = self.state.all::<Worker>().filter(is_free).count();
+        let is_confined = |place: &Place| {
+            place.parallelism >= first.parallelism.max
+                || place.owner().is_some_and(|worker| {
+                    !self.has_room(worker, first, 1)
+                        || self.load_ppm(worker) >= self.state.settings().split_load_ppm_above
+                })
+        };
+        Ok(Some(Demand {
+            shards: count,
+            load_ppm: loads.iter().fold(0, |sum, load| load.saturating_add(sum)),
+            target_ppm,
+            is_confined: shards.iter().any(is_confined),
+            workers: u32::try_from(hosts.len() + free).unwrap_or(u32::MAX),
+        }))
+    }
+
+    fn can_run(&self, name: &Name, worker: &Worker, process: &Process) -> bool {
+        let labels = &worker.labels;
+        let is_excluded = |group: &Name| {
+            self.state.all_in::<Partition>(self.name).any(|(_, it)| {
+                it.apart.contains(group) && it.owner.as_ref().is_some_and(|it| it.worker == *name)
+            })
+        };
+        worker.state == WorkerState::Active
+            && self.state.may_run(worker, self.name)
+            && process.requires.iter().all(|(label, value)| labels.get(label) == Some(value))
+            && (!names_components(labels)
+                || labels.contains_key(&component_label(&process.component)))
+            && !process.anti_affinity.as_ref().is_some_and(is_excluded)
+    }
+
+    fn has_room(&self, worker: &Name, process: &Process, instances: u32) -> bool {
+        self.room.more(&[Source::Worker(worker.clone())], &process.needs, instances).0 == instances
+    }
+
+    fn load_ppm(&self, worker: &Name) -> u64 {
+        let key = Key::load(&LoadId::Worker(worker.clone()));
+        self.state.get(&key).and_then(|it| Load::of(&it.value)).map_or(0, |load| load.load_ppm)
+    }
+}

@@ -1,0 +1,175 @@
+//! How many shards the processes of a network get, and in which partitions. Pure.
+//!
+//! Strategies partition the logical network. Each shard but the first then gets a partition of its own. Partitions keep
+//! their numbers where possible, since a number is what a worker owns.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{
+    Level, Name, NetworkSpec, Rejection, Settings, State, Worker,
+    component::component_label,
+    definition::{NetworkOptions, ProcessOptions, ShardCount},
+    internal::{PROTOCOL_LABEL, Shard, logical_name, logical_spec, shard_counts, validate_options},
+    level::too_low,
+    rejection::Reason,
+};
+
+use super::planned::{places, stored};
+
+/// The feature level from which every coordinator knows shards.
+const WITH_SHARDS: Level = Level::new(8);
+
+/// The number of shards of each logical process that has several.
+pub(crate) type Counts = BTreeMap<Name, u32>;
+
+/// A stored network as its author sees it. Empty if there is none.
+#[derive(Debug, Default)]
+pub(super) struct Logical {
+    pub(super) spec: Option<NetworkSpec>,
+    pub(super) counts: Counts,
+    /// The logical partition of each logical process.
+    places: BTreeMap<Name, u32>,
+    /// The stored number of each logical partition.
+    numbers: Vec<u32>,
+    /// The partitions that shards have added, by logical process and shard.
+    added: BTreeMap<(Name, u32), u32>,
+}
+
+impl Logical {
+    pub(super) fn of(state: &State, name: &Name) -> Self {
+        let Some((_, network)) = stored(state, name) else { return Self::default() };
+        let spec = &network.spec;
+        let placed = spec.processes.iter().zip(places(state, name, spec));
+        let placed = placed.filter_map(|(it, place)| Some((shard_key(&it.id), place?)));
+        let (first, added): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            placed.partition(|((_, index), _)| *index == 0);
+        let numbers = Vec::from_iter(first.values().copied().collect::<BTreeSet<_>>());
+        let logical: BTreeMap<u32, u32> = numbers.iter().copied().zip(0..).collect();
+        let places = first.into_iter().map(|((id, _), place)| (id, logical[&place])).collect();
+        Self { spec: Some(logical_spec(spec)), counts: shard_counts(spec), places, numbers, added }
+    }
+
+    /// The logical form of a spec that a client sent. That may be a stored spec which it has read and edited.
+    pub(super) fn read(&self, spec: NetworkSpec) -> Result<NetworkSpec, Rejection> {
+        let counts = shard_counts(&spec);
+        if counts.is_empty() {
+            return Ok(spec);
+        }
+        match counts.iter().find(|(id, count)| self.counts.get(*id) != Some(*count)) {
+            Some((id, _)) => Err(Rejection::invalid(
+                "processes",
+                format!("ids of the form {id}--shard-I-of-N are reserved for the option shards"),
+            )),
+            None => Ok(logical_spec(&spec)),
+        }
+    }
+
+    /// The counts that options ask for. `"auto"` keeps the current one.
+    pub(super) fn counts_for(
+        &self,
+        spec: &NetworkSpec,
+        options: &NetworkOptions,
+    ) -> Result<Counts, Rejection> {
+        let (mut counts, mut relevant) = (Counts::new(), NetworkOptions::default());
+        for process in &spec.processes {
+            let Some(&ProcessOptions { shards, .. }) = options.processes.get(&process.id) else {
+                continue;
+            };
+            let count = match shards {
+                ShardCount::Fixed(count) => count,
+                _ => self.counts.get(&process.id).copied().unwrap_or(1),
+            };
+            counts.extend((count > 1).then(|| (process.id.clone(), count)));
+            relevant.processes.entry(process.id.clone()).or_default().shards = shards;
+        }
+        // Stored options were valid for another spec, or were written directly.
+        validate_options(&relevant, spec)?;
+        Ok(counts)
+    }
+
+    /// The current logical partition of each process of a logical spec.
+    pub(super) fn places(&self, spec: &NetworkSpec) -> Vec<Option<u32>> {
+        spec.processes.iter().map(|it| self.places.get(&it.id).copied()).collect()
+    }
+
+    /// The partition of each process of `sharded`, given that of each process of `logical`.
+    pub(super) fn assignment(
+        &self,
+        (logical, places): (&NetworkSpec, &[u32]),
+        sharded: &NetworkSpec,
+    ) -> Vec<u32> {
+        let total = sharded.policy.partitions;
+        let current = self.numbers.iter().take(logical.policy.partitions as usize).copied();
+        let keys: Vec<_> = sharded.processes.iter().map(|it| shard_key(&it.id)).collect();
+        let added = keys.iter().filter_map(|key| self.added.get(key).copied());
+        let kept: BTreeSet<u32> = current.chain(added).collect();
+        let mut free = (0..total).filter(|number| !kept.contains(number));
+        let mut number = |current: Option<&u32>| {
+            let current = current.copied().filter(|number| *number < total);
+            current.or_else(|| free.next()).expect("there is a number for each partition")
+        };
+        let numbers: Vec<u32> = (0..logical.policy.partitions)
+            .map(|at| number(self.numbers.get(at as usize)))
+            .collect();
+        let places: BTreeMap<_, _> =
+            logical.processes.iter().map(|it| &it.id).zip(places).collect();
+        let place = |key: &(Name, u32)| match key {
+            (id, 0) => numbers[*places[id] as usize],
+            _ => number(self.added.get(key)),
+        };
+        keys.iter().map(place).collect()
+    }
+}
+
+fn shard_key(process: &Name) -> (Name, u32) {
+    (logical_name(process), Shard::of(process).index)
+}
+
+/// How many partitions shards add.
+pub(super) fn added(counts: &Counts) -> u32 {
+    counts.values().map(|count| count - 1).sum()
+}
+
+/// Whether a process is a shard with a partition of its own, which is never merged.
+pub(crate) fn has_own_partition(process: &Name) -> bool {
+    Shard::of(process).index > 0
+}
+
+/// Checks the limits before the sharded spec is built, since it can be thousands of times larger.
+pub(super) fn check_size(
+    limits: &Settings,
+    spec: &NetworkSpec,
+    counts: &Counts,
+) -> Result<(), Rejection> {
+    let count = |id: &Name| u64::from(counts.get(id).copied().unwrap_or(1));
+    let processes: u64 = spec.processes.iter().map(|it| count(&it.id)).sum();
+    let edges: u64 = spec.connections.iter().map(|it| count(&it.from) * count(&it.to)).sum();
+    let sizes = [
+        ("network_processes_max", processes, limits.network_processes_max),
+        ("network_connections_max", edges, limits.network_connections_max),
+    ];
+    match sizes.into_iter().find(|(_, size, max)| size > max) {
+        Some((limit, size, max)) => Err(Rejection::limit("shards", limit, size, max)),
+        None => Ok(()),
+    }
+}
+
+/// Rejects shards while a coordinator or a worker for this network is of release 0.1. Such a worker would send each message
+/// to every shard, and keep a shard's state under the shard's name.
+pub(super) fn check_support(state: &State, spec: &NetworkSpec) -> Result<(), Rejection> {
+    if state.level() < WITH_SHARDS {
+        return Err(too_low(WITH_SHARDS, state.level()));
+    }
+    let used: BTreeSet<_> =
+        spec.processes.iter().map(|it| component_label(&it.component)).collect();
+    let is_old = |(_, worker): &(Name, &Worker)| {
+        worker.session.is_some()
+            && !worker.labels.contains_key(PROTOCOL_LABEL.0)
+            && worker.labels.keys().any(|label| used.contains(label))
+    };
+    let Some((name, _)) = state.all::<Worker>().find(is_old) else { return Ok(()) };
+    let message = format!(
+        "shards need workers of version 0.2 or later, and worker {name} is older: upgrade or stop it first"
+    );
+    Err(Rejection::new(Reason::PreconditionFailed, message))
+}
