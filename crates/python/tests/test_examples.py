@@ -67,6 +67,15 @@ def test_visits_are_counted_though_a_worker_is_killed(start, client):
     eventually("all are counted", lambda: saved(client, "shop", "count") == wanted)
 
 
+def test_each_click_is_in_one_window(start, client):
+    program = start("windows.py")
+    wanted = {"home": "100", "cart": "100", "help": "100"}
+    eventually("all windows are closed", lambda: saved(client, "clicks", "total") == wanted)
+    assert saved(client, "clicks", "window") == {}
+    program.terminate()
+    assert program.stdout.read().count("home") > 1, "the clicks take longer than a window"
+
+
 def test_counters_continue_on_another_copy(start, client):
     def count(address, key):
         while True:

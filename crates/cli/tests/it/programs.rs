@@ -214,3 +214,25 @@ fn a_graceful_stop_loses_no_accepted_post() {
         assert!(worker.stop().success());
     }
 }
+
+#[test]
+fn a_program_sets_a_timer_and_forgets_its_state_when_it_fires() {
+    let session = r#"
+[session]
+state = true
+command = ["sh", "-c", '''
+while read -r line; do
+  id=$(printf %s "$line" | sed 's/.*,"id":\([0-9]*\).*/\1/')
+  case $line in
+    *'"timer":'*) printf '{"done": %s, "forget": true, "out": [{"data": %s}]}\n' "$id" "$line" ;;
+    *) printf '{"done": %s, "save": "open", "answer": "ok", "timers": [{"name": "end", "after_ms": 50}]}\n' "$id" ;;
+  esac
+done''']
+"#;
+    let chain = Chain::start(&["session", "out"], session);
+    let _worker = chain.worker();
+    chain.0.run(&["network", "request", "n", "session", "hello"]).text(0);
+    let firing = r#"{"data":"end","id":2,"key":"","state":"open","timer":"end"}"#;
+    assert_eq!(chain.lines("out", 1), [firing]);
+    assert!(!chain.0.run(&["kv", "list", "networks/n/state/"]).text(0).contains("session"));
+}

@@ -2,6 +2,7 @@
 exact in the classes above them."""
 
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any, Literal
 
 from quorate._options import Path
@@ -103,7 +104,7 @@ class AppliedNetwork:
 class Message:
     """A message that a process handles. Make one to test a handler."""
 
-    def __init__(self, data: object, key: Text | None = None, state: object = None) -> None: ...
+    def __init__(self, data: object, key: Text | None = None, state: object = None, *, timer: str | None = None) -> None: ...
     @property
     def id(self) -> str: ...
     @property
@@ -115,12 +116,24 @@ class Message:
     @property
     def state(self) -> bytes | None: ...
     @property
+    def timer(self) -> str | None:
+        """The name of the timer that has fired. None for an ordinary message."""
+    @property
+    def timer_changes(self) -> dict[str, float | None]:
+        """The timers that this call has set, each with its `time.time()`, or cancelled (None). For tests of handlers."""
+    @property
     def answered(self) -> bytes | None:
         """What it was answered with so far."""
     def json(self) -> Any:
         """The data, read as JSON."""
     def save(self, state: object) -> None:
         """Saves a value for the message's key."""
+    def forget(self) -> None:
+        """Deletes the value of the message's key. Its timers stay."""
+    def set_timer(self, name: str, after: float | None = None, *, at: float | datetime | None = None) -> None:
+        """Sets or resets a timer of the message's key: `after` seconds from now, or `at` a `time.time()` or a `datetime`."""
+    def cancel_timer(self, name: str) -> None:
+        """Cancels a timer of the message's key, if it is set."""
     def answer(self, data: object) -> None:
         """Answers the request that the message came of."""
     def send(self, data: object, key: Text = "", port: str = "out") -> None:

@@ -72,6 +72,9 @@ def process(
     what `message.save` saved last for the message's key, and each message counts once. With `batch` it gets a list of up to so
     many messages, collected for `wait` seconds. A parameter named `config` gets what the network says for the process.
 
+    A process with `state` can `message.forget()` the value, and `message.set_timer(name, after=seconds)`: it is then called
+    again for that key, with the name in `message.timer`.
+
     With `concurrency`, each instance of an `async` handler has up to that many calls in progress, each for another key.
 
     >>> import quorate

@@ -1,33 +1,45 @@
 //! A message as its handler in Python sees it, and what comes of it.
 
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
 use bytes::Bytes;
 use parking_lot::Mutex;
 use pyo3::{
+    exceptions::{PyTypeError, PyValueError},
     prelude::*,
     sync::PyOnceLock,
     types::{PyBytes, PyString},
 };
-use quorate_worker::Output;
+use quorate_worker::{Output, message::MessageId};
 
 use crate::text::{Data, Text, to_str};
 
 /// A message that a process handles. Make one to test a handler: `Message("data", key="k", state="1")`.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Message {
-    id: String,
+    id: MessageId,
     key: Bytes,
     /// What it says, as bytes.
     #[pyo3(get)]
     data: Bytes,
     /// What was saved last for the key.
     state: Option<Bytes>,
+    /// The name of the timer that has fired. None for an ordinary message.
+    #[pyo3(get)]
+    timer: Option<String>,
     outcome: Mutex<Outcome>,
 }
 
 /// What came of it so far. Handlers may add to it from several threads.
 #[derive(Default)]
 struct Outcome {
-    saved: Option<Bytes>,
+    /// The new state; `Some(None)` if it is forgotten.
+    saved: Option<Option<Bytes>>,
+    /// When each changed timer is due; None if it is cancelled.
+    timers: BTreeMap<String, Option<SystemTime>>,
     answer: Option<Bytes>,
     /// Port, key and data.
     sent: Vec<(String, Bytes, Bytes)>,
@@ -36,25 +48,34 @@ struct Outcome {
 impl Message {
     pub(super) fn new(message: &quorate_worker::Message, state: Option<&Bytes>) -> Self {
         Self {
-            id: message.id.to_string(),
+            id: message.id,
             key: message.key.clone(),
             data: message.data.clone(),
             state: state.cloned(),
+            timer: message.timer().map(str::to_owned),
             outcome: Mutex::default(),
         }
     }
 
     /// Hands on what came of it.
     pub(super) fn leave(&self, output: &mut Output) {
-        let Outcome { saved, answer, sent } = std::mem::take(&mut *self.outcome.lock());
+        let Outcome { saved, timers, answer, sent } = std::mem::take(&mut *self.outcome.lock());
         for (port, key, data) in sent {
             output.send(&port, data).key(key);
         }
         if let Some(answer) = answer {
             output.answer(answer);
         }
-        if let Some(saved) = saved {
-            output.save(saved);
+        match saved {
+            Some(Some(saved)) => output.save(saved),
+            Some(None) => output.forget(),
+            None => {}
+        }
+        for (name, at) in timers {
+            match at {
+                Some(at) => output.set_timer_at(&name, at),
+                None => output.cancel_timer(&name),
+            }
         }
     }
 }
@@ -62,21 +83,22 @@ impl Message {
 #[pymethods]
 impl Message {
     #[new]
-    #[pyo3(signature = (data, key = None, state = None))]
-    fn made(data: Data, key: Option<Text>, state: Option<Data>) -> Self {
+    #[pyo3(signature = (data, key = None, state = None, *, timer = None))]
+    fn made(data: Data, key: Option<Text>, state: Option<Data>, timer: Option<String>) -> Self {
         Self {
-            id: "0".repeat(32),
+            id: MessageId::default(),
             key: key.map(|key| key.0).unwrap_or_default(),
             data: data.0,
             state: state.map(|state| state.0),
+            timer,
             outcome: Mutex::default(),
         }
     }
 
     /// Tells it from all others. A message that comes again has the same.
     #[getter]
-    fn id(&self) -> &str {
-        &self.id
+    fn id(&self) -> String {
+        self.id.to_string()
     }
 
     /// Messages with equal keys come in order.
@@ -100,12 +122,60 @@ impl Message {
     /// What was saved last for the message's key. None: nothing yet.
     #[getter]
     fn state(&self) -> Option<Bytes> {
-        self.outcome.lock().saved.clone().or_else(|| self.state.clone())
+        self.outcome.lock().saved.clone().unwrap_or_else(|| self.state.clone())
     }
 
     /// Saves a value for the message's key.
     fn save(&self, state: Data) {
-        self.outcome.lock().saved = Some(state.0);
+        self.outcome.lock().saved = Some(Some(state.0));
+    }
+
+    /// Deletes the value of the message's key. Its timers stay.
+    fn forget(&self) {
+        self.outcome.lock().saved = Some(None);
+    }
+
+    /// Sets or resets a timer of the message's key: `after` seconds from now, or `at` a `time.time()` or a `datetime`.
+    #[pyo3(signature = (name, after = None, *, at = None))]
+    fn set_timer(
+        &self,
+        name: String,
+        after: Option<f64>,
+        at: Option<Bound<'_, PyAny>>,
+    ) -> PyResult<()> {
+        let (from, seconds) = match (after, at) {
+            (Some(after), None) => (SystemTime::now(), after),
+            (None, Some(at)) if at.hasattr("timestamp")? => {
+                (UNIX_EPOCH, at.call_method0("timestamp")?.extract()?)
+            }
+            (None, Some(at)) => (UNIX_EPOCH, at.extract()?),
+            _ => return Err(PyTypeError::new_err("set_timer needs either `after` or `at`")),
+        };
+        // A negative time has passed. `max` would hide a NaN.
+        let time = Duration::try_from_secs_f64(if seconds < 0.0 { 0.0 } else { seconds });
+        let at = time.ok().and_then(|time| from.checked_add(time)).ok_or_else(|| {
+            PyValueError::new_err(format!("the time of timer {name:?} is out of range: {seconds}"))
+        })?;
+        self.outcome.lock().timers.insert(name, Some(at));
+        Ok(())
+    }
+
+    /// Cancels a timer of the message's key, if it is set.
+    fn cancel_timer(&self, name: String) {
+        self.outcome.lock().timers.insert(name, None);
+    }
+
+    /// The timers that this call has set, each with its `time.time()`, or cancelled (None). For tests of handlers.
+    #[getter]
+    fn timer_changes(&self) -> BTreeMap<String, Option<f64>> {
+        let seconds =
+            |at: SystemTime| at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        self.outcome
+            .lock()
+            .timers
+            .iter()
+            .map(|(name, at)| (name.clone(), at.map(seconds)))
+            .collect()
     }
 
     /// Answers the request that the message came of. The first answer counts.

@@ -19,7 +19,9 @@ const DEPTH_MAX: usize = 500;
 pub(super) fn request(id: u64, message: &Message, state: Option<&Bytes>) -> String {
     let (data, key) = (encode(&message.data, DEPTH_MAX), encode(&message.key, DEPTH_MAX));
     let state = state.map(|state| format!(",\"state\":{}", encode(state, usize::MAX)));
-    format!("{{\"data\":{data},\"id\":{id},\"key\":{key}{}}}\n", state.unwrap_or_default())
+    let timer = message.timer().map(|name| format!(",\"timer\":{}", Value::from(name)));
+    let (state, timer) = (state.unwrap_or_default(), timer.unwrap_or_default());
+    format!("{{\"data\":{data},\"id\":{id},\"key\":{key}{state}{timer}}}\n")
 }
 
 /// Whether a text is a valid JSON object or array.

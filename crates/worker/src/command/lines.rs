@@ -80,12 +80,9 @@ impl LineCommand {
             self.running = Some(running);
         }
         let (Outcome::Reply(result) | Outcome::Restart(result)) = outcome;
-        if result.as_ref().is_ok_and(|done| done.has_misnamed_output) {
-            self.warn(
-                r#"a reply has fields that are ignored; outputs belong in "out": [{"data": ...}]"#,
-            );
-        }
-        result.map(|done| done.apply(message.id, output))
+        let done = result?;
+        done.warning(self.keeps_state).into_iter().for_each(|text| self.warn(text));
+        done.apply(message.id, self.keeps_state, output)
     }
 
     async fn await_reply(

@@ -10,6 +10,7 @@ mod lines;
 mod reader;
 mod ready;
 mod reply;
+mod timer_field;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

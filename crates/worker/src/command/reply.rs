@@ -1,7 +1,7 @@
 //! Distinguishes replies from log lines in a program's output, and decodes them. No IO.
 //!
 //! ```text
-//! {"done": 7, "out": [{"data": ..., "key": "k", "port": "out"}]}      processed; may also have answer and save
+//! {"done": 7, "out": [{"data": ..., "key": "k", "port": "out"}]}      processed; may also have answer, save, forget, timers
 //! {"failed": 7, "why": "..."}                                         permanent failure
 //! {"retry": 7, "why": "..."}                                          transient failure
 //! ```
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, de::Error as _};
 use serde_json::value::RawValue;
 
-use super::{OUTPUTS_MAX, json, reader::excerpt};
+use super::{OUTPUTS_MAX, json, reader::excerpt, timer_field::TimerField};
 use crate::{
     directory::PORT,
     message::MessageId,
@@ -43,8 +43,10 @@ pub(super) struct Done {
     out: Vec<Out>,
     answer: Option<Bytes>,
     save: Option<Bytes>,
+    forget: bool,
+    timers: TimerField,
     /// Whether it seems to have outputs under a name that the protocol ignores.
-    pub(super) has_misnamed_output: bool,
+    has_misnamed_output: bool,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -63,6 +65,8 @@ struct Fields<'a> {
     out: Option<&'a RawValue>,
     answer: Option<&'a RawValue>,
     save: Option<&'a RawValue>,
+    forget: Option<&'a RawValue>,
+    timers: Option<&'a RawValue>,
     output: Option<&'a RawValue>,
     outputs: Option<&'a RawValue>,
 }
@@ -87,7 +91,27 @@ struct Outline<'a> {
 }
 
 impl Done {
-    pub(super) fn apply(self, parent: MessageId, output: &mut Output) {
+    /// What its author should hear about fields that have no effect.
+    pub(super) fn warning(&self, keeps_state: bool) -> Option<&'static str> {
+        if self.has_misnamed_output {
+            Some(r#"a reply has fields that are ignored; outputs belong in "out": [{"data": ...}]"#)
+        } else if !keeps_state && (self.forget || self.timers.has_changes()) {
+            Some(r#""forget" and "timers" in a reply are ignored without `state = true`"#)
+        } else if keeps_state && self.timers == TimerField::NearMiss {
+            Some(
+                r#""timers" in a reply is ignored; each item needs "name", one of "after_ms", "at_ms" and "cancel", and nothing else"#,
+            )
+        } else {
+            None
+        }
+    }
+
+    pub(super) fn apply(
+        self,
+        parent: MessageId,
+        keeps_state: bool,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
         // During an upgrade a worker of release 0.1 may process the same message, and both must derive the same ids.
         // Outputs that are saved with state are replayed from the store instead.
         let needs_released_ids = !parent.is_stable() && self.save.is_none();
@@ -98,9 +122,13 @@ impl Done {
         if let Some(answer) = self.answer {
             output.answer(answer);
         }
-        if let Some(value) = self.save {
-            output.save(value);
+        // Release 0.1 ignored `forget` and `timers`, so a program without state may use them for something else.
+        match self.save {
+            Some(value) => output.save(value),
+            None if self.forget && keeps_state => output.forget(),
+            None => {}
         }
+        if keeps_state { self.timers.apply(output) } else { Ok(()) }
     }
 }
 
@@ -116,6 +144,8 @@ impl<'a> Outline<'a> {
                     (Some(at), _) => outline.ids[at] = Some(token),
                     (_, "out" | "answer" | "save") => outline.has_effects = true,
                     (_, "why") => {}
+                    (_, "forget") if matches!(token, "true" | "false" | "null") => {}
+                    (_, "timers") if matches!(token, "[" | "{" | "null") => {}
                     _ => outline.has_extras = true,
                 }
             }
@@ -199,6 +229,8 @@ fn decode(verb: &str, object: &str, input: &[u8]) -> serde_json::Result<Result<D
         has_misnamed_output,
         answer: payload(fields.answer)?,
         save: payload(fields.save)?,
+        forget: fields.forget.is_some_and(|it| it.get() == "true"),
+        timers: fields.timers.map(TimerField::of).unwrap_or_default(),
     }))
 }
 
@@ -250,10 +282,31 @@ mod tests {
     }
 
     #[test]
+    fn forget_counts_only_if_it_is_true_for_a_program_with_state_that_saves_nothing() {
+        for (rest, keeps_state, state, warns) in [
+            (r#""forget":true"#, true, None, false),
+            (r#""forget":true,"save":"new""#, true, Some("new"), false),
+            (r#""forget":"password""#, true, Some("old"), false),
+            (r#""forget":1,"timers":{"db":3}"#, true, Some("old"), false),
+            (r#""forget":true"#, false, Some("old"), true),
+            (r#""timers":[{"name":"w","after_ms":"x"}]"#, false, Some("old"), true),
+            (r#""timers":[{"name":"w","after":1}]"#, true, Some("old"), true),
+        ] {
+            let Reply(Ok(done)) = of(format!(r#"{{"done":7,{rest}}}"#)) else { panic!("{rest}") };
+            assert_eq!(done.warning(keeps_state).is_some(), warns, "{rest}");
+            let mut output = Output::default();
+            output.save("old");
+            done.apply(MessageId(1), keeps_state, &mut output).unwrap();
+            assert_eq!(output.state(), state.map(Bytes::from).as_ref(), "{rest}");
+        }
+    }
+
+    #[test]
     fn unambiguous_variants_are_accepted() {
         for line in [
             r#"{"done": 7, "out": null, "why": null, "failed": 0, "retry": false}"#,
             r#"{"done": "7", "out": {}}"#,
+            r#"{"done": "7", "forget": false, "timers": []}"#,
             r#"{"took_ms": 3, "done": 7}"#,
             "\u{feff} {\"done\": 7.0}\r",
         ] {

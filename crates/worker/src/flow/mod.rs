@@ -27,6 +27,7 @@ mod inlet;
 mod link;
 mod numbers;
 mod outlet;
+mod own;
 mod process;
 mod routing;
 mod stats;
@@ -543,8 +544,13 @@ fn begin_one(process: &mut Process, inlets: &mut Slab<Inlet>, waiting: Waiting) 
     if let Some(inlet) = inlets.get_mut(inlet) {
         inlet.begin();
     }
-    let ticket = process.begin(Arrival::Inlet { inlet, generation, number }, message.id);
-    Work { ticket, message }
+    let arrival = if inlet == own::OWN {
+        process.own.unretired += 1;
+        Arrival::Root(number)
+    } else {
+        Arrival::Inlet { inlet, generation, number }
+    };
+    Work { ticket: process.begin(arrival, message.id), message }
 }
 
 /// A process, unless it has been stopped since.

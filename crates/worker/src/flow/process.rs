@@ -20,6 +20,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::{
     frame::{RunId, Sender},
     inlet::Orphans,
+    own::Own,
     routing::Routing,
 };
 use crate::message::{Cause, Message, MessageId};
@@ -75,6 +76,7 @@ pub(super) struct Process {
     begun: Slab<Begun>,
     pub(super) queue: Queue,
     pub(super) roots: Roots,
+    pub(super) own: Own,
     pub(super) routing: Routing,
 }
 
@@ -180,6 +182,7 @@ impl Process {
             begun: Slab::new(),
             queue: Queue::default(),
             roots: Roots::default(),
+            own: Own::default(),
             routing: Routing::default(),
         }
     }
@@ -208,7 +211,7 @@ impl Process {
 
     /// Whether everything that was begun is finished.
     pub(super) fn is_idle(&self) -> bool {
-        self.begun.is_empty()
+        self.begun.is_empty() && self.own.unretired == 0
     }
 
     /// Whether a message was handled and waits for its downstream messages.

@@ -420,7 +420,7 @@ impl Flow {
     fn set_moving(&mut self, processes: &[ProcessId], is_moving: bool) {
         for id in processes {
             if let Some(process) = super::process_mut(&mut self.processes, *id) {
-                process.is_moving = is_moving;
+                process.set_moving(is_moving, &mut self.wakers);
             }
         }
     }

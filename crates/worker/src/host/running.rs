@@ -101,6 +101,7 @@ impl Surroundings {
                 number: 0,
                 maker,
                 state: None,
+                state_ttl: running.setup.state_ttl,
                 workers_are_current: self.workers_are_current.clone(),
                 batches: Arc::default(),
                 failed,

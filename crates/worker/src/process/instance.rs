@@ -61,6 +61,8 @@ pub(crate) struct InstanceOptions {
     pub(crate) number: usize,
     pub(crate) maker: ProcessMaker,
     pub(crate) state: Option<Arc<SavedState>>,
+    /// How long a saved value lives.
+    pub(crate) state_ttl: Option<Duration>,
     /// Whether the cluster is known to have no worker of release 0.1.
     pub(crate) workers_are_current: Arc<AtomicBool>,
     /// Locked while a batch is recorded, so that no message gets into two.
@@ -237,24 +239,24 @@ impl Instance {
     ) -> Result<(Arc<Outcome>, Option<Save>), Failure> {
         let state = self.options.state.as_ref();
         let (counted, value) = state.map(|state| state.read(message)).unwrap_or_default();
-        if let Some(Counted::With(outcome)) = counted {
-            return Ok((outcome, None));
-        }
-        let (outcome, saved) = self.handler.call(&[message], value).await?.into_parts();
-        let outcome = Arc::new(outcome);
-        let save = match (state, saved.filter(|_| counted.is_none())) {
-            (_, None) => None,
-            (Some(state), Some(value)) => Some(state.save(message, value, outcome.clone())?),
-            (None, Some(_)) => {
-                return Err(Failure::refuse(
-                    "it saves state and does not say so (KEEPS_STATE); a command needs `state = true`",
-                ));
-            }
+        let (outcome, changes) = match counted {
+            Some(Counted::With(outcome)) => return Ok((outcome, None)),
+            Some(Counted::Hidden) => Default::default(),
+            _ => self.handler.call(&[message], value).await?.into_parts(),
         };
-        Ok((outcome, save))
+        match state {
+            Some(state) if counted != Some(Counted::OutputsUnknown) => {
+                state.save(message, changes, outcome)
+            }
+            None if !changes.is_empty() => Err(Failure::refuse(
+                "it uses state or timers and does not say so (KEEPS_STATE); Python needs `state=True`, a command `state = true`",
+            )),
+            _ => Ok((outcome.into(), None)),
+        }
     }
 
     fn add_failure(&mut self, Work { ticket, message }: Work, why: Cause) {
+        let why = message.timer().map_or(why.clone(), |name| format!("timer {name}: {why}").into());
         self.failures.push((ticket, Letter { message, why, is_excerpt: false }));
     }
 

@@ -11,6 +11,7 @@ mod output;
 mod pause;
 mod state;
 mod supervisor;
+mod timers;
 mod watchdog;
 
 use std::{fmt, future::Future, sync::Arc, time::Duration};

@@ -1,11 +1,17 @@
 //! What a process sends, answers and saves while it handles a message.
 
-use std::{collections::BTreeMap, error::Error, str::FromStr, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    error::Error,
+    str::FromStr,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Failure;
+use super::{Failure, timers::TimerChanges};
 use crate::{
     flow::Outgoing,
     message::{Message, MessageId},
@@ -17,8 +23,15 @@ pub struct Output {
     sent: Vec<Sent>,
     answer: Option<Bytes>,
     state: Option<Bytes>,
-    /// None: the state is unchanged.
-    saved: Option<Option<Bytes>>,
+    changes: Changes,
+}
+
+/// What a message changes for its key.
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    /// None: unchanged. `Some(None)`: deleted.
+    pub(crate) value: Option<Option<Bytes>>,
+    pub(crate) timers: TimerChanges,
 }
 
 /// A message that is to be sent.
@@ -33,7 +46,7 @@ pub struct Sent {
 
 /// What leaves when a message was handled.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Outcome {
+pub(crate) struct Outcome {
     pub(super) sent: Vec<Sent>,
     pub(super) answer: Option<Bytes>,
 }
@@ -51,6 +64,12 @@ impl From<&Sent> for StoredOutput {
 impl From<StoredOutput> for Sent {
     fn from(StoredOutput(port, key, data): StoredOutput) -> Self {
         Self { port: port.into(), key, data, id_data: None }
+    }
+}
+
+impl Changes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.value.is_none() && self.timers.is_empty()
     }
 }
 
@@ -97,7 +116,7 @@ impl Output {
     /// What was saved last for the key of the message.
     #[must_use]
     pub fn state(&self) -> Option<&Bytes> {
-        self.saved.as_ref().unwrap_or(&self.state).as_ref()
+        self.changes.value.as_ref().unwrap_or(&self.state).as_ref()
     }
 
     /// The same, read from text: a number, say.
@@ -112,12 +131,62 @@ impl Output {
     /// Saves a value for the key of the message. It is stored together with the message's id before what was sent leaves, so
     /// that each message counts once. Only for processes that say that they keep state.
     pub fn save(&mut self, value: impl Into<Bytes>) {
-        self.saved = Some(Some(value.into()));
+        self.changes.value = Some(Some(value.into()));
     }
 
     /// Deletes the state of the message's key from the store, exactly once like [`Self::save`]. The last of the two counts.
     pub fn forget(&mut self) {
-        self.saved = Some(None);
+        self.changes.value = Some(None);
+    }
+
+    /// Sets a timer of the message's key, or resets the one with this name. It is saved like the state, and fires once: the
+    /// process then gets a message of that key whose [`Message::timer`] is the name. Only for processes that keep state.
+    ///
+    /// The message fails if a name is empty or longer than 256 bytes, if it changes more than 100 timers, or if its key would
+    /// have more than 1,000.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use quorate_worker::{Failure, Message, Output, Process};
+    ///
+    /// /// Sends how many messages a key had, once it has been silent for a minute.
+    /// struct Sessions;
+    ///
+    /// impl Process for Sessions {
+    ///     const KEEPS_STATE: bool = true;
+    ///
+    ///     async fn handle(&mut self, message: &Message, output: &mut Output) -> Result<(), Failure> {
+    ///         let count = output.parsed_state::<u64>()?.unwrap_or(0);
+    ///         if message.timer().is_some() {
+    ///             output.send("out", count.to_string()).key(message.key.clone());
+    ///             output.forget();
+    ///         } else {
+    ///             output.save((count + 1).to_string());
+    ///             output.set_timer("silence", Duration::from_secs(60));
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    /// ```
+    pub fn set_timer(&mut self, name: &str, after: Duration) {
+        self.set_timer_since_epoch(name, since_epoch(SystemTime::now()).saturating_add(after));
+    }
+
+    /// The same for a time of the worker's clock. If that has passed, the timer fires as soon as possible.
+    pub fn set_timer_at(&mut self, name: &str, at: SystemTime) {
+        self.set_timer_since_epoch(name, since_epoch(at));
+    }
+
+    /// Cancels a timer of the message's key, if it is set. It does not fire, even if it is due already.
+    pub fn cancel_timer(&mut self, name: &str) {
+        self.changes.timers.insert(name.to_owned(), None);
+    }
+
+    fn set_timer_since_epoch(&mut self, name: &str, at: Duration) {
+        // Rounded up, so that it never fires early.
+        let at_ms = u64::try_from(at.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+        self.changes.timers.insert(name.to_owned(), Some(at_ms));
     }
 
     /// The size of the largest message or answer.
@@ -127,9 +196,13 @@ impl Output {
     }
 
     /// What leaves, and what is saved.
-    pub(super) fn into_parts(self) -> (Outcome, Option<Option<Bytes>>) {
-        (Outcome { sent: self.sent, answer: self.answer }, self.saved)
+    pub(crate) fn into_parts(self) -> (Outcome, Changes) {
+        (Outcome { sent: self.sent, answer: self.answer }, self.changes)
     }
+}
+
+fn since_epoch(time: SystemTime) -> Duration {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// Gives ids to what a process has sent for a message, in the scheme of that message's id.

@@ -7,8 +7,8 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval},
 };
 
-use super::{BatchLog, InstanceOptions, SavedState, pause::CallCounter};
-use crate::problems::ProblemKind;
+use super::{BatchLog, InstanceOptions, SavedState, pause::CallCounter, timers};
+use crate::{flow::ProcessName, problems::ProblemKind};
 
 /// After how long one call counts as stuck, beyond the process's own timeout.
 const STUCK_AFTER: Duration = Duration::from_secs(15);
@@ -29,6 +29,9 @@ pub(crate) async fn supervise(mut options: InstanceOptions) {
         () = async { while placement.changed().await.is_ok() {} } => return,
     }
     let (mut tasks, mut instances) = (JoinSet::new(), BTreeMap::new());
+    if let Some(state) = options.state.clone() {
+        tasks.spawn(timers::start(options.clone(), state));
+    }
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -66,7 +69,10 @@ pub(crate) async fn supervise(mut options: InstanceOptions) {
 
 async fn load(options: &mut InstanceOptions) {
     if options.maker.keeps_state {
-        options.state = Some(Arc::new(SavedState::load(&options.store).await));
+        options.state = Some(Arc::new(SavedState::load(&options.store, options.state_ttl).await));
+    } else if options.state_ttl.is_some() {
+        let ProcessName { network, process } = &options.context.name;
+        tracing::warn!(%network, %process, "state_ttl_ms has no effect: the component keeps no state");
     }
     if options.maker.batch.is_some() {
         options.batches = Arc::new(BatchLog::load(&options.store).await.into());

@@ -20,6 +20,7 @@ mod state;
 mod state_commits;
 mod state_model;
 mod stopping;
+mod timers;
 
 use std::{
     collections::BTreeMap,

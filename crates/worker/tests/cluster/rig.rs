@@ -18,7 +18,7 @@ use quorate_worker::{
 };
 use tokio::time::{sleep, timeout};
 
-use crate::{Cluster, name};
+use crate::{Cluster, name, timers::Alarm};
 
 const POLL: Duration = Duration::from_millis(10);
 
@@ -135,7 +135,7 @@ impl Rig {
     }
 
     pub(crate) fn worker(&mut self, worker: &'static str) {
-        let [log, posts, count] = [(); 3].map(|()| self.controls.clone());
+        let [log, posts, count, alarm] = [(); 4].map(|()| self.controls.clone());
         let batch = BatchOptions { messages_max: 100, wait: POLL };
         let mut components = Components::default()
             .source("log", move |at| {
@@ -143,6 +143,7 @@ impl Rig {
             })
             .source("posts", move |_| Ok(Input(posts.clone(), None)))
             .process("count", move || Step::<true>("count", count.clone()))
+            .process("alarm", move || Alarm(alarm.clone()))
             .configured_batches("batch", batch, |_| Reverse);
         for step in ["pass", "stamp", "key", "typo", "hang", "sink"] {
             let controls = self.controls.clone();

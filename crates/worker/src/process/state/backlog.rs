@@ -17,7 +17,7 @@ const SAVES_ENOUGH: usize = 640;
 const COMMIT_BYTES: usize = 512 << 10;
 /// What a message takes in a record, beside its outputs.
 const MEMBER_BYTES: usize = 16;
-/// Below the default limit of a transaction, with room for the extra deletes.
+/// Below the default limit of a transaction, with room for the extra deletes and the step of a time to live.
 const OPERATIONS_MAX: usize = 1_000;
 /// From so many bytes on, the instance waits for the store.
 const BYTES_MAX: usize = 8 << 20;
@@ -107,18 +107,20 @@ impl Backlog {
     /// Takes the oldest results, at most `max` and as many as fit into one transaction.
     pub(super) fn take(&mut self, max: usize, area: Area) -> Vec<Done> {
         let (mut keys, mut records) = (HashSet::new(), HashSet::new());
-        let (mut count, mut bytes) = (0, 0);
+        let (mut count, mut bytes, mut timers) = (0, 0, HashSet::new());
         for one in self.waiting.iter().take(max) {
             let message = &one.work.message;
-            if one.save.is_some() {
-                keys.insert(&message.key);
+            if let Some(save) = &one.save {
+                keys.extend(save.value.as_ref().map(|_| &message.key));
+                timers.extend(save.timers.slots());
                 records
                     .insert((message.origin.source, (area == Area::Marks).then_some(message.id)));
                 bytes += one.size();
             }
             // A commit deletes as many records as it adds.
             if count > 0
-                && (bytes > COMMIT_BYTES || keys.len() + 2 * records.len() > OPERATIONS_MAX)
+                && (bytes > COMMIT_BYTES
+                    || keys.len() + timers.len() + 2 * records.len() > OPERATIONS_MAX)
             {
                 break;
             }

@@ -28,7 +28,13 @@ pub(super) use self::{
     backlog::Done,
     committer::{Committer, report},
 };
-use super::{Failure, ledger::Ledger, now_ms, output::Outcome};
+use super::{
+    Failure,
+    ledger::Ledger,
+    now_ms,
+    output::{Changes, Outcome},
+    timers::{Effects, Listed, Timers},
+};
 use crate::{
     message::{Message, MessageId, Origin},
     problems::ProblemKind,
@@ -52,6 +58,7 @@ struct Saved {
     records: Ledger<Stored>,
     /// The source and number that were settled last; most messages repeat them.
     settled: (u64, u64),
+    timers: Timers,
 }
 
 #[derive(Debug)]
@@ -74,13 +81,17 @@ pub(super) enum Counted {
     With(Arc<Outcome>),
     /// Its mark is corrupt. It is handled again for its outputs, and what it saves is discarded.
     OutputsUnknown,
+    /// It is not for the handler: see [`Timers::is_hidden`].
+    Hidden,
 }
 
-/// A change that is made in memory and is still to be committed. A value of None: the key has no state.
+/// A change that is made in memory and is still to be committed.
 #[derive(Debug)]
 pub(super) struct Save {
-    value: Option<Bytes>,
-    previous: Option<Bytes>,
+    /// As in [`Changes`].
+    value: Option<Option<Bytes>>,
+    previous: Option<Option<Bytes>>,
+    timers: Effects,
     outcome: Arc<Outcome>,
     /// Its share of a transaction, in bytes.
     size: usize,
@@ -88,9 +99,10 @@ pub(super) struct Save {
 
 impl SavedState {
     /// Reads what a process has saved. Waits while a packed record is unreadable: its messages would count twice.
-    pub(crate) async fn load(store: &ProcessStore) -> Self {
+    pub(crate) async fn load(store: &ProcessStore, ttl: Option<Duration>) -> Self {
         loop {
-            let values = store.list("state").await;
+            let mut values = store.list("state").await;
+            let timers = Listed::read(store, ttl).await;
             let marks = store.list(Area::Marks.name()).await;
             let commits = store.list(Area::Commits.name()).await;
             // The last commit of a predecessor in the same epoch can land between the reads. Other shards go on committing.
@@ -106,8 +118,9 @@ impl SavedState {
                 sleep(Duration::from_secs(1)).await;
                 continue;
             }
-            let owned = values.entries.into_iter().filter(|it| store.owns(&it.suffix));
-            saved.values = owned.map(|entry| (entry.suffix, entry.value)).collect();
+            values.entries.retain(|it| store.owns(&it.suffix));
+            saved.timers = Timers::load(store, ttl, timers, &values);
+            saved.values = values.entries.into_iter().map(|it| (it.suffix, it.value)).collect();
             return Self(saved.into());
         }
     }
@@ -116,39 +129,66 @@ impl SavedState {
     pub(super) fn read(&self, message: &Message) -> (Option<Counted>, Option<Bytes>) {
         let mut saved = self.0.lock();
         saved.settle(message.origin);
+        if saved.timers.is_hidden(message) {
+            return (Some(Counted::Hidden), None);
+        }
         let counted = saved.counted.get(&message.id.into());
         let counted = counted.filter(|_| !planted(Mutation::CountedTwice)).cloned();
-        (counted, saved.values.get(&message.key).cloned())
+        let is_live = !saved.timers.is_expired(&message.key, now_ms);
+        (counted, saved.values.get(&message.key).filter(|_| is_live).cloned())
     }
 
-    /// Counts a message in the value of its key; None removes the value. To be committed before any of its outputs leaves.
+    /// Counts a message in the state of its key, and returns what must be committed before any of its outputs leaves.
     ///
     /// # Errors
-    /// When it is too large to be written; nothing has changed then.
+    /// When it exceeds a limit; nothing has changed then.
     pub(super) fn save(
         &self,
         message: &Message,
-        value: Option<Bytes>,
-        outcome: Arc<Outcome>,
-    ) -> Result<Save, Failure> {
-        let sizes = [value.as_ref().map_or(0, Bytes::len), outcome.size()];
+        changes: Changes,
+        mut outcome: Outcome,
+    ) -> Result<(Arc<Outcome>, Option<Save>), Failure> {
+        let (mut saved, key) = (self.0.lock(), &message.key);
+        // Whoever may have seen that a value has expired deletes it, so that no other clock brings it back.
+        let value = changes.value.or_else(|| saved.timers.is_expired(key, now_ms).then_some(None));
+        let fires = saved.timers.fires(message);
+        if value.is_none() && changes.timers.is_empty() && !fires {
+            return Ok((outcome.into(), None));
+        }
+        let sizes = [value.iter().flatten().map(Bytes::len).sum(), outcome.size()];
         for (what, bytes) in ["its state", "its output"].into_iter().zip(sizes) {
             if bytes > BYTES_MAX {
                 let why = format!("{what} has {bytes} bytes; with state it is at most {BYTES_MAX}");
                 return Err(Failure::refuse(why));
             }
         }
-        let mut saved = self.0.lock();
-        let previous = saved.set(&message.key, value.clone());
-        saved.counted.insert(message.id.into(), Counted::With(outcome.clone()));
-        Ok(Save { value, previous, outcome, size: message.key.len() + sizes[0] + sizes[1] })
+        let mut timers = saved.timers.apply(message, changes.timers, &outcome.sent)?;
+        let previous = value.as_ref().map(|value| {
+            saved.timers.renew(key, value.is_some(), now_ms, &mut timers);
+            saved.set(key, value.clone())
+        });
+        // Stored outputs are resent with ids that follow from what is stored.
+        outcome.sent.iter_mut().for_each(|it| it.id_data = None);
+        let outcome = Arc::new(outcome);
+        // A firing's outputs are in its timer's entry. Its record only shows the commit to a successor that is loading.
+        let stored = if fires { Arc::default() } else { outcome.clone() };
+        saved.counted.insert(message.id.into(), Counted::With(stored.clone()));
+        let size = key.len() + sizes[0] + if fires { 0 } else { sizes[1] } + timers.size();
+        Ok((outcome, Some(Save { value, previous, timers, outcome: stored, size })))
     }
 
     /// Undoes the newest save of a key.
     pub(super) fn roll_back(&self, message: &Message, save: Save) {
         let mut saved = self.0.lock();
         saved.counted.remove(&message.id.into());
-        saved.set(&message.key, save.previous);
+        saved.timers.roll_back(&message.key, save.timers);
+        if let Some(previous) = save.previous {
+            saved.set(&message.key, previous);
+        }
+    }
+
+    pub(super) fn timers<T>(&self, act: impl FnOnce(&mut Timers) -> T) -> T {
+        act(&mut self.0.lock().timers)
     }
 
     /// Writes saves in one transaction, and deletes records that are no longer needed.
@@ -157,12 +197,14 @@ impl SavedState {
     /// When it exceeds a limit of the cluster. The saves stay in memory.
     async fn commit(&self, store: &ProcessStore, done: &[Done], area: Area) -> Result<(), Error> {
         let saves = || done.iter().filter_map(|it| Some((&it.work.message, it.save.as_ref()?)));
-        let values: HashMap<_, _> = saves().map(|(it, save)| (&it.key, &save.value)).collect();
+        let values: HashMap<_, _> =
+            saves().filter_map(|(it, save)| Some((&it.key, save.value.as_ref()?))).collect();
         let prefix = store.key("state") + "/";
         let mut changes: Vec<(Bytes, Option<Bytes>)> = values
             .into_iter()
             .map(|(key, value)| ([prefix.as_bytes(), key].concat().into(), value.clone()))
             .collect();
+        changes.extend(Effects::changes(saves().map(|(_, save)| &save.timers), store));
         let records = area.records(writer(store), saves());
         changes.extend(records.iter().map(|(name, record)| {
             let value = if area == Area::Marks { record.mark(now_ms()) } else { record.packed() };
@@ -306,12 +348,22 @@ mod tests {
         Message { id: MessageId(id), key: "k".into(), data: Bytes::new(), origin, hops: 1 }
     }
 
+    fn save(
+        state: &SavedState,
+        message: &Message,
+        value: Option<Bytes>,
+        outcome: Outcome,
+    ) -> Result<Save, Failure> {
+        let changes = Changes { value: Some(value), ..Changes::default() };
+        Ok(state.save(message, changes, outcome)?.1.unwrap())
+    }
+
     #[test]
     fn a_message_is_known_until_the_newest_of_its_commit_is_settled() {
         let (state, messages) = (SavedState::default(), [message(1, 2, 0), message(2, 1, 0)]);
         assert_eq!(state.read(&messages[0]), (None, None));
         let outcome = Arc::new(Outcome { sent: Vec::new(), answer: Some("a".into()) });
-        let save = |it| state.save(it, Some("1".into()), outcome.clone()).unwrap();
+        let save = |it| save(&state, it, Some("1".into()), (*outcome).clone()).unwrap();
         let saves = messages.each_ref().map(save);
         let [(name, record)] = &Area::Commits.records(7, messages.iter().zip(&saves))[..] else {
             panic!("one record for one source");
@@ -333,7 +385,7 @@ mod tests {
     #[test]
     fn what_cannot_be_written_changes_nothing() {
         let state = SavedState::default();
-        let save = |id, value| state.save(&message(id, 1, 0), value, Arc::default());
+        let save = |id, value| save(&state, &message(id, 1, 0), value, Outcome::default());
         let refused = save(1, Some(vec![0; BYTES_MAX + 1].into())).unwrap_err();
         assert!(refused.to_string().contains("its state has 1048577 bytes"), "{refused}");
         let (first, second) = (save(2, Some("1".into())).unwrap(), save(3, None).unwrap());

@@ -1,0 +1,67 @@
+//! Messages that a process sends to itself, such as the firings of its timers.
+//!
+//! They wait in the same queue as all others, so they are ordered with the messages of their key. Their results arrive as
+//! [`RootEvent`](super::RootEvent)s. A move holds back those that have not begun, and waits until the others are retired.
+
+use std::task::Waker;
+
+use super::{
+    Flow, Outgoing, ProcessId,
+    process::{Arrival, Process, Waiting},
+    process_mut,
+};
+use crate::message::{Message, MessageId};
+
+/// Stands for the inlet of such a message.
+pub(super) const OWN: usize = usize::MAX;
+
+/// A process's own messages, beyond those in its queue.
+#[derive(Debug, Default)]
+pub(super) struct Own {
+    /// Those that wait for a move to be cancelled.
+    held: Vec<Waiting>,
+    /// How many were begun and not retired.
+    pub(super) unretired: usize,
+}
+
+impl Flow {
+    /// Queues a message for the process itself. Its result is reported under the number of its origin.
+    pub(crate) fn queue_own(&mut self, process: ProcessId, message: Message) {
+        let Some(it) = process_mut(&mut self.processes, process) else { return };
+        let waiting = Waiting { inlet: OWN, generation: 0, number: message.origin.number, message };
+        if it.is_moving {
+            it.own.held.push(waiting);
+        } else {
+            self.wakers.extend(it.queue.push(waiting));
+        }
+    }
+
+    /// Sends the outputs of an own message that an earlier run has handled.
+    pub(crate) fn resend_own(&mut self, process: ProcessId, number: u64, outputs: Vec<Outgoing>) {
+        let Some(it) = process_mut(&mut self.processes, process) else { return };
+        it.own.unretired += 1;
+        let ticket = it.begin(Arrival::Root(number), MessageId::default());
+        self.handled(process, ticket, Ok(outputs));
+    }
+
+    /// Nothing remains to be done for `count` finished own messages.
+    pub(crate) fn retire_own(&mut self, process: ProcessId, count: usize) {
+        let Some(it) = process_mut(&mut self.processes, process) else { return };
+        it.own.unretired -= count;
+        if it.is_moving && it.is_idle() {
+            self.wakers.append(&mut self.move_wakers);
+        }
+    }
+}
+
+impl Process {
+    /// Holds back or releases the own messages that have not begun.
+    pub(super) fn set_moving(&mut self, is_moving: bool, wakers: &mut Vec<Waker>) {
+        self.is_moving = is_moving;
+        if is_moving {
+            self.own.held.extend(self.queue.take_all(|it| it.inlet == OWN).into_values());
+        } else {
+            wakers.extend(self.own.held.drain(..).filter_map(|it| self.queue.push(it)));
+        }
+    }
+}

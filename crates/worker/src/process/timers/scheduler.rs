@@ -1,0 +1,99 @@
+//! The task that queues a process's firings and expiries when they are due, and cleans up after them.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use super::stored::{Leftovers, slot_key, step_key};
+use crate::{
+    backoff::Backoff,
+    flow::RootEvent,
+    problems::ProblemKind,
+    process::{InstanceOptions, SavedState, now_ms, output::outgoing},
+    store::ProcessStore,
+};
+
+/// How often the wall clock is read at least, since it can jump, and how often old steps are deleted.
+const TICK: Duration = Duration::from_secs(1);
+/// Within the default limit of a transaction.
+const DELETES_MAX: usize = 1_024;
+
+/// Resends the outputs that earlier runs have committed, which must precede the instances. The future never ends.
+pub(in crate::process) fn start<T>(
+    options: InstanceOptions,
+    state: Arc<SavedState>,
+) -> impl Future<Output = T> {
+    let Leftovers { fired, garbage, step } = state.timers(|it| std::mem::take(&mut it.leftovers));
+    let role = options.placement.borrow().role.clone();
+    for (number, (firing, sent)) in (1..).zip(fired) {
+        let outputs = outgoing(options.context.name.process.as_str(), &role, &firing, &sent);
+        options.flow.with(|flow| flow.resend_own(options.process, number, outputs));
+    }
+    async move {
+        // Concurrently: the step may wait for a quota that only expiry can free.
+        let tidy = async {
+            delete(&options.store, &garbage).await;
+            if let Some(key) = step.map(|end_ms| step_key(&options.store, end_ms)) {
+                let put = options.store.write("its state", |it| it.put(key.clone(), key.clone()));
+                if let Err(error) = put.await {
+                    tracing::warn!(key, %error, "cannot date old state; its time to live restarts with the process");
+                }
+            }
+        };
+        tokio::join!(tidy, run(&options, &state));
+        // The process is over, and this is about to be cancelled.
+        std::future::pending().await
+    }
+}
+
+async fn run(options: &InstanceOptions, state: &SavedState) {
+    let InstanceOptions { flow, process, store, .. } = options;
+    let (earlier, mut swept) = (state.timers(|it| it.earlier.clone()), Instant::now());
+    loop {
+        let now = now_ms();
+        let (due, next_ms) = state.timers(|it| (it.take_due(now), it.plan_wakeup()));
+        flow.with(|flow| due.into_iter().for_each(|it| flow.queue_own(*process, it)));
+        let events = tokio::select! {
+            biased;
+            news = flow.root(*process, false) => match news {
+                Some(news) => news.events,
+                None => return,
+            },
+            () = earlier.notified() => Vec::new(),
+            () = sleep(Duration::from_millis(next_ms.saturating_sub(now)).min(TICK)) => Vec::new(),
+        };
+        // A failure is a dead letter already, and nobody waits for an answer.
+        let finished = events.into_iter().filter(|(_, it)| matches!(it, RootEvent::Finished(_)));
+        let finished: Vec<u64> = finished.map(|(number, _)| number).collect();
+        let slots: Vec<_> =
+            state.timers(|it| finished.iter().filter_map(|number| it.finish(*number)).collect());
+        let mut keys: Vec<_> = slots.into_iter().map(|slot| slot_key(store, slot)).collect();
+        if swept.elapsed() >= TICK {
+            let steps = state.timers(|it| it.take_old_steps(now));
+            keys.extend(steps.into_iter().map(|end_ms| step_key(store, end_ms)));
+            swept = Instant::now();
+        }
+        delete(store, &keys).await;
+        state.timers(|it| it.retire(&finished));
+        flow.with(|flow| flow.retire_own(*process, finished.len()));
+    }
+}
+
+async fn delete(store: &ProcessStore, mut keys: &[String]) {
+    let (mut max, mut backoff) = (DELETES_MAX, Backoff::up_to(TICK));
+    while !keys.is_empty() {
+        let (first, rest) = keys.split_at(max.min(keys.len()));
+        let written =
+            store.write("its timers", |it| first.iter().fold(it, |it, key| it.delete(key.clone())));
+        match written.await {
+            Ok(()) => keys = rest,
+            Err(_) if first.len() > 1 => max = first.len() / 2,
+            Err(error) => {
+                store
+                    .problems
+                    .note(ProblemKind::Stuck, format!("cannot delete {}: {error}", keys[0]));
+                backoff.wait().await;
+            }
+        }
+    }
+}
