@@ -145,7 +145,7 @@ async fn timers_and_undelivered_firings_follow_their_keys_to_other_shards() {
     for (round, shards) in [(1, 3), (2, 2), (3, 1)] {
         tell(&caller, 20, "set w 200").await;
         reshard(shards).await;
-        rig.reaches("state/count1/", round * 20).await;
+        rig.reaches("state/alarm/", round * 20).await;
     }
     rig.set_down(false);
     is_emptied(&rig, "timers").await;
