@@ -19,6 +19,7 @@ mod member;
 mod messages;
 mod network;
 mod offline;
+mod pipelining;
 mod plan;
 mod pool;
 mod portable;

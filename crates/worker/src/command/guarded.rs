@@ -11,12 +11,11 @@ use std::{
 
 use futures::FutureExt as _;
 use quorate_client::session::{BootClock, Clock as _};
-use rustix::{io::ioctl_fionread, process::Signal};
+use rustix::process::Signal;
 use serde_json::Value;
 use tokio::{
     io::{AsyncReadExt as _, Take},
     net::unix::pipe,
-    process::ChildStdout,
     sync::oneshot,
     time::{MissedTickBehavior, interval, sleep},
 };
@@ -24,6 +23,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     CommandSpec,
+    pipe::OutputPipe,
     reader::{Line, LineReader},
 };
 use crate::{
@@ -41,7 +41,7 @@ const UNBUFFERED: &str = "PYTHONUNBUFFERED";
 pub(super) struct GuardedCommand {
     /// Its standard input. None: it was closed.
     pub(super) stdin: Option<pipe::Sender>,
-    stdout: LineReader<Take<ChildStdout>>,
+    stdout: LineReader<Take<OutputPipe>>,
     ending: oneshot::Receiver<Exit>,
     exit: Option<Exit>,
     stop: Option<DropGuard>,
@@ -93,6 +93,7 @@ impl GuardedCommand {
             stdout: Stdio::piped(),
         })?;
         let stdout = guard.stdout().ok_or_else(|| Failure::retry("its output cannot be read"))?;
+        let stdout = OutputPipe::new(stdout.into_owned_fd()?)?;
         let stop = CancellationToken::new();
         let (tell, ending) = oneshot::channel();
         let program = spec.command.first().cloned().unwrap_or_default();
@@ -124,8 +125,13 @@ impl GuardedCommand {
             self.exit = Some(exit.unwrap_or_else(|_| Err("the worker is stopping".to_owned())));
             // A daemon that left the process group may hold the pipe open: read only what is in it now.
             let pipe = self.stdout.input();
-            pipe.set_limit(ioctl_fionread(pipe.get_ref())?);
+            pipe.set_limit(pipe.get_ref().available()?);
         }
+    }
+
+    /// Says whether its next line is expected within microseconds.
+    pub(super) fn expect_soon(&mut self, is_expected: bool) {
+        self.stdout.input().get_mut().expect_soon(is_expected);
     }
 
     /// What it has written of its next line.

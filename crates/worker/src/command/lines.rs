@@ -1,10 +1,16 @@
 //! A long-lived command that gets one message a line and answers each with a line.
+//!
+//! By default a line is written only after the reply to the one before it. Any reply can ask for a retry, which must hold later
+//! messages back, and a program may read more of its input than it uses. A component can opt in to pipelining.
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::{
     io::AsyncWriteExt as _,
+    net::unix::pipe::Sender,
+    task::coop::consume_budget,
     time::{Instant, timeout},
 };
 
@@ -14,6 +20,7 @@ use super::{
     json, output_bytes_max,
     reader::{Line, excerpt},
     reply::{Classified, Done, classify},
+    requests::{Request, Requests},
 };
 use crate::{
     flow::ProcessName,
@@ -27,15 +34,19 @@ use crate::{
 const IDLE: Duration = Duration::from_millis(100);
 /// How long a proper reply may take to follow a line that resembles one.
 const DOUBT: Duration = Duration::from_secs(5);
+/// When messages follow each other more closely than this, the thread blocks for a reply.
+const FAST: Duration = Duration::from_micros(500);
 
 /// See the module. Started with its first message, and anew after it has ended.
 pub(super) struct LineCommand {
     spec: Arc<CommandSpec>,
     context: ProcessContext,
     keeps_state: bool,
-    /// Invariant: between messages, its input ends with a whole line.
+    /// Invariant: between messages, it has been written the whole line of each message that is finished.
     running: Option<GuardedCommand>,
-    last_id: u64,
+    requests: Requests,
+    /// When the latest message had its turn.
+    asked_at: Option<Instant>,
     /// Whether its last reply followed other text on the same line. The next such reply counts without a wait.
     prefixes_replies: bool,
 }
@@ -49,49 +60,93 @@ enum Outcome {
 
 impl LineCommand {
     pub(super) fn new(spec: Arc<CommandSpec>, context: ProcessContext, keeps_state: bool) -> Self {
-        Self { spec, context, keeps_state, running: None, last_id: 0, prefixes_replies: false }
+        let requests = Requests::default();
+        Self {
+            spec,
+            context,
+            keeps_state,
+            running: None,
+            requests,
+            asked_at: None,
+            prefixes_replies: false,
+        }
     }
 
     async fn ask(&mut self, message: &Message, output: &mut Output) -> Result<(), Failure> {
+        let request = self.requests.begin(message, output.state());
+        let outcome = self.exchange(request).await;
+        if self.running.is_none() {
+            self.requests.restart();
+        }
+        // Blocking reads never yield.
+        consume_budget().await;
+        let done = outcome?;
+        done.warning(self.keeps_state).into_iter().for_each(|text| self.warn(text));
+        done.apply(message.id, self.keeps_state, output)
+    }
+
+    /// Writes what is queued, and waits for the reply to a request. Keeps the program only if it can go on.
+    async fn exchange(&mut self, mut request: Request) -> Result<Done, Failure> {
         let mut running = match self.running.take() {
             Some(running) => running,
             None => {
                 GuardedCommand::start(&self.spec, &self.context, output_bytes_max(&self.context))?
             }
         };
-        self.last_id += 1;
-        let line =
-            json::request(self.last_id, message, output.state().filter(|_| self.keeps_state));
-        let (mut stdin, mut is_written) = (running.stdin.take(), false);
+        let mut stdin = running.stdin.take();
+        if let Some(stdin) = stdin.as_ref().filter(|_| !self.requests.unwritten().is_empty()) {
+            self.requests.wrote(stdin.try_write(self.requests.unwritten()).unwrap_or(0));
+        }
+        let now = Instant::now();
+        let is_fast = self.asked_at.replace(now).is_some_and(|before| now - before < FAST);
+        running.expect_soon(is_fast && self.requests.unwritten().is_empty());
+        match self.await_reply(&mut running, &mut stdin, &mut request).await? {
+            Outcome::Reply(result) if self.requests.is_written(&request) => {
+                running.stdin = stdin;
+                self.running = Some(running);
+                result
+            }
+            Outcome::Reply(result) | Outcome::Restart(result) => result,
+        }
+    }
+
+    /// The program's next event. None: there was none for a while.
+    async fn next_event(
+        &mut self,
+        running: &mut GuardedCommand,
+        stdin: &mut Option<Sender>,
+    ) -> Result<Option<Event>, Failure> {
         // Concurrent with reading: a program may fill its output pipe before it has read a large message.
         let write = async {
-            if let Some(stdin) = &mut stdin {
-                is_written = stdin.write_all(line.as_bytes()).await.is_ok();
+            while let Some(stdin) = stdin.as_mut().filter(|_| !self.requests.unwritten().is_empty())
+                && let Ok(bytes @ 1..) = stdin.write(self.requests.unwritten()).await
+            {
+                self.requests.wrote(bytes);
             }
             std::future::pending().await
         };
-        let outcome = tokio::select! {
+        tokio::select! {
             biased;
             never = write => never,
-            outcome = self.await_reply(&mut running, &message.data) => outcome?,
-        };
-        if is_written && matches!(outcome, Outcome::Reply(_)) {
-            running.stdin = stdin;
-            self.running = Some(running);
+            event = timeout(IDLE, running.next()) => event.ok().transpose(),
         }
-        let (Outcome::Reply(result) | Outcome::Restart(result)) = outcome;
-        let done = result?;
-        done.warning(self.keeps_state).into_iter().for_each(|text| self.warn(text));
-        done.apply(message.id, self.keeps_state, output)
     }
 
     async fn await_reply(
         &mut self,
         running: &mut GuardedCommand,
-        input: &[u8],
+        stdin: &mut Option<Sender>,
+        request: &mut Request,
     ) -> Result<Outcome, Failure> {
-        let (id, component) = (self.last_id, &self.spec.component);
-        let mut doubtful: Option<(Instant, Result<Done, Failure>)> = None;
+        let id = request.id;
+        let mut doubtful = match request.early_reply.take() {
+            Some(Classified::Doubtful(Ok(done))) if self.prefixes_replies => {
+                return Ok(Outcome::Reply(Ok(done)));
+            }
+            Some(Classified::Doubtful(result)) => Some((Instant::now(), result)),
+            Some(Classified::Reply(result)) => return Ok(Outcome::Reply(result)),
+            _ => None,
+        };
         let (mut near_miss, mut checked_bytes) = (None, 0);
         loop {
             let is_due = |since: Instant| since.elapsed() >= DOUBT;
@@ -103,15 +158,13 @@ impl LineCommand {
             if let Some((_, line)) = near_miss.take_if(|it: &mut (_, String)| is_due(it.0)) {
                 self.warn(&format!("no reply to message {id} yet; this line is not one: {line}"));
             }
-            let line = match timeout(IDLE, running.next()).await.ok().transpose()? {
+            let line = match self.next_event(running, stdin).await? {
                 Some(Event::Line(Line::Complete(line) | Line::Unterminated(line))) => line,
                 Some(Event::Line(Line::TooLong(_))) => {
-                    let max = output_bytes_max(&self.context);
-                    let why = format!("{component} wrote a line longer than {max} bytes");
-                    return Ok(Outcome::Restart(Err(Failure::refuse(why))));
+                    return Ok(Outcome::Restart(Err(self.too_long())));
                 }
                 Some(Event::Exit(how)) => {
-                    let why = format!("{} before it replied", describe_exit(component, how));
+                    let why = describe_exit(&self.spec.component, how) + " before it replied";
                     let reply = doubtful.filter(|_| how == How::Exit(0));
                     return Ok(Outcome::Restart(reply.map_or(Err(Failure::crash(why)), |it| it.1)));
                 }
@@ -129,7 +182,7 @@ impl LineCommand {
                 }
             };
             checked_bytes = 0;
-            match classify(&line, id, input) {
+            match classify(&line, id, &request.data) {
                 Classified::Reply(result) => {
                     self.prefixes_replies = false;
                     return Ok(Outcome::Reply(result));
@@ -137,13 +190,22 @@ impl LineCommand {
                 Classified::Doubtful(Ok(done)) if self.prefixes_replies => {
                     return Ok(Outcome::Reply(Ok(done)));
                 }
+                _ if self.requests.keep_early_reply(&line) => continue,
                 Classified::Doubtful(result) => doubtful = Some((Instant::now(), result)),
                 Classified::NearMiss => near_miss = Some((Instant::now(), excerpt(&line))),
                 Classified::Log => {}
             }
-            let ProcessName { network, process } = &self.context.name;
+            let (ProcessName { network, process }, component) =
+                (&self.context.name, &self.spec.component);
             tracing::info!(%network, %process, component, line = excerpt(&line), "a command says");
         }
+    }
+
+    fn too_long(&self) -> Failure {
+        let (component, max) = (&self.spec.component, output_bytes_max(&self.context));
+        let why = format!("{component} wrote a line longer than {max} bytes");
+        // It may belong to another message. A crash has them tried one at a time.
+        if self.requests.has_any_ahead() { Failure::crash(why) } else { Failure::refuse(why) }
     }
 
     fn warn(&self, text: &str) {
@@ -158,5 +220,9 @@ impl AnyProcess for LineCommand {
         output: &'a mut Output,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         self.ask(message, output).boxed()
+    }
+
+    fn send_ahead(&mut self, message: &Message, state: Option<&Bytes>) {
+        self.requests.send_ahead(message, state);
     }
 }

@@ -7,9 +7,11 @@ mod batch;
 mod guarded;
 mod json;
 mod lines;
+mod pipe;
 mod reader;
 mod ready;
 mod reply;
+mod requests;
 mod timer_field;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -66,6 +68,7 @@ struct Table {
     ok: Option<Vec<i32>>,
     #[serde(default)]
     state: bool,
+    pipeline: Option<usize>,
     source: Option<SourceTable>,
     sink: Option<SinkTable>,
     respond: Option<Respond>,
@@ -126,6 +129,10 @@ impl Table {
             "batch: only with command, and without state"
         } else if batch.as_ref().is_some_and(|batch| batch.messages == Some(0)) {
             "batch.messages: at least 1"
+        } else if self.pipeline.is_some() && (command.is_none() || batch.is_some()) {
+            "pipeline: only with command, and without batch"
+        } else if self.pipeline.is_some_and(|depth| !(1..=256).contains(&depth)) {
+            "pipeline: from 1 to 256"
         } else if matches!(local, Some(LocalSource::EveryMs(0))) {
             "source.every_ms: at least 1"
         } else if respond.is_some() && !matches!(local, Some(LocalSource::Http(_))) {
@@ -212,12 +219,13 @@ impl Components {
             let maker = table.sink_maker(sink).map_err(unusable)?;
             return Ok(self.with_maker(component, maker));
         }
-        let Table { batch, state, .. } = table;
+        let Table { batch, state, pipeline, .. } = table;
         let spec = Arc::new(spec);
         let maker = match batch {
             None => ProcessMaker::with_context(state, None, move |context| {
                 Box::new(LineCommand::new(spec.clone(), context.clone(), state))
-            }),
+            })
+            .pipelined(pipeline.unwrap_or(1)),
             Some(BatchTable { messages, wait_ms, keys }) => {
                 let messages_max = messages.unwrap_or(BATCH_MESSAGES);
                 let wait = Duration::from_millis(wait_ms.unwrap_or(BATCH_WAIT_MS));
@@ -278,6 +286,8 @@ mod tests {
             ("[a]", "[a] needs one of command, source and sink"),
             ("[a]\ncommand = []", "[a] command: needs a program"),
             ("[a]\ncommand = ['x']\nok = [1]", "[a] ok: only with batch"),
+            ("[a]\ncommand = ['x']\npipeline = 0", "[a] pipeline: from 1 to 256"),
+            ("[a]\ncommand = ['x']\npipeline = 2\nbatch = {}", "[a] pipeline: only with"),
             ("[a]\nsource = { every_ms = 0 }", "[a] source.every_ms: at least 1"),
             ("[a]\nsink = { http = 'ftp://secret' }", "[a] sink.http: must be a URL that begins"),
             ("[a]\ncomand = ['x']", "unknown field `comand`"),

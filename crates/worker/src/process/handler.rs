@@ -10,9 +10,11 @@ use tokio::time::timeout;
 
 use super::{
     AnyProcess, Failure, FailureKind, InstanceOptions, Output, Pause, ProcessContext, ProcessMaker,
-    pause::CallCounter,
+    SavedState, pause::CallCounter, pipeline::Pipeline,
 };
-use crate::{backoff::Backoff, message::Message, problems::Retrying, store::next_epoch};
+use crate::{
+    backoff::Backoff, flow::Work, message::Message, problems::Retrying, store::next_epoch,
+};
 
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
@@ -26,6 +28,7 @@ pub(super) struct Handler {
     calls: CallCounter,
     /// What cancels a call. None: it is waited for.
     cancelled_by: Option<Arc<Pause>>,
+    pipeline: Pipeline,
 }
 
 /// The failed attempts at one message or batch.
@@ -41,11 +44,33 @@ impl Handler {
         let (maker, context) = (options.maker.clone(), options.context.clone());
         let process = make(&maker, &context).ok();
         let cancelled_by = maker.hosting.is_none().then(|| options.pause.clone());
-        Self { maker, context, timeout: options.timeout, process, calls, cancelled_by }
+        let pipeline = Pipeline::new(maker.pipeline_depth, maker.keeps_state);
+        Self { maker, context, timeout: options.timeout, process, calls, cancelled_by, pipeline }
+    }
+
+    /// Announces the remainder of a batch, before the calls for its first message, and an empty one at its end.
+    pub(super) fn send_ahead(&mut self, rest: &[Work], state: Option<&SavedState>) {
+        self.pipeline.advance(rest, |message| {
+            let (counted, value) = state.map(|state| state.read(message)).unwrap_or_default();
+            // Whether a timer still fires is decided at its turn.
+            let process = self.process.as_mut().filter(|_| counted.is_none() && message.hops > 0);
+            process.map(|process| process.send_ahead(message, value.as_ref())).is_some()
+        });
     }
 
     /// Handles a batch or, for other components, the one message.
     pub(super) async fn call(
+        &mut self,
+        messages: &[&Message],
+        state: Option<Bytes>,
+    ) -> Result<Output, Failure> {
+        self.try_call(messages, state).await.map_err(|failure| match failure.kind {
+            FailureKind::Crash if !self.pipeline.crashed() => Failure::retry(failure),
+            _ => failure,
+        })
+    }
+
+    async fn try_call(
         &mut self,
         messages: &[&Message],
         state: Option<Bytes>,

@@ -1,12 +1,14 @@
 //! Components whose code runs in an interpreter: each instance has a thread of its own, and may have concurrent calls.
 
-use std::{io, num::NonZeroUsize, sync::Arc};
+use std::{future::poll_fn, io, num::NonZeroUsize, pin::pin, sync::Arc, task::Poll};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::oneshot;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::watchdog::Watched;
+
+type Enter = fn(&mut dyn FnMut());
 
 /// How the instances of a component run. A graceful stop or a move waits for their calls instead of cancelling them.
 #[derive(Debug, Clone, Copy)]
@@ -17,6 +19,8 @@ pub struct Hosting {
     pub spawn: fn(BoxFuture<'static, ()>) -> io::Result<()>,
     /// Maximum number of concurrent calls of one instance, each with another key and another process. Not for batches.
     pub concurrency: NonZeroUsize,
+    /// Calls its argument once, within the interpreter. Consecutive calls of a process share one entry, until one of them awaits.
+    pub enter: Enter,
 }
 
 impl Hosting {
@@ -26,7 +30,19 @@ impl Hosting {
         spawn: fn(BoxFuture<'static, ()>) -> io::Result<()>,
         concurrency: NonZeroUsize,
     ) -> Self {
-        Self { spawn, concurrency }
+        Self { spawn, concurrency, enter: |work| work() }
+    }
+
+    /// Polls a batch of calls within the interpreter, if there is one.
+    pub(super) async fn entered<T>(hosting: Option<Self>, calls: impl Future<Output = T>) -> T {
+        let mut calls = pin!(calls);
+        let Some(Self { enter, .. }) = hosting else { return calls.await };
+        poll_fn(|context| {
+            let mut polled = Poll::Pending;
+            enter(&mut || polled = calls.as_mut().poll(context));
+            polled
+        })
+        .await
     }
 
     /// Runs an instance on its thread. Dropping this cancels it; `tasks` then waits until it has stopped.

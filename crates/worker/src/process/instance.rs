@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use super::{
-    BatchLog, Failure, Pause, ProcessContext, ProcessMaker, SavedState,
+    BatchLog, Failure, Hosting, Pause, ProcessContext, ProcessMaker, SavedState,
     batches::BatchInstance,
     handler::{Attempts, Handler},
     lanes::{self, Lane},
@@ -172,7 +172,8 @@ impl Instance {
         let set_busy = |is_busy| committer.iter().for_each(|it| it.set_busy(is_busy));
         loop {
             let count = BATCH_TIME.as_nanos() / self.message_time.as_nanos().max(1);
-            let count = usize::try_from(count).unwrap_or(BATCH_MAX).clamp(1, BATCH_MAX);
+            let count = usize::try_from(count).unwrap_or(BATCH_MAX);
+            let count = count.min(BATCH_MAX).max(self.options.maker.pipeline_depth);
             let work = tokio::select! {
                 biased;
                 work = flow.work(process, number, count) => work,
@@ -190,17 +191,26 @@ impl Instance {
         let pause = self.options.pause.clone();
         let handle = async {
             let work = self.options.without_dead_letters(work).await;
-            let (began, count) = (Instant::now(), u32::try_from(work.len()).unwrap_or(u32::MAX));
-            for one in work {
-                self.handle(one).await;
-            }
-            self.message_time = (self.message_time * 3 + began.elapsed() / count.max(1)) / 4;
+            let began = Instant::now();
+            Hosting::entered(self.options.maker.hosting, self.handle_batch(work)).await;
             if self.pass_on() || self.lane.is_some() || !self.failures.is_empty() {
                 self.flush().await;
             }
             self.options.count_busy(began);
         };
         pause.working(handle).await;
+    }
+
+    async fn handle_batch(&mut self, work: Vec<Work>) {
+        // Without the wait for an interpreter, which would shrink batches just when they should be large.
+        let (began, count) = (Instant::now(), u32::try_from(work.len()).unwrap_or(u32::MAX));
+        let mut rest = work.into_iter();
+        loop {
+            self.handler.send_ahead(rest.as_slice(), self.options.state.as_deref());
+            let Some(one) = rest.next() else { break };
+            self.handle(one).await;
+        }
+        self.message_time = (self.message_time * 3 + began.elapsed() / count.max(1)) / 4;
     }
 
     /// Handles one message, again and again until it is done or has failed for good.

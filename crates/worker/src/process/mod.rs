@@ -9,6 +9,7 @@ mod lanes;
 mod ledger;
 mod output;
 mod pause;
+mod pipeline;
 mod state;
 mod supervisor;
 mod timers;
@@ -16,6 +17,7 @@ mod watchdog;
 
 use std::{fmt, future::Future, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_client::OwnedPartition;
 use serde_json::Value;
@@ -176,6 +178,9 @@ pub(crate) trait AnyProcess: Send {
     ) -> BoxFuture<'a, Result<(), Failure>> {
         async { Err(Failure::refuse("it handles one message at a time")) }.boxed()
     }
+
+    /// Announces a later call of `handle`, whose work may then begin during an earlier one. Only with a [`pipeline`].
+    fn send_ahead(&mut self, _: &Message, _state: Option<&Bytes>) {}
 }
 
 /// How many messages are handled as one.
@@ -257,6 +262,8 @@ pub(crate) struct ProcessMaker {
     pub(crate) drops_keys: bool,
     /// None: its instances are tasks of the worker's runtime.
     pub(crate) hosting: Option<Hosting>,
+    /// Maximum number of messages that a process is given before it has finished the first.
+    pipeline_depth: usize,
     make: Arc<MakeProcess>,
 }
 
@@ -291,6 +298,7 @@ impl ProcessMaker {
             sees_ids: true,
             drops_keys: false,
             hosting: None,
+            pipeline_depth: 1,
             make: Arc::new(make),
         }
     }
@@ -298,6 +306,10 @@ impl ProcessMaker {
     /// The same for commands.
     pub(crate) fn of_commands(self) -> Self {
         Self { is_command: true, sees_ids: false, ..self }
+    }
+
+    pub(crate) fn pipelined(self, pipeline_depth: usize) -> Self {
+        Self { pipeline_depth, ..self }
     }
 
     /// Maximum number of concurrent calls of one instance.
