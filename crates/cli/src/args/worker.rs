@@ -107,6 +107,9 @@ pub(crate) struct WorkerRun {
     /// Have the components of the sample network
     #[arg(long, hide = true)]
     pub(crate) sample: bool,
+    /// Have the components of the word count benchmark
+    #[arg(long, hide = true)]
+    pub(crate) bench: bool,
     /// Stop when standard input ends: for a parent process whose end must be ours
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,

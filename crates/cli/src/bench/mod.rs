@@ -19,8 +19,12 @@ mod pauses;
 mod payload;
 mod put;
 mod watch;
+mod words;
 
-pub(crate) use self::{failover::failover, get::get, messages::messages, put::put, watch::watch};
+pub(crate) use self::{
+    failover::failover, get::get, messages::messages, put::put, watch::watch,
+    words::with_word_count,
+};
 use crate::output::bench::BenchReport;
 
 /// A finished measurement.
