@@ -56,17 +56,9 @@ impl Origin {
 
 /// Whether the cluster has no worker of release 0.1.
 pub(crate) async fn all_workers_are_current(client: &Client) -> Result<bool, Error> {
-    workers_are_current(client, names_components).await
-}
-
-/// The same for the workers whose labels `matter`.
-pub(crate) async fn workers_are_current(
-    client: &Client,
-    matter: impl Fn(&Labels) -> bool,
-) -> Result<bool, Error> {
     let workers = client.list_workers().await?.value;
     let mut labels = workers.iter().map(|found| &found.worker.value.labels);
-    Ok(labels.all(|labels| is_current(labels) || !matter(labels)))
+    Ok(labels.all(|labels| is_current(labels) || !names_components(labels)))
 }
 
 pub(crate) fn is_current(labels: &Labels) -> bool {

@@ -31,6 +31,7 @@ mod process;
 mod shared_flow;
 mod source;
 mod store;
+mod suspension;
 
 /// For the `quorate` command and the Python package only. Not part of the released API.
 #[doc(hidden)]
@@ -41,6 +42,10 @@ pub mod internal {
         files::read_lines,
         problems::{ReportedProblem, reported_problems},
         process::Hosting,
+        source::Rewind,
+        suspension::{
+            DRAIN, Journal, STOP, confirmations_prefix, journal_key, lock_key, outdated_workers,
+        },
     };
 }
 

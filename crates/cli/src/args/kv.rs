@@ -130,6 +130,9 @@ pub(crate) struct KvDelete {
 const DELETE_EXAMPLES: &str = "\
 Exit code 3 if KEY does not exist. A prefix that matches no key is not an error.
 
+A prefix is deleted at one revision if it fits into one transaction (100,000 keys or 64 MiB by
+default). A larger one is deleted in several, in key order; if that is interrupted, run it again.
+
 Examples:
   quorate kv delete greeting
   quorate kv delete --prefix config/

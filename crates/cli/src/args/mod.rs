@@ -20,6 +20,7 @@ mod security;
 mod session;
 mod settings;
 mod snapshot;
+mod state;
 mod values;
 mod watch;
 mod worker;
@@ -53,6 +54,7 @@ pub(crate) use self::{
     session::SessionCommand,
     settings::{Balance, SettingsCommand, Switch},
     snapshot::{SnapshotCommand, SnapshotRestore, SnapshotSave},
+    state::{NetworkRename, NetworkReset, NetworkRewind},
     values::endpoint,
     watch::{Follow, Watch},
     worker::{DeclaredWorker, WorkerCommand, WorkerRegister, WorkerRun},

@@ -5,7 +5,10 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use quorate_core::{Name, PartitionId};
 
-use super::{Follow, NetworkFailed, NetworkRequest, NetworkSend, values};
+use super::{
+    Follow, NetworkFailed, NetworkRename, NetworkRequest, NetworkReset, NetworkRewind, NetworkSend,
+    values,
+};
 
 /// What to do with networks.
 #[derive(Debug, Subcommand)]
@@ -59,12 +62,21 @@ pub(crate) enum NetworkCommand {
     Request(NetworkRequest),
     /// List messages that failed, send them again, or forget them
     Failed(NetworkFailed),
+    /// Make a source read its input again, from the beginning or from an offset
+    Rewind(NetworkRewind),
+    /// Delete the state of processes, so that they start from zero
+    Reset(NetworkReset),
+    /// Rename a process and keep its state
+    Rename(NetworkRename),
     /// Delete a network with its partitions and connections
     #[command(after_help = DELETE_EXAMPLES)]
     Delete {
         /// Name of the network
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
+        /// Also delete its saved state, offsets and dead letters, even if the network is already gone
+        #[arg(long)]
+        with_state: bool,
     },
 }
 
@@ -187,7 +199,8 @@ const DELETE_EXAMPLES: &str = "\
 Exit code 3 if the network does not exist.
 
 Examples:
-  quorate network delete pipeline";
+  quorate network delete pipeline
+  quorate network delete pipeline --with-state";
 
 /// What to do with partitions.
 #[derive(Debug, Subcommand)]

@@ -9,16 +9,21 @@ use std::{
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use futures::TryStreamExt;
-use quorate_client::{Page, Response, entries};
+use quorate_client::{IntoRange as _, Page, Reason, Response, entries};
 use quorate_core::{Key, KeyRange, Record};
 use quorate_json::bytes_field;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
-use super::{Context, follow, txn};
+use super::{
+    Context,
+    bulk::{Bulk, partly_done},
+    follow, txn,
+};
 use crate::{
     args::{KvCommand, KvDelete, KvGet, KvList, KvPut},
     failure::Failure,
     output::{records::EntryRow, text},
+    progress,
 };
 
 /// Runs a command of the group.
@@ -185,27 +190,58 @@ impl Limit {
 struct DeleteRow {
     deleted: u64,
     revision: u64,
+    /// Whether it took several transactions, of which `revision` is the last.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    in_steps: bool,
 }
 
 async fn delete(context: &Context, args: KvDelete) -> Result<()> {
     let client = context.client()?;
-    let call = match (&args.key, &args.prefix) {
-        (Some(key), _) => client.delete(key.as_str()),
+    let range = match (&args.key, &args.prefix) {
+        (Some(key), _) => key.into_range(),
         (None, Some(prefix)) if prefix.is_empty() => {
             return Err(Failure::usage("an empty prefix matches every key")
                 .hint("is a variable empty? `--all` deletes every key")
                 .into());
         }
-        (None, Some(prefix)) => client.delete(entries(prefix.clone())),
-        (None, None) => client.delete(entries(Bytes::new())),
+        (None, prefix) => entries(prefix.clone().unwrap_or_default()),
     };
-    let done = call.await.map_err(|error| context.explain(&error))?;
-    let row = DeleteRow { deleted: done.value.deleted, revision: done.revision().get() };
+    let row = match client.delete(range.clone()).await {
+        Ok(done) => {
+            let (deleted, revision) = (done.value.deleted, done.revision().get());
+            DeleteRow { deleted, revision, in_steps: false }
+        }
+        Err(error) if args.key.is_none() && error.reason() == Some(Reason::LimitExceeded) => {
+            delete_in_steps(context, &range).await?
+        }
+        Err(error) => return Err(context.explain(&error)),
+    };
     if let (Some(key), 0) = (&args.key, row.deleted) {
         return Err(Failure::not_found(format!("there is no key {key:?}")).into());
     }
-    let line = format!("deleted {} at revision {}", text::count(row.deleted, "key"), row.revision);
+    let when = if row.in_steps { "in several transactions, the last at" } else { "at" };
+    let line =
+        format!("deleted {} {when} revision {}", text::count(row.deleted, "key"), row.revision);
     context.output.one(&line, &row)
+}
+
+async fn delete_in_steps(context: &Context, range: &KeyRange) -> Result<DeleteRow> {
+    let explain = |error| context.explain(&error);
+    let client = context.client_of(context.client_config()).map_err(explain)?;
+    let total = client.count(range.clone()).await.map_err(explain)?.value;
+    let bulk = Bulk::new(client, None);
+    let result =
+        progress::while_running("keys deleted", &bulk.done, total, bulk.delete(range)).await;
+    match (result.map_err(explain), bulk.done.into_inner()) {
+        (Ok(revision), deleted) => {
+            Ok(DeleteRow { deleted, revision: revision.get(), in_steps: true })
+        }
+        (Err(error), 0) => Err(error),
+        (Err(error), deleted) => Err(partly_done(
+            error,
+            format!("{deleted} of {total} keys are deleted; run the command again"),
+        )),
+    }
 }
 
 fn read_file(file: &Path) -> Result<Bytes> {

@@ -59,6 +59,10 @@ async fn warning(
     let has = async |area| {
         Ok::<_, quorate_client::Error>(client.count(entries(key(area) + "/")).await?.value > 0)
     };
+    let remedy = format!(
+        "`quorate network rename {network} {process} NEW --replace` moves it, and `quorate network reset {network} {process}` \
+         deletes it"
+    );
     Ok(Some(match (change, has("state").await?) {
         (Change::Rekeyed, true) => format!(
             "the state of process {process} does not follow its keys to other targets: a moved key starts from zero, and its \
@@ -68,7 +72,7 @@ async fn warning(
             "the path to process {process} has changed: its state may count messages twice that are in flight now"
         ),
         (Change::Removed, true) => format!(
-            "process {process} was removed, and its state stays under {}/: under a new id it starts from zero",
+            "process {process} was removed, and its state stays under {}/: under a new id it starts from zero. {remedy}",
             key("state")
         ),
         (Change::Removed, _) if has("spilled").await? => format!(
@@ -76,7 +80,7 @@ async fn warning(
              they wait for a source with that id"
         ),
         (Change::Removed, _) if client.count(key("position")).await?.value > 0 => format!(
-            "source {process} was removed, and its offset stays in {}: under a new id it starts from the beginning",
+            "source {process} was removed, and its offset stays in {}: under a new id it starts from the beginning. {remedy}",
             key("position")
         ),
         _ => return Ok(None),

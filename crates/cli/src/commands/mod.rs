@@ -6,6 +6,7 @@
 mod access;
 mod balance;
 mod bench;
+mod bulk;
 pub(crate) mod certificate;
 mod changes;
 mod completions;
@@ -33,6 +34,7 @@ mod serve;
 mod session;
 mod settings;
 mod snapshot;
+mod state;
 pub(crate) mod status;
 mod top;
 mod txn;

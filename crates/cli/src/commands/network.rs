@@ -17,7 +17,7 @@ use quorate_json::values::{PartitionRow, ProcessRow, network_value};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Context, follow, left_behind, messages, plan, reshape, scale, top, unlimited};
+use super::{Context, follow, left_behind, messages, plan, reshape, scale, state, top, unlimited};
 use crate::{
     args::{Follow, NetworkCommand, NetworkFile, PartitionCommand},
     compat,
@@ -42,7 +42,13 @@ pub(super) async fn run(context: &Context, command: NetworkCommand) -> Result<()
         NetworkCommand::Send(args) => messages::send(context, args).await,
         NetworkCommand::Request(args) => messages::request(context, args).await,
         NetworkCommand::Failed(args) => messages::failed(context, args).await,
-        NetworkCommand::Delete { name } => delete(context, &name).await,
+        NetworkCommand::Rewind(args) => state::rewind(context, args).await,
+        NetworkCommand::Reset(args) => state::reset(context, args).await,
+        NetworkCommand::Rename(args) => state::rename(context, args).await,
+        NetworkCommand::Delete { name, with_state: true } => {
+            state::delete_with_state(context, &name).await
+        }
+        NetworkCommand::Delete { name, .. } => delete(context, &name).await,
     }
 }
 
@@ -247,12 +253,15 @@ async fn list(context: &Context) -> Result<()> {
     context.output.rows(&found.into_iter().map(row).collect::<Vec<_>>())
 }
 
-#[derive(Serialize)]
-struct DeletedRow {
-    name: String,
-    partitions: u32,
-    connections: u32,
-    revision: u64,
+#[derive(Default, Serialize)]
+pub(super) struct DeletedRow {
+    pub(super) name: String,
+    pub(super) partitions: u32,
+    pub(super) connections: u32,
+    /// With `--with-state`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) keys: Option<u64>,
+    pub(super) revision: u64,
 }
 
 async fn delete(context: &Context, name: &Name) -> Result<()> {
@@ -264,6 +273,7 @@ async fn delete(context: &Context, name: &Name) -> Result<()> {
         name: name.to_string(),
         partitions: deleted.value.partitions,
         connections: deleted.value.connections,
+        keys: None,
         revision: deleted.revision().get(),
     };
     let line = format!(

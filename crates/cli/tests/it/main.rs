@@ -31,6 +31,7 @@ mod seeds;
 mod serve;
 mod session;
 mod settings;
+mod state;
 mod status;
 mod watch;
 mod worker;

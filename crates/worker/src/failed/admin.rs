@@ -3,11 +3,9 @@
 //! A retry sends a letter under its original id and deletes it only afterwards, and only if no worker has rewritten it
 //! meanwhile. An interrupted retry therefore loses nothing, and saved state does not count its repetition.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use quorate_client::{Client, Error, entries};
-use quorate_core::{Name, Revision, component::component_label};
+use quorate_core::{Name, Revision};
 
 use super::{
     FailedMessage, failed_prefix,
@@ -15,9 +13,9 @@ use super::{
 };
 use crate::{
     caller::{Caller, Sending},
-    identity::workers_are_current,
     message::MessageId,
     store::read_prefix,
+    suspension::outdated_workers,
 };
 
 /// A failed message as it is stored.
@@ -92,9 +90,7 @@ impl DeadLetter {
     /// When the cluster is unreachable.
     pub async fn survives_retry(client: &Client, network: &Name) -> Result<bool, Error> {
         let network = client.get_network(network).await?.value.network.value;
-        let used: BTreeSet<_> =
-            network.spec.processes.iter().map(|it| component_label(&it.component)).collect();
-        workers_are_current(client, |labels| labels.keys().any(|label| used.contains(label))).await
+        Ok(outdated_workers(client, &network.spec).await?.is_empty())
     }
 
     /// Deletes it, unless it has failed again since it was listed.

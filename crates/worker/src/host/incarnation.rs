@@ -38,6 +38,7 @@ use crate::{
     problems::{ProblemKind, Problems, publish},
     process::Watchdog,
     shared_flow::SharedFlow,
+    suspension::Suspensions,
 };
 
 /// How many events of watches may wait.
@@ -72,6 +73,7 @@ pub(super) struct Incarnation {
     unknown: BTreeSet<ProcessName>,
     /// Partitions that wait for what their pool is to grant them.
     waiting: BTreeSet<PartitionId>,
+    suspensions: Suspensions,
     peers: Peers,
     reports: Reports,
     watches: BTreeMap<Feed, AbortOnDropHandle<()>>,
@@ -128,6 +130,7 @@ impl Incarnation {
         let publisher = tokio::spawn(publish(problems.clone(), client.clone(), own.clone()));
         let mut incarnation = Self {
             loads: Loads::new(client.clone(), own.clone(), flow.clone(), limits.load_interval),
+            suspensions: Suspensions::new(client.clone(), own.clone(), problems.clone()),
             own,
             client: client.clone(),
             limits,
@@ -202,6 +205,7 @@ impl Incarnation {
                     }
                 },
                 Some((feed, event)) = self.watched.1.recv() => self.hear(&feed, event, tell).await,
+                (network, has_ended) = self.suspensions.changed() => self.obey(&network, has_ended, tell).await,
                 Some(drained) = self.drained.1.recv() => self.let_go(drained, ownership, tell).await,
                 () = self.peers.changed() => self.reports.send(&self.directory, &self.own, &self.peers),
                 () = self.reports.is_due() => self.reports.send(&self.directory, &self.own, &self.peers),
@@ -269,8 +273,9 @@ impl Incarnation {
                 .insert(network.clone(), self.directory.placements(network, &self.components));
         }
         // `network apply` warns of this too, but programs apply networks without it.
-        for ProcessName { network, process } in
-            with_state.iter().filter(|it| self.directory.is_removed(it))
+        for ProcessName { network, process } in with_state
+            .iter()
+            .filter(|it| self.directory.is_removed(it) && self.suspensions.allows(it))
         {
             tracing::warn!(%network, %process, "removed from its network: its state or offset stays behind, and under a new id it starts from zero");
         }
@@ -313,6 +318,7 @@ impl Incarnation {
                 wanted.insert(name, owned.partition.clone());
             }
         }
+        wanted.retain(|name, _| self.suspensions.allows(name));
         let is_over = |name: &ProcessName, running: &Running| {
             // What a pool has taken back does not go on.
             let is_taken_back = self.directory.lost_grant(&running.partition());
@@ -330,14 +336,41 @@ impl Incarnation {
         for (name, partition) in &wanted {
             self.run_process(name, partition, tell);
         }
+        let running = self.running.values().filter(|it| it.name.network == *network);
+        let draining = running.filter(|it| it.is_source && self.suspensions.drains(network));
+        let ended = draining.inspect(|it| it.stop_source()).map(|it| it.ended.clone()).collect();
+        self.suspensions.confirm(network, ended);
         if wanted.is_empty() && !self.owned.keys().any(|id| id.network == *network) {
-            self.watches.retain(|feed, _| !feed.is_of(network));
-            self.directory.forget(network);
-            self.placements.remove(network);
+            self.suspensions.forget(network);
+            self.forget(network);
             self.unknown.retain(|name| name.network != *network);
             self.waiting.retain(|id| id.network != *network);
         }
         self.call_peers();
+    }
+
+    /// A network's suspension has begun, advanced or ended.
+    async fn obey(
+        &mut self,
+        network: &Name,
+        has_ended: bool,
+        tell: &mut (impl FnMut(WorkerEvent) + Send),
+    ) {
+        if has_ended {
+            // Something runs only if the command gave up while the sources were finishing.
+            let rest = self.running.keys().filter(|name| name.network == *network).cloned();
+            self.stop(rest.collect(), tell).await;
+            // The command may have renamed a process, and the old watches may not have reported that yet.
+            self.forget(network);
+            Feed::of_network(network).into_iter().for_each(|feed| self.watch(feed));
+        }
+        self.sync(network, tell).await;
+    }
+
+    fn forget(&mut self, network: &Name) {
+        self.watches.retain(|feed, _| !feed.is_of(network));
+        self.directory.forget(network);
+        self.placements.remove(network);
     }
 
     /// Starts a process that is to run here, or connects it anew.

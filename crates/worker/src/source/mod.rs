@@ -6,6 +6,7 @@
 
 mod key_field;
 mod position;
+mod rewind;
 mod run;
 mod spill;
 
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::oneshot;
 
+pub use self::rewind::Rewind;
 pub(crate) use self::{
     key_field::KeyField,
     run::{SourceOptions, run},

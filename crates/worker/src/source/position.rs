@@ -35,8 +35,10 @@ impl StoredPosition {
         let Some(text) = store.get("position").await else { return Ok(None) };
         let (number, takeovers, position) = parse(&text).ok_or_else(|| {
             format!(
-                "its offset {} is corrupt; correct it, or delete it to start over",
-                store.key("position")
+                "its offset {} is corrupt; `quorate network rewind {} {}` starts over",
+                store.key("position"),
+                store.name.network,
+                store.name.process
             )
         })?;
         let side = store.get("source").await.and_then(|text| parse(&text));
@@ -68,7 +70,7 @@ impl StoredPosition {
     }
 }
 
-fn text(first: u64, second: u64, rest: Option<&Bytes>) -> Vec<u8> {
+pub(super) fn text(first: u64, second: u64, rest: Option<&Bytes>) -> Vec<u8> {
     let mut text = format!("{first} {second}").into_bytes();
     if let Some(rest) = rest {
         text.push(b' ');
@@ -77,7 +79,7 @@ fn text(first: u64, second: u64, rest: Option<&Bytes>) -> Vec<u8> {
     text
 }
 
-fn parse(text: &[u8]) -> Option<(u64, u64, Option<Bytes>)> {
+pub(super) fn parse(text: &[u8]) -> Option<(u64, u64, Option<Bytes>)> {
     let mut parts = text.splitn(3, |byte| *byte == b' ');
     let mut number = || std::str::from_utf8(parts.next()?).ok()?.parse().ok();
     let (first, second) = (number()?, number()?);

@@ -1,0 +1,85 @@
+//! Commands that change what processes have stored: `network reset`, `rewind`, `rename` and `delete --with-state`.
+//!
+//! Each checks its arguments, suspends the network, and then reads again what it is to change. It may be interrupted at
+//! any point, and completes when it is run again.
+
+mod keys;
+mod rename;
+mod reset;
+mod suspend;
+
+use anyhow::Result;
+use quorate_client::{Client, Error, ErrorKind, definition::NetworkDefinition};
+use quorate_core::Name;
+
+use self::{keys::Stored, suspend::Job};
+pub(super) use self::{
+    rename::rename,
+    reset::{reset, rewind},
+};
+use super::{Context, network::DeletedRow};
+use crate::{compat, failure::Failure, output::text};
+
+/// Deletes a network and everything below its prefix, or what a deleted network has left there.
+pub(super) async fn delete_with_state(context: &Context, network: &Name) -> Result<()> {
+    let job = Job::new(context, network, format!("quorate network delete {network} --with-state"))?;
+    let client = &job.client;
+    let work = async {
+        if definition(client, network).await?.is_none()
+            && Stored::of_network(client, network).await?.keys() == 0
+            && job.journal().await?.is_none()
+        {
+            return Err(
+                Failure::not_found(format!("no network {network}, and no state of one")).into()
+            );
+        }
+        job.locked(async |lock| {
+            let stop = lock.order_stop().await?;
+            let mut row = DeletedRow { name: network.to_string(), ..DeletedRow::default() };
+            // It completes any interrupted command, by deleting what that was changing.
+            let deletion = async {
+                match client.delete_network(network).await {
+                    Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+                    deleted => deleted.map(|it| Some(it.value)),
+                }
+            };
+            if let Some(deleted) = lock.begin(false, deletion).await? {
+                (row.partitions, row.connections) = (deleted.partitions, deleted.connections);
+            }
+            compat::delete_leftover_options(client, network, stop).await?;
+            lock.await_stop(stop).await?;
+            let stored = Stored::of_network(client, network).await?;
+            stored.delete(&lock.bulk).await?;
+            row.keys = Some(stored.keys());
+            row.revision = lock.finish(lock.bulk.transaction()).await?.get();
+            Ok(row)
+        })
+        .await
+    };
+    let row = job.run(work).await?;
+    let line = format!(
+        "network {network} deleted at revision {}, with {} partitions, {} connections and {}",
+        row.revision,
+        row.partitions,
+        row.connections,
+        text::count(row.keys.unwrap_or(0), "key")
+    );
+    context.output.one(&line, &row)
+}
+
+/// None: there is no such network. Its keys may still be there.
+async fn definition(client: &Client, network: &Name) -> Result<Option<NetworkDefinition>, Error> {
+    match client.get_definition(network).or_in_steps().await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        found => found.map(|it| Some(it.value)),
+    }
+}
+
+fn has_process(definition: Option<&NetworkDefinition>, process: &Name) -> bool {
+    definition.is_some_and(|it| it.spec.processes.iter().any(|it| it.id == *process))
+}
+
+fn no_process(network: &Name, process: &Name) -> Failure {
+    Failure::not_found(format!("network {network} has no process {process}, and no state of one"))
+        .hint(format!("`quorate network get {network}` lists its processes"))
+}

@@ -1,0 +1,299 @@
+//! A command's side of a suspension. `worker/src/suspension` describes the protocol.
+
+use std::{cell::Cell, collections::BTreeSet, pin::pin, time::Duration};
+
+use anyhow::{Context as _, Result};
+use futures::TryStreamExt as _;
+use quorate_client::{
+    Client, Error, SessionOptions, TransactionBuilder, WriteOutcome, definition::NetworkDefinition,
+    entries,
+};
+use quorate_core::{
+    KeyRange, Kind, Name, Record, Revision, SessionId, component::names_components,
+};
+use quorate_worker::internal::{
+    DRAIN, Journal, STOP, confirmations_prefix, journal_key, lock_key, outdated_workers,
+};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    commands::{
+        Context,
+        bulk::{Bulk, partly_done},
+    },
+    failure::{Exit, Failure},
+    output,
+    signals::StopSignal,
+};
+
+/// How long in-flight messages get to finish. A stuck network must be resettable too.
+pub(super) const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// How long to wait for the lock and for workers to stop: longer than it takes for a default session to expire.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// A wait is reported after this long.
+const QUIET_MAX: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(50);
+
+/// One command on one network.
+pub(super) struct Job<'a> {
+    context: &'a Context,
+    pub(super) client: Client,
+    network: &'a Name,
+    /// Identifies the change in the journal.
+    command: String,
+    /// Whether the journal may name this command.
+    is_unfinished: Cell<bool>,
+}
+
+/// A job that has its network's lock.
+pub(super) struct Lock<'a> {
+    job: &'a Job<'a>,
+    session: SessionId,
+    /// The revision at which it was taken, which orders workers to drain.
+    taken: Revision,
+    /// What an interrupted command has left.
+    pub(super) journal: Option<Journal>,
+    pub(super) bulk: Bulk,
+}
+
+impl<'a> Job<'a> {
+    pub(super) fn new(context: &'a Context, network: &'a Name, command: String) -> Result<Self> {
+        let client =
+            context.client_of(context.client_config()).map_err(|it| context.explain(&it))?;
+        Ok(Self { context, client, network, command, is_unfinished: Cell::new(false) })
+    }
+
+    /// Runs `work` until it ends or a signal arrives, and explains its error.
+    pub(super) async fn run<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let mut stop = StopSignal::install().context("cannot handle signals")?;
+        let error = tokio::select! {
+            result = work => match result {
+                Ok(value) => return Ok(value),
+                Err(error) => error.downcast::<Error>().map_or_else(|it| it, |it| self.context.explain(&it)),
+            },
+            signal = stop.requested() => Failure::new(Exit::Unknown, format!("interrupted by {signal}")).into(),
+        };
+        if !self.is_unfinished.get() {
+            return Err(error);
+        }
+        let Self { network, command, .. } = self;
+        Err(partly_done(
+            error,
+            format!("network {network} stays suspended until `{command}` completes"),
+        ))
+    }
+
+    pub(super) async fn journal(&self) -> Result<Option<Journal>, Error> {
+        let found = self.client.get(journal_key(self.network)).await?.value;
+        Ok(found.and_then(|found| match &found.value {
+            Record::Entry(entry) => Some(Journal::decode(&entry.value)),
+            _ => None,
+        }))
+    }
+
+    /// Whether this command was interrupted before. Fails if another one was.
+    pub(super) fn resumes(&self, journal: Option<&Journal>) -> Result<bool, Failure> {
+        let Some(Journal { command, .. }) = journal.filter(|it| it.command != self.command) else {
+            return Ok(journal.is_some());
+        };
+        let (network, key) = (self.network, journal_key(self.network));
+        Err(Failure::rejected(format!("network {network} is suspended by an unfinished command"))
+            .hint(format!("complete it first: {}", output::text::cell(command.as_bytes())))
+            .hint(format!("`quorate kv delete {key}` resumes the network on half-changed state")))
+    }
+
+    /// Fails if a worker could run the network while it is suspended.
+    pub(super) async fn check_workers(&self, definition: Option<&NetworkDefinition>) -> Result<()> {
+        let Some(definition) = definition else { return Ok(()) };
+        let outdated = outdated_workers(&self.client, &definition.spec).await?;
+        let Some(worker) = outdated.first() else { return Ok(()) };
+        let network = self.network;
+        Err(Failure::rejected(format!("worker {worker} is of version 0.1 and cannot suspend network {network}"))
+            .hint(format!("upgrade it, or stop it and run `quorate worker leave {worker}`"))
+            .hint(format!(
+                "or run `quorate network delete {network}`, which keeps the state, then this command, and apply the \
+                 network again"
+            ))
+            .into())
+    }
+
+    /// Runs `work` with the network's lock. Workers drain from now on, and resume when it ends without a journal.
+    pub(super) async fn locked<T>(
+        &self,
+        work: impl AsyncFnOnce(&Lock<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let session = self.client.open_session(SessionOptions::default()).await?;
+        let result = async {
+            let (taken, id) = (self.take_lock(session.id()).await?, session.id());
+            let (journal, bulk) = (self.journal().await?, Bulk::new(self.client.clone(), Some(id)));
+            self.is_unfinished.set(journal.as_ref().is_some_and(|it| it.command == self.command));
+            work(&Lock { job: self, session: id, taken, journal, bulk }).await
+        };
+        let result = result.await;
+        // Otherwise it expires.
+        let _ = session.close().await;
+        result
+    }
+
+    async fn take_lock(&self, session: SessionId) -> Result<Revision> {
+        let (key, mut wait) = (lock_key(self.network), Wait::new(WAIT_MAX));
+        loop {
+            let free = self.client.transaction().when_absent(&key);
+            let reply = free.put_bound(&key, DRAIN, session).commit().await?;
+            if reply.value.succeeded {
+                return Ok(reply.revision());
+            }
+            if !wait.pause("another command on this network to end, or its session to expire").await
+            {
+                let message =
+                    format!("another command is changing the state of network {}", self.network);
+                return Err(Failure::rejected(message).into());
+            }
+        }
+    }
+}
+
+impl Lock<'_> {
+    /// Waits for in-flight messages to finish. False: some have not.
+    pub(super) async fn drain(&self) -> Result<bool, Error> {
+        Ok(self
+            .await_workers(self.taken, DRAIN_MAX, "finish the messages in flight")
+            .await?
+            .is_empty())
+    }
+
+    /// Stops every process.
+    pub(super) async fn stop(&self) -> Result<()> {
+        self.await_stop(self.order_stop().await?).await
+    }
+
+    pub(super) async fn order_stop(&self) -> Result<Revision, Error> {
+        let put = self.job.client.put(lock_key(self.job.network), STOP).bound_to(self.session);
+        Ok(put.await?.revision())
+    }
+
+    pub(super) async fn await_stop(&self, order: Revision) -> Result<()> {
+        let late = self.await_workers(order, WAIT_MAX, "stop the network").await?;
+        let Some(worker) = late.first() else { return Ok(()) };
+        Err(Failure::rejected(format!(
+            "worker {worker} does not stop network {}",
+            self.job.network
+        ))
+        .hint(format!("`quorate worker evict {worker}` takes its partitions away"))
+        .into())
+    }
+
+    /// Writes the journal, and then makes the first change. If that is rejected, the journal is restored.
+    pub(super) async fn begin<T>(
+        &self,
+        is_moving: bool,
+        change: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let was_unfinished = self.job.is_unfinished.get();
+        self.record(is_moving).await?;
+        let result = change.await;
+        if result.as_ref().is_err_and(|it| it.outcome() == WriteOutcome::NotApplied) {
+            self.write_journal(self.journal.as_ref()).await?;
+            self.job.is_unfinished.set(was_unfinished);
+        }
+        result
+    }
+
+    pub(super) async fn record(&self, is_moving: bool) -> Result<(), Error> {
+        let mut journal = Journal::default();
+        (journal.command, journal.is_moving) = (self.job.command.clone(), is_moving);
+        let written = self.write_journal(Some(&journal)).await;
+        if !written.as_ref().is_err_and(|it| it.outcome() == WriteOutcome::NotApplied) {
+            self.job.is_unfinished.set(true);
+        }
+        written
+    }
+
+    async fn write_journal(&self, journal: Option<&Journal>) -> Result<(), Error> {
+        let (key, transaction) = (journal_key(self.job.network), self.bulk.transaction());
+        let transaction = match journal {
+            Some(journal) => transaction.put(key, serde_json::json!(journal).to_string()),
+            None => transaction.delete(key),
+        };
+        transaction.commit().await.map(drop)
+    }
+
+    /// Commits the last change, and with it resumes the network.
+    pub(super) async fn finish(&self, last: TransactionBuilder) -> Result<Revision, Error> {
+        let network = self.job.network;
+        let last = last.delete(journal_key(network)).delete(lock_key(network));
+        let reply = last.delete(entries(confirmations_prefix(network))).commit().await?;
+        self.job.is_unfinished.set(false);
+        Ok(reply.revision())
+    }
+
+    /// Returns the workers that have not obeyed an order in time.
+    async fn await_workers(
+        &self,
+        order: Revision,
+        max: Duration,
+        what: &str,
+    ) -> Result<Vec<Name>, Error> {
+        let mut wait = Wait::new(max);
+        loop {
+            let late = self.late_workers(order).await?;
+            match late.first() {
+                Some(worker) if wait.pause(&format!("worker {worker} to {what}")).await => {}
+                _ => return Ok(late),
+            }
+        }
+    }
+
+    /// A worker that gets a partition later reads the lock before it starts anything.
+    async fn late_workers(&self, order: Revision) -> Result<Vec<Name>, Error> {
+        let Job { client, network, .. } = self.job;
+        let mut owners = BTreeSet::new();
+        let mut pages = pin!(client.range(KeyRange::in_network(Kind::Partition, network)).pages());
+        while let Some(page) = pages.try_next().await? {
+            owners.extend(page.value.records.iter().filter_map(|(_, it)| match &it.value {
+                Record::Partition(partition) => Some(partition.owner.as_ref()?.worker.clone()),
+                _ => None,
+            }));
+        }
+        let prefix = confirmations_prefix(network);
+        let mut pages = pin!(client.range(entries(prefix.clone())).pages());
+        while let Some(page) = pages.try_next().await? {
+            for (key, record) in &page.value.records {
+                if matches!(&record.value, Record::Entry(it) if it.value == order.to_string()) {
+                    owners.retain(|it| it.as_str().as_bytes() != &key.bytes[prefix.len()..]);
+                }
+            }
+        }
+        if owners.is_empty() {
+            return Ok(Vec::new());
+        }
+        // Owners without components do not use the worker library, and keep no state here.
+        let workers = client.list_workers().await?.value.into_iter();
+        let late = workers
+            .filter(|it| owners.contains(&it.name) && names_components(&it.worker.value.labels));
+        Ok(late.map(|it| it.name).collect())
+    }
+}
+
+/// The pauses of a polling loop.
+struct Wait {
+    began: Instant,
+    max: Duration,
+    is_reported: bool,
+}
+
+impl Wait {
+    fn new(max: Duration) -> Self {
+        Self { began: Instant::now(), max, is_reported: false }
+    }
+
+    /// False: the time is over.
+    async fn pause(&mut self, what: &str) -> bool {
+        let elapsed = self.began.elapsed();
+        if elapsed >= QUIET_MAX && !std::mem::replace(&mut self.is_reported, true) {
+            output::note(&format!("waiting for {what}"));
+        }
+        sleep(POLL.max(elapsed.min(QUIET_MAX) / 4)).await;
+        elapsed < self.max
+    }
+}

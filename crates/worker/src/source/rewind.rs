@@ -1,0 +1,55 @@
+//! Sets the offset of a source that is not running.
+
+use bytes::Bytes;
+use quorate_client::{Client, Error, TransactionBuilder};
+use quorate_core::{Name, Record};
+
+use super::position::{StoredPosition, parse, text};
+use crate::identity::all_workers_are_current;
+
+/// A source's stored offset, read in order to replace it.
+#[derive(Debug, Clone)]
+pub struct Rewind {
+    keys: [String; 2],
+    exists: bool,
+    /// With renewed ids, so that replayed messages count again.
+    stored: StoredPosition,
+}
+
+impl Rewind {
+    /// Reads the offset. A corrupt one counts as the beginning.
+    ///
+    /// # Errors
+    /// When the cluster is unreachable or denies a read.
+    pub async fn read(client: &Client, network: &Name, source: &Name) -> Result<Self, Error> {
+        let keys = ["position", "source"].map(|area| format!("networks/{network}/{area}/{source}"));
+        let found = client.get(&keys[0]).await?.value;
+        let parsed = found.as_ref().and_then(|found| match &found.value {
+            Record::Entry(entry) => parse(&entry.value),
+            _ => None,
+        });
+        // The number continues, so that later messages settle the deduplication records of earlier ones.
+        let (number, _, position) = parsed.unwrap_or_default();
+        let mut stored = StoredPosition { number, position, ..StoredPosition::default() };
+        stored.renew_ids(all_workers_are_current(client).await?);
+        Ok(Self { keys, exists: found.is_some(), stored })
+    }
+
+    /// Whether the process has ever run as a source.
+    #[must_use]
+    pub fn exists(&self) -> bool {
+        self.exists
+    }
+
+    /// None: the beginning. Empty: the source has no offsets.
+    #[must_use]
+    pub fn offset(&self) -> Option<&Bytes> {
+        self.stored.position.as_ref()
+    }
+
+    /// Adds the writes that make the source resume after `offset`, or at its beginning.
+    pub fn write(&self, offset: Option<&Bytes>, to: TransactionBuilder) -> TransactionBuilder {
+        let StoredPosition { number, salt, .. } = self.stored;
+        to.put(&self.keys[0], text(number, 0, offset)).put(&self.keys[1], text(number, salt, None))
+    }
+}

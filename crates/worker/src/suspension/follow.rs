@@ -1,0 +1,194 @@
+//! A worker's side of a suspension: follows the keys of each network that it runs, and confirms that it has obeyed.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use quorate_client::{Client, Error, Start, WatchEvent, WatchOptions};
+use quorate_core::{Filter, Kind, Name, Revision};
+use tokio::{
+    sync::{mpsc, watch},
+    task,
+    time::sleep,
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{DRAIN, Journal, confirmations_prefix, journal_key, lock_key, prefix};
+use crate::{
+    denial::{Denials, is_denial},
+    flow::{PeerId, ProcessName},
+    problems::{ProblemKind, Problems},
+    store::read_prefix,
+};
+
+/// How soon a failed call is retried.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// How often the problem of an interrupted command is renewed.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+const ORDERS_MAX: usize = 16;
+
+/// What the keys demand of a network's workers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Order {
+    Run,
+    /// With the revision of the lock.
+    Drain(Revision),
+    Stop(Revision),
+    /// The command ended before its change was complete.
+    Interrupted(Journal),
+}
+
+/// An order, with the task that read it.
+type Delivery = (Name, task::Id, Order);
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Suspensions {
+    client: Client,
+    own: PeerId,
+    problems: Problems,
+    networks: BTreeMap<Name, Followed>,
+    orders: (mpsc::Sender<Delivery>, mpsc::Receiver<Delivery>),
+}
+
+#[derive(Debug)]
+struct Followed {
+    /// The process that an alert names.
+    process: ProcessName,
+    /// None: not known yet, so nothing may start.
+    order: Option<Order>,
+    follower: AbortOnDropHandle<()>,
+    /// Confirms or reports the current order.
+    response: Option<AbortOnDropHandle<()>>,
+}
+
+impl Suspensions {
+    pub(crate) fn new(client: Client, own: PeerId, problems: Problems) -> Self {
+        Self { client, own, problems, networks: BTreeMap::new(), orders: mpsc::channel(ORDERS_MAX) }
+    }
+
+    /// Waits until a network has another order. True: its suspension has ended. Cancel safe.
+    pub(crate) async fn changed(&mut self) -> (Name, bool) {
+        loop {
+            let (network, from, order) = self.orders.1.recv().await.expect("`self` has a sender");
+            let followed = self.networks.get_mut(&network);
+            let Some(followed) = followed.filter(|it| it.follower.abort_handle().id() == from)
+            else {
+                continue;
+            };
+            if followed.order.as_ref() != Some(&order) {
+                let has_ended = order == Order::Run && followed.order.is_some();
+                (followed.order, followed.response) = (Some(order), None);
+                return (network, has_ended);
+            }
+        }
+    }
+
+    /// Whether the network of a process may run. Follows that network from now on.
+    pub(crate) fn allows(&mut self, process: &ProcessName) -> bool {
+        let followed = self.networks.entry(process.network.clone()).or_insert_with(|| {
+            let task = follow(self.client.clone(), process.network.clone(), self.orders.0.clone());
+            let follower = AbortOnDropHandle::new(tokio::spawn(task));
+            Followed { process: process.clone(), order: None, follower, response: None }
+        });
+        matches!(followed.order, Some(Order::Run | Order::Drain(_)))
+    }
+
+    /// Whether the sources of a network must stop.
+    pub(crate) fn drains(&self, network: &Name) -> bool {
+        self.networks.get(network).is_some_and(|it| matches!(it.order, Some(Order::Drain(_))))
+    }
+
+    /// The worker has obeyed the network's order, or will have once the senders of `sources` are dropped.
+    pub(crate) fn confirm(&mut self, network: &Name, sources: Vec<watch::Receiver<()>>) {
+        let followed = self.networks.get_mut(network);
+        let Some(followed) = followed.filter(|it| it.response.is_none()) else { return };
+        let response = match &followed.order {
+            None | Some(Order::Run) => return,
+            Some(Order::Drain(lock) | Order::Stop(lock)) => {
+                let (client, own) = (self.client.clone(), self.own.clone());
+                tokio::spawn(confirm(client, own, network.clone(), *lock, sources))
+            }
+            Some(Order::Interrupted(journal)) => {
+                let problems = self.problems.of_process(followed.process.clone());
+                let text = format!(
+                    "the network is suspended because `{}` was interrupted; run it again",
+                    journal.command
+                );
+                tokio::spawn(async move {
+                    loop {
+                        problems.note(ProblemKind::Stuck, &text);
+                        sleep(REPORT_EVERY).await;
+                    }
+                })
+            }
+        };
+        followed.response = Some(AbortOnDropHandle::new(response));
+    }
+
+    /// The worker owns nothing of a network any more.
+    pub(crate) fn forget(&mut self, network: &Name) {
+        self.networks.remove(network);
+    }
+}
+
+async fn follow(client: Client, network: Name, orders: mpsc::Sender<Delivery>) {
+    let mut denials = Denials::default();
+    while let Err(error) = forward(&client, &network, &orders).await {
+        if !is_denial(&error) || denials.record() {
+            tracing::warn!(%error, %network, "cannot read whether the network is suspended");
+        }
+        sleep(RETRY_AFTER).await;
+    }
+}
+
+/// The watch only triggers reads, which are linearizable.
+async fn forward(
+    client: &Client,
+    network: &Name,
+    orders: &mpsc::Sender<Delivery>,
+) -> Result<(), Error> {
+    let key_prefix = prefix(network).into();
+    let filter = Filter { kinds: vec![Kind::Entry], key_prefix, ..Filter::default() };
+    let options =
+        WatchOptions { start: Start::Snapshot, filter, resync: true, ..WatchOptions::default() };
+    let mut watch = client.watch(options);
+    loop {
+        if let WatchEvent::Changes { .. } | WatchEvent::SnapshotEnd { .. } = watch.next().await? {
+            let order = read(client, network).await?;
+            if orders.send((network.clone(), task::id(), order)).await.is_err() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+async fn read(client: &Client, network: &Name) -> Result<Order, Error> {
+    let prefix = prefix(network);
+    let found = read_prefix(client, &prefix).await?.entries;
+    let entry = |key: String| found.iter().find(|it| it.suffix == key[prefix.len()..]);
+    Ok(match (entry(lock_key(network)), entry(journal_key(network))) {
+        (None, None) => Order::Run,
+        (None, Some(journal)) => Order::Interrupted(Journal::decode(&journal.value)),
+        (Some(lock), None) if lock.value == DRAIN => Order::Drain(lock.modified),
+        (Some(lock), _) => Order::Stop(lock.modified),
+    })
+}
+
+async fn confirm(
+    client: Client,
+    own: PeerId,
+    network: Name,
+    lock: Revision,
+    sources: Vec<watch::Receiver<()>>,
+) {
+    for mut source in sources {
+        while source.changed().await.is_ok() {}
+    }
+    let key = format!("{}{}", confirmations_prefix(&network), own.worker);
+    loop {
+        let current = client.transaction().when_modified_at(lock_key(&network), lock);
+        let written = current.put_bound(&key, lock.to_string(), own.session).commit().await;
+        let Err(error) = written else { return };
+        tracing::warn!(%error, %network, "cannot confirm the suspension of the network");
+        sleep(REPORT_EVERY).await;
+    }
+}

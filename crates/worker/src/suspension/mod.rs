@@ -1,0 +1,89 @@
+//! Suspends a network, so that a command can change what its processes have stored.
+//!
+//! ```text
+//!   command                              each worker that owns a partition
+//!   lock = "drain"   ----------------->  stops its sources and lets their messages finish
+//!                    <-----------------  confirms
+//!   lock = "stop"    ----------------->  stops every process
+//!                    <-----------------  confirms
+//!   writes the journal, then the keys
+//!   deletes journal and lock  -------->  starts every process, which loads its state again
+//! ```
+//!
+//! Keys below `networks/NETWORK/`: `suspend/lock` is bound to the command's session, so a command that dies before its first
+//! change leaves nothing behind. `suspend/journal` stays until the change is complete. `suspended/WORKER` holds the revision of
+//! the lock that the worker has obeyed.
+//!
+//! Invariants: no process starts while the journal exists. No write of a stopped process lands after its worker's
+//! confirmation, since an exactly-once client never applies an abandoned write after a later one.
+
+mod follow;
+
+use std::collections::BTreeSet;
+
+use quorate_client::{Client, Error};
+use quorate_core::{Name, NetworkSpec, component::component_label};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::follow::Suspensions;
+use crate::identity::is_current;
+
+/// The value of the lock while sources finish.
+pub const DRAIN: &str = "drain";
+/// The value of the lock while nothing may run.
+pub const STOP: &str = "stop";
+
+/// A change that has begun and is not complete. Stored as JSON.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Journal {
+    /// The command line that completes it.
+    pub command: String,
+    /// Whether a rename has begun to move keys, so that those under the new name must be kept.
+    pub is_moving: bool,
+}
+
+impl Journal {
+    /// Reads a stored journal. A corrupt one has no command, and still keeps its network suspended.
+    #[must_use]
+    pub fn decode(value: &[u8]) -> Self {
+        serde_json::from_slice(value).unwrap_or_default()
+    }
+}
+
+/// The key of a network's lock.
+#[must_use]
+pub fn lock_key(network: &Name) -> String {
+    prefix(network) + "lock"
+}
+
+/// The key of a network's [`Journal`].
+#[must_use]
+pub fn journal_key(network: &Name) -> String {
+    prefix(network) + "journal"
+}
+
+/// Followed by a worker's name, the key of its confirmation.
+#[must_use]
+pub fn confirmations_prefix(network: &Name) -> String {
+    format!("networks/{network}/suspended/")
+}
+
+fn prefix(network: &Name) -> String {
+    format!("networks/{network}/suspend/")
+}
+
+/// The workers of release 0.1 that have a component of the network. They ignore a suspension.
+///
+/// # Errors
+/// When the cluster is unreachable or denies the read.
+pub async fn outdated_workers(client: &Client, spec: &NetworkSpec) -> Result<Vec<Name>, Error> {
+    let used: BTreeSet<_> =
+        spec.processes.iter().map(|it| component_label(&it.component)).collect();
+    let outdated = client.list_workers().await?.value.into_iter().filter(|found| {
+        let labels = &found.worker.value.labels;
+        !is_current(labels) && labels.keys().any(|label| used.contains(label))
+    });
+    Ok(outdated.map(|found| found.name).collect())
+}
