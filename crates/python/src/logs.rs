@@ -30,6 +30,8 @@ const EVENTS_MAX: usize = 1_024;
 const LEVEL_EVERY: Duration = Duration::from_secs(1);
 /// Logs right before it aborts the program, when no queue is delivered any more.
 const WATCHDOG: &str = "quorate_worker::process::watchdog";
+/// Traces the NATS protocol, credentials included.
+const NATS_PROTOCOL: &str = "async_nats::connection";
 const WARNING: u32 = 30;
 
 /// The lowest Python level that is wanted, of our crates and of libraries.
@@ -111,7 +113,8 @@ impl Queue {
 
 impl Subscriber for Bridge {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if metadata.is_event() { Interest::sometimes() } else { Interest::never() }
+        let is_wanted = metadata.is_event() && metadata.target() != NATS_PROTOCOL;
+        if is_wanted { Interest::sometimes() } else { Interest::never() }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {

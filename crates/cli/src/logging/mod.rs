@@ -33,6 +33,8 @@ pub(crate) fn install(filter: &str, format: LogFormat) -> Result<()> {
             "levels are error, warn, info, debug, trace; for instance info,quorate_node=debug",
         )
     })?;
+    // The NATS client traces the protocol, credentials included.
+    let parsed = parsed.add_directive("async_nats::connection=off".parse()?);
     let writer = LogWriter::start(io::stderr())?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(parsed)
