@@ -17,7 +17,7 @@ const ROUND: u64 = 1_000;
 
 impl Rig {
     /// The workers that own the shards of a process.
-    async fn hosts(&self, process: &str) -> Vec<String> {
+    pub(crate) async fn hosts(&self, process: &str) -> Vec<String> {
         let partitions = self.cluster.client.list_partitions(None).await.unwrap().value;
         let hosts = partitions.iter().map(|(_, it)| &it.value).filter_map(|partition| {
             partition.processes.iter().find(|it| it.id.as_str().starts_with(process))?;

@@ -1,10 +1,12 @@
 //! The JetStream source and sink, against a `nats-server` that each test starts.
 
 mod access;
+mod reshard;
 mod sink;
 mod source;
 
 use std::{
+    collections::BTreeMap,
     fs,
     process::{Child, Command, Stdio},
 };
@@ -150,6 +152,19 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// Checks that the numbers of each key ascend, and returns all of them, sorted.
+fn in_key_order(messages: &[(String, String)]) -> Vec<u64> {
+    let (mut last, mut all) = (BTreeMap::new(), Vec::new());
+    for (key, data) in messages {
+        let number: u64 = data.parse().unwrap();
+        assert_eq!(*key, (number % 10).to_string());
+        assert!(last.insert(key, number) < Some(number), "{number} is late or repeated");
+        all.push(number);
+    }
+    all.sort_unstable();
+    all
 }
 
 impl Rig {

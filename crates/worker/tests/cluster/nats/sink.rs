@@ -1,24 +1,9 @@
 //! The sink stores each message once, and the messages of a key in order.
 
-use std::collections::BTreeMap;
-
 use serde_json::json;
 
-use super::Server;
+use super::{Server, in_key_order};
 use crate::rig::{Rig, until};
-
-/// Checks that the numbers of each key ascend, and returns all of them, sorted.
-fn in_key_order(messages: &[(String, String)]) -> Vec<u64> {
-    let (mut last, mut all) = (BTreeMap::new(), Vec::new());
-    for (key, data) in messages {
-        let number: u64 = data.parse().unwrap();
-        assert_eq!(*key, (number % 10).to_string());
-        assert!(last.insert(key, number) < Some(number), "{number} is late or repeated");
-        all.push(number);
-    }
-    all.sort_unstable();
-    all
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn it_waits_for_a_stream_and_survives_a_killed_server() {
