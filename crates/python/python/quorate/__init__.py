@@ -7,6 +7,7 @@
 import importlib.metadata
 
 from quorate._native import AppliedNetwork, Change, Condition, Leader, Message, Record, Step, TransactionResult
+from quorate.builtin_components import builtin
 from quorate.client import Client
 from quorate.components import Send, process, source
 from quorate.errors import (
@@ -64,6 +65,7 @@ __all__ = [
     "TransactionResult",
     "Unavailable",
     "Worker",
+    "builtin",
     "process",
     "run",
     "source",

@@ -7,7 +7,7 @@ import itertools
 import json
 import weakref
 from collections.abc import AsyncIterable, Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeVar, overload
 
 from quorate import _event_loop
@@ -43,6 +43,8 @@ class Component:
     batch: int | None = None
     wait: float = 0.0
     concurrency: int = 1
+    # For a built-in component: its entry in a components file. It may hold credentials.
+    table: str | None = field(default=None, repr=False)
 
     @property
     def is_async(self) -> bool:
@@ -95,7 +97,7 @@ def process(
         component = Component(own, function, keeps_state=state, batch=batch, wait=wait, concurrency=concurrency)
         if concurrency > 1 and (batch is not None or not component.is_async):
             raise ValueError(f"concurrency needs an `async def` handler without `batch`; give {own} more `instances` instead")
-        return _mark(function, component)
+        return attach(function, component)
 
     return mark if function is None else mark(function)
 
@@ -117,12 +119,13 @@ def source(function: _Function | None = None, *, name: str | None = None) -> _Fu
     """
 
     def mark(function: _Function) -> _Function:
-        return _mark(function, Component(name or function.__name__, function, is_source=True))
+        return attach(function, Component(name or function.__name__, function, is_source=True))
 
     return mark if function is None else mark(function)
 
 
-def _mark(function: _Function, component: Component) -> _Function:
+def attach(function: _Function, component: Component) -> _Function:
+    """Makes a function stand for a component."""
     setattr(function, _ATTRIBUTE, component)
     return function
 

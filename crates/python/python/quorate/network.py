@@ -102,15 +102,15 @@ class Network:
 
 
 def _table(header: str, values: Mapping[str, Any]) -> str:
-    return "\n".join([header, *(f"{key} = {_value(value)}" for key, value in values.items())])
+    return "\n".join([header, *(f"{key} = {toml_value(value)}" for key, value in values.items())])
 
 
-def _value(value: object) -> str:
+def toml_value(value: object) -> str:
     """A value of TOML, in one line."""
     if isinstance(value, Mapping):
-        return "{ " + ", ".join(f"{json.dumps(str(key))} = {_value(it)}" for key, it in value.items()) + " }"
+        return "{ " + ", ".join(f"{json.dumps(str(key))} = {toml_value(it)}" for key, it in value.items()) + " }"
     if isinstance(value, (list, tuple)):
-        return "[" + ", ".join(map(_value, value)) + "]"
+        return "[" + ", ".join(map(toml_value, value)) + "]"
     if value is None or not isinstance(value, (str, int, float, bool)):
         raise TypeError(f"a network cannot say {value!r}: only text, numbers, true and false, lists and mappings")
     if isinstance(value, float) and not math.isfinite(value):

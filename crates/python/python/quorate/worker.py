@@ -35,6 +35,9 @@ class Worker:
         self.name = name or re.sub("[^A-Za-z0-9._-]", "-", f"{socket.gethostname()}-{os.getpid()}").lstrip("._-")
         self._native = _native.Worker(client.native, self.name, listen, address, dict(capacity or {}), dict(labels or {}), ttl)
         for component in components:
+            if component.table is not None:
+                self._native.add_builtin(component.table)
+                continue
             if component.is_source:
                 self._native.add_source(component.name, functools.partial(open_source, component))
                 continue

@@ -30,6 +30,9 @@ pub(crate) struct Message {
     /// The name of the timer that has fired. None for an ordinary message.
     #[pyo3(get)]
     timer: Option<String>,
+    /// The epoch of the partition: a fencing token. Each later owner of the key has a higher one.
+    #[pyo3(get)]
+    epoch: (u64, u64),
     outcome: Mutex<Outcome>,
 }
 
@@ -46,12 +49,14 @@ struct Outcome {
 }
 
 impl Message {
-    pub(super) fn new(message: &quorate_worker::Message, state: Option<&Bytes>) -> Self {
+    pub(super) fn new(message: &quorate_worker::Message, output: &Output) -> Self {
+        let epoch = output.epoch();
         Self {
             id: message.id,
             key: message.key.clone(),
             data: message.data.clone(),
-            state: state.cloned(),
+            state: output.state().cloned(),
+            epoch: (epoch.restore.get(), epoch.revision.get()),
             timer: message.timer().map(str::to_owned),
             outcome: Mutex::default(),
         }
@@ -83,14 +88,21 @@ impl Message {
 #[pymethods]
 impl Message {
     #[new]
-    #[pyo3(signature = (data, key = None, state = None, *, timer = None))]
-    fn made(data: Data, key: Option<Text>, state: Option<Data>, timer: Option<String>) -> Self {
+    #[pyo3(signature = (data, key = None, state = None, *, timer = None, epoch = (0, 0)))]
+    fn made(
+        data: Data,
+        key: Option<Text>,
+        state: Option<Data>,
+        timer: Option<String>,
+        epoch: (u64, u64),
+    ) -> Self {
         Self {
             id: MessageId::default(),
             key: key.map(|key| key.0).unwrap_or_default(),
             data: data.0,
             state: state.map(|state| state.0),
             timer,
+            epoch,
             outcome: Mutex::default(),
         }
     }

@@ -129,6 +129,14 @@ impl Worker {
         self.add(|all| all.configured_source(component, open));
     }
 
+    /// Adds a built-in component, given as a components file.
+    fn add_builtin(&self, table: String) -> PyResult<()> {
+        let mut components = self.components.lock();
+        let added = components.clone().map(|all| all.with_file(table.into())).transpose();
+        *components = added.map_err(|error| PyValueError::new_err(error.to_string()))?;
+        Ok(())
+    }
+
     /// Runs until it is stopped. `tell` is called with what happens.
     fn run(&self, py: Python<'_>, tell: Py<PyAny>) -> PyResult<()> {
         let client = self.client.checked()?.clone();

@@ -27,7 +27,7 @@ impl<const KEEPS_STATE: bool> PythonProcess<KEEPS_STATE> {
         output: &mut Output,
     ) -> Result<(), Failure> {
         let running = self.instance.enter(|py| {
-            let new = |it: &&Message| Py::new(py, super::Message::new(it, output.state()));
+            let new = |it: &&Message| Py::new(py, super::Message::new(it, output));
             let all: Vec<_> = messages.iter().map(new).collect::<PyResult<_>>()?;
             let given = match is_batch {
                 true => PyList::new(py, &all)?.into_any(),

@@ -81,6 +81,7 @@ impl Handler {
         let mut process =
             self.process.take().map_or_else(|| make(&self.maker, &self.context), Ok)?;
         let (mut output, is_batch) = (Output::new(state), self.maker.batch.is_some());
+        output.epoch = self.context.partition.borrow().epoch();
         let call = AssertUnwindSafe(async {
             if is_batch {
                 process.handle_together(messages, &mut output).await

@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorate_core::Epoch;
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, timers::TimerChanges};
@@ -24,6 +25,7 @@ pub struct Output {
     answer: Option<Bytes>,
     state: Option<Bytes>,
     changes: Changes,
+    pub(super) epoch: Epoch,
 }
 
 /// What a message changes for its key.
@@ -111,6 +113,13 @@ impl Output {
     /// Answers the request that the message came of. The first answer counts; where nobody asked, it is dropped.
     pub fn answer(&mut self, data: impl Into<Bytes>) {
         self.answer.get_or_insert_with(|| data.into());
+    }
+
+    /// The epoch of the process's partition: a fencing token for outside systems. Each later owner of the message's key has a
+    /// higher one.
+    #[must_use]
+    pub fn epoch(&self) -> Epoch {
+        self.epoch
     }
 
     /// What was saved last for the key of the message.
