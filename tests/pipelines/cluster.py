@@ -49,8 +49,9 @@ class Worker:
         return self.said("session lost|lost its session|may not act any more and does not stop")
 
     def history(self) -> list[tuple[str, str]]:
-        """Pairs of "started" or "stopped" and a process."""
-        return re.findall(rf"(started|stopped) {NETWORK}/([a-z]+\d(?:-\d)?)", self.log.read_text(errors="replace"))
+        """Pairs of "started" or "stopped" and a process or shard."""
+        process = r"[a-z]+\d(?:-\d)?(?:--shard-\d-of-\d)?"
+        return re.findall(rf"(started|stopped) {NETWORK}/({process})", self.log.read_text(errors="replace"))
 
     def running(self) -> set[str]:
         latest = {process: what for what, process in self.history()}
@@ -83,6 +84,11 @@ class Cluster:
         if self.security:
             self.operator = self.security.token_holder("operator", *OPERATOR)
             self.sender = self.security.token_holder("sender", *SENDER)
+
+    def has_newest_level(self) -> bool:
+        """A new cluster raises its feature level shortly after it starts serving."""
+        status = self.call("status", who=self.security.admin if self.security else {})[0]
+        return bool(status["level"] == status["level_known"])
 
     def reserve_address(self) -> str:
         """A port that stays bound without listening: a server can bind it by number, but port 0 never yields it."""

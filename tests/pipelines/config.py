@@ -23,6 +23,7 @@ def components(python: str, source: Table | None, sinks: Mapping[str, Table], ve
     return {
         "line": {"command": program(python, "lines", "forward")},
         "line-state": {"command": program(python, "lines", "state"), "state": True},
+        "line-timer": {"command": program(python, "lines", "timer"), "state": True},
         "lookup": {"command": program(python, "lines", "lookup")},
         "command-batch": {"command": program(python, "batch"), "batch": {"messages": 12, "wait_ms": 30, **keys}},
         **({"cli-source": source} if source else {}),
@@ -37,14 +38,15 @@ def network(scenario: Scenario) -> Table:
             "id": process,
             "component": node.name if node.is_sink else node.component,
             "parallelism": node.instances,
-            "affinity": f"{node.runtime}{node.group + target % 2}",
             "config": {"process": process, "assigns_keys": node.assigns_keys},
+            **({"shards": node.shards} if node.shards > 1 else {"affinity": f"{node.runtime}{node.group + target % 2}"}),
+            **({"state_ttl_ms": 3_600_000} if node.has_ttl else {}),
         }
         for node in nodes.values()
         for target, process in enumerate(node.processes)
     ]
     connections = [
-        {"from": sender, "to": receiver, **({"share": "key"} if node.targets else {})}
+        {"from": sender, "to": receiver, "port": node.port, **({"share": "key"} if node.targets else {})}
         for node in nodes.values()
         for name in node.inputs
         if name in nodes
@@ -52,7 +54,7 @@ def network(scenario: Scenario) -> Table:
         for receiver in node.processes
     ]
     return {
-        "policy": {"partitions": len({it["affinity"] for it in processes})},
+        "policy": {"partitions": len({it.get("affinity", it["id"]) for it in processes})},
         "connection": {"messages_in_flight_max": scenario.window},
         "processes": processes,
         "connections": connections,

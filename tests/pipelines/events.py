@@ -2,13 +2,14 @@
 
 import shutil
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
 
 import observe
 from cluster import RunError, Worker
 from pipeline import LINGER_S, Pipeline
-from scenario import NETWORK, SOURCE, Event
+from scenario import NETWORK, SOURCE, Event, shard_names
 
 
 def disturb(pipeline: Pipeline, event: Event) -> None:
@@ -31,6 +32,14 @@ def _begin(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
             pipeline.apply(replace(pipeline.nodes[event.node], instances=event.value))
         case "retarget":
             pipeline.apply(replace(pipeline.nodes[event.node], targets=event.value))
+        case "reshard":
+            pipeline.apply(replace(pipeline.nodes[event.node], shards=event.value))
+        case "suspend":
+            _suspend(pipeline, after_release)
+        case "kill-broker" if pipeline.broker:
+            pipeline.broker.kill()
+            after_release.callback(pipeline.broker.start)
+            after_release.callback(time.sleep, LINGER_S)
         case "reapply":
             pipeline.apply(replace(pipeline.nodes[event.node], group=(pipeline.nodes[event.node].group + 1) % 3))
         case "outage" | "stall-outage":
@@ -52,7 +61,7 @@ def _begin(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
 def _evict(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
     """Takes a process away from its worker, with a spare worker ready."""
     node = pipeline.nodes.get(event.node)
-    process = node.processes[0] if node else SOURCE
+    process = shard_names(node.processes[0], node.shards)[-1] if node else SOURCE
     [spare] = pipeline.add_workers(node.runtime if node else pipeline.scenario.source.runtime)
     host = pipeline.require(f"{process} to run", lambda: pipeline.host(process))
     if event.kind == "move":
@@ -75,6 +84,13 @@ def _move(pipeline: Pipeline, host: Worker, spare: Worker) -> None:
     rows = pipeline.cluster.call("partition", "list", "--network", NETWORK)
     if partitions := [it["id"] for it in rows if it.get("owner") == host.name and it["state"] == "assigned"]:
         pipeline.cluster.call("partition", "move", *partitions, "--to", spare.name)
+
+
+def _suspend(pipeline: Pipeline, after_release: ExitStack) -> None:
+    """Resets what a removed process has left. That restarts all others, and must not change their results."""
+    pipeline.cluster.call("kv", "put", f"networks/{NETWORK}/state/removed/key", "0")
+    background = after_release.enter_context(ThreadPoolExecutor(1))
+    after_release.callback(background.submit(pipeline.cluster.call, "network", "reset", NETWORK, "removed").result)
 
 
 def _end_outage(pipeline: Pipeline, event: Event) -> None:

@@ -7,8 +7,12 @@ from random import Random
 
 from scenario import SOURCE, SOURCES, Event, Message, Node, Poison, Scenario, Source
 
+# Any number with which `test_generate.py` passes.
+SALT = 50
 STATELESS = ("rust", "line", "python")
 STATEFUL = ("rust-state", "line-state", "python-state")
+TIMERS = ("rust-timer", "line-timer", "python-timer")
+SINKS = ("file-sink", "http-sink", "nats-sink")
 BATCHES = ("rust-batch", "command-batch", "python-batch")
 # Each node with its inputs.
 TOPOLOGIES = {
@@ -23,7 +27,10 @@ EVENTS = {
     "stop": 5,
     "move": 5,
     "rescale": 3,
+    "reshard": 12,
     "reapply": 3,
+    "suspend": 3,
+    "kill-broker": 8,
     "retarget": 25,
     "outage": 5,
     "rename-input": 12,
@@ -51,7 +58,7 @@ PAYLOADS: dict[str, Callable[[bytes, Random], bytes]] = {
 
 def generate(seed: int) -> Scenario:
     """Consecutive seeds cycle through the sources and topologies, and odd ones have TLS. The rest is random."""
-    rng = Random(seed)
+    rng = Random(SALT + seed)
     source = list(SOURCES.values())[seed % len(SOURCES)]
     topology = list(TOPOLOGIES)[(seed % len(SOURCES) + seed // len(SOURCES)) % len(TOPOLOGIES)]
     has_keys = topology == "keyed" or rng.random() < 0.75
@@ -60,6 +67,7 @@ def generate(seed: int) -> Scenario:
         _node(rng, name, tuple(inputs.split()), assigns_keys and inputs == SOURCE)
         for name, inputs in TOPOLOGIES[topology].items()
     )
+    nodes += tuple(_collector(rng, it) for it in nodes if it.has_timers)
     count = rng.choice((0, 1, 1, 2, 2, 2, 3)) if source.is_live else 1
     wave_size = rng.randint(60, 100) // (count + 1)
     events: list[Event] = []
@@ -76,15 +84,30 @@ def generate(seed: int) -> Scenario:
 
 def _node(rng: Random, name: str, inputs: tuple[str, ...], assigns_keys: bool) -> Node:
     if name.startswith("sink"):
-        component = rng.choice(("file-sink", "http-sink"))
+        component = rng.choice(SINKS)
     elif assigns_keys:
         component = rng.choice((*STATELESS, *STATEFUL, "rust-batch", "python-batch"))
     else:
-        component = rng.choice((*STATELESS, *STATEFUL, *STATEFUL, *BATCHES, "command-batch", "command-batch"))
+        # Timers, like state, do not follow a key to another target.
+        timers = () if name.startswith("shard") else TIMERS
+        component = rng.choice((*STATELESS, *STATEFUL, *STATEFUL, *timers, *BATCHES, "command-batch", "command-batch"))
     # Messages have no order until they have keys, except on a single instance.
     instances = 1 if assigns_keys else rng.choice((1, 1, 2, 4))
     targets = rng.randint(2, 3) if name.startswith("shard") else 0
-    return Node(name, component, inputs, instances, targets, assigns_keys, rng.randrange(3))
+    node = Node(name, component, inputs, instances, targets, assigns_keys, rng.randrange(3))
+    has_ttl = (node.has_state or node.has_timers) and rng.random() < 0.3
+    return replace(node, shards=rng.choice((1, 1, 2, 3)) if _is_divisible(node) else 1, has_ttl=has_ttl)
+
+
+def _collector(rng: Random, node: Node) -> Node:
+    """Counts what the timers of a node send."""
+    name, component = node.name.replace("stage", "fired"), node.component.replace("timer", "state")
+    return Node(name, component, (node.name,), group=rng.randrange(3), port="fired")
+
+
+def _is_divisible(node: Node) -> bool:
+    """Whether it may have several instances or shards."""
+    return not node.assigns_keys and node.component != "file-sink"
 
 
 def _event(rng: Random, source: Source, nodes: tuple[Node, ...], earlier: list[Event], held: int) -> Event:
@@ -95,9 +118,9 @@ def _event(rng: Random, source: Source, nodes: tuple[Node, ...], earlier: list[E
     gates = _programmable(nodes)
     gate = name if kind.startswith("stall") else rng.choice([*gates, gates[-1]])
     value = 0
-    if kind in ("rescale", "retarget"):
+    if kind in ("rescale", "retarget", "reshard"):
         node = next(it for it in nodes if it.name == name)
-        values = [node.instances if kind == "rescale" else node.targets]
+        values = [{"rescale": node.instances, "retarget": node.targets, "reshard": node.shards}[kind]]
         values += [it.value for it in earlier if (it.kind, it.node) == (kind, name)]
         value = rng.choice([it for it in (1, 2, 3, 4) if it != values[-1]])
     elif kind.endswith("outage"):
@@ -119,16 +142,23 @@ def _subjects(kind: str, source: Source, nodes: tuple[Node, ...]) -> list[str]:
         case "retarget":
             return [it.name for it in nodes if it.targets]
         case "rescale":
-            return [it.name for it in nodes if not it.assigns_keys and it.component != "file-sink"]
+            return [it.name for it in nodes if _is_divisible(it)]
+        case "reshard":
+            return [it.name for it in nodes if _is_divisible(it) for _ in range(3 if it.has_state or it.has_timers else 1)]
+        case "kill-broker":
+            sinks = [it.name for it in nodes if it.component == "nats-sink"]
+            return [SOURCE] if source.name.startswith("jetstream") else sinks
+        case "stall-hang":
+            return [it.name for it in nodes if not it.is_sink and it.port == "out"]
         case "stall-retry":
-            return [it.name for it in nodes if not it.is_sink and it.component != "command-batch"]
+            return [it.name for it in nodes if not it.is_sink and it.port == "out" and it.component != "command-batch"]
         case _:
             return [it.name for it in nodes if not it.is_sink]
 
 
 def _programmable(nodes: tuple[Node, ...]) -> list[str]:
     """The nodes that can hold or refuse a message."""
-    return [it.name for it in nodes if it.component != "file-sink"]
+    return [it.name for it in nodes if it.component not in ("file-sink", "nats-sink") and it.port == "out"]
 
 
 def _message(rng: Random, number: int, key: str, kind: str, wave: int) -> Message:

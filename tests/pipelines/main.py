@@ -7,6 +7,7 @@ import re
 import shlex
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 import threading
@@ -17,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 import runner
+from broker import SERVER
 from cluster import Programs
 from generate import generate
 from oracle import Violation
@@ -70,11 +72,16 @@ def main() -> int:
     if args.jobs < 1:
         parser.error("--jobs must be at least 1")
     programs, cancelled = Programs(args.binary, args.rust_worker, args.python), threading.Event()
+    seeds = [it for it in args.seeds if SERVER or not generate(it).needs_broker]
+    if len(seeds) < len(args.seeds):
+        what = f"{len(args.seeds) - len(seeds)} generated pipelines with JetStream"
+        if subprocess.call([Path(__file__).resolve().parent.parent / "skip", "dependency", what, "needs nats-server"]):
+            return 1
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     failures: list[list[str]] = []
     pool = ThreadPoolExecutor(args.jobs)
     try:
-        for future in as_completed([pool.submit(run_seed, seed, programs, cancelled) for seed in args.seeds]):
+        for future in as_completed([pool.submit(run_seed, seed, programs, cancelled) for seed in seeds]):
             rules, report = future.result()
             print(report, flush=True)
             if rules:
@@ -87,9 +94,9 @@ def main() -> int:
         pool.shutdown(cancel_futures=True)
     if failures:
         counts = Counter(rule for rules in failures for rule in rules).most_common()
-        print(f"FAILED: {len(failures)} of {len(args.seeds)} seeds ({', '.join(f'{rule}: {n}' for rule, n in counts)})")
+        print(f"FAILED: {len(failures)} of {len(seeds)} seeds ({', '.join(f'{rule}: {n}' for rule, n in counts)})")
         return 1
-    print(f"ok: {len(args.seeds)} of {len(args.seeds)} seeds")
+    print(f"ok: {len(seeds)} of {len(args.seeds)} seeds")
     return 0
 
 

@@ -23,6 +23,12 @@ def saved(cluster: Cluster) -> dict[str, list[Saved]]:
     return found
 
 
+def kept(cluster: Cluster, process: str) -> list[str]:
+    """The store's keys for the state and timers of a process."""
+    prefixes = (f"networks/{NETWORK}/{area}/{process}/" for area in ("state", "timers"))
+    return [row["key"] for prefix in prefixes for row in cluster.call("kv", "list", prefix, "--keys-only")]
+
+
 def dead_letters(cluster: Cluster) -> list[DeadLetter]:
     rows = cluster.call("network", "failed", NETWORK)
     return [DeadLetter(it["process"].split("-")[0], _bytes(it["data"]), it["why"]) for it in rows]

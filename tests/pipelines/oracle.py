@@ -1,12 +1,14 @@
 """Checks what was observed against the documented guarantees. Pure, and independent of the product's code.
 
 For each message and node, the topology and the dead-letter queue give the least and the most copies that may pass
-(a diamond delivers two). Sinks and saved state are compared with those bounds.
+(a diamond delivers two). Sinks and saved state are compared with those bounds. A node with timers sends one output
+for each copy when its timer fires, to a node with state: that count shows whether each timer took effect once.
 
     lost         an accepted message is at every sink, or listed as failed on the way there
     undercount   saved state contains every message that passed
     overcount    ... and contains it once
-    duplicate    a sink gets a message again only after a process was restarted
+    kept         once its timers have fired, a process has neither state nor timers in the store
+    duplicate    a sink gets a message again only after a process was restarted, and a JetStream stream never does
     id-changed   a redelivered message keeps its Idempotency-Key
     id-reused    no other message has that Idempotency-Key
     order        the first deliveries of messages with equal keys are in order
@@ -24,7 +26,7 @@ from dataclasses import dataclass, field
 from scenario import SOURCE, Message, Node, Scenario
 
 # The rules that hold only once the pipeline has drained.
-EVENTUAL = ("lost", "undercount")
+EVENTUAL = ("lost", "undercount", "kept")
 
 
 @dataclass(frozen=True)
@@ -35,7 +37,7 @@ class Violation:
 
 @dataclass(frozen=True)
 class Delivery:
-    """A line in a file, or a POST with its `Message-Key` and `Idempotency-Key`."""
+    """A line in a file, a POST with its `Message-Key` and `Idempotency-Key`, or a message in a stream with its headers."""
 
     data: bytes
     key: str | None = None
@@ -74,6 +76,8 @@ class Observed:
     uncertain: set[int] = field(default_factory=set)
     # Whether any process was stopped or lost.
     has_restarts: bool = False
+    # The store's keys for the state and timers of the nodes with timers.
+    kept: dict[str, list[str]] = field(default_factory=dict)
 
 
 def number_of(data: bytes) -> int | None:
@@ -97,7 +101,9 @@ def check(scenario: Scenario, observed: Observed) -> list[Violation]:
         found += _contents(scenario, observed, node)
         if _receives_keys(scenario, node):
             found += _keys(scenario, observed, node)
-            found += _order(scenario, observed, node)
+            # Timers fire in the order of their times.
+            found += _order(scenario, observed, node) if node.port == "out" else []
+        found += [Violation("kept", f"{key[:100]} is still in the store") for key in observed.kept.get(node.name, [])]
     return found
 
 
@@ -137,8 +143,8 @@ def _delivered(
     what = f"message {message.number} ({message.kind}) at {node.name}"
     if distinct < least:
         yield Violation("lost", f"{what}: {distinct} of {least} copies, and not listed as failed")
-    if len(accepted) > most and not has_restarts:
-        yield Violation("duplicate", f"{what}: {len(accepted)} copies instead of {most}, without a restart")
+    if len(accepted) > most and (node.component == "nats-sink" or not has_restarts):
+        yield Violation("duplicate", f"{what}: {len(accepted)} copies instead of {most}")
     if len(ids := {it.id for it in copies}) > most:
         yield Violation("id-changed", f"{what}: {len(ids)} Idempotency-Keys instead of {most}")
 

@@ -17,11 +17,12 @@ from typing import TypeVar
 import config
 import observe
 import oracle
+from broker import Broker
 from cluster import Cluster, RunError, Worker
 from oracle import DeadLetter, Observed
-from scenario import NETWORK, SOURCE, Node, Scenario
-from sinks import FileSink, HttpSink
-from sources import DRIVERS
+from scenario import NETWORK, SOURCE, Node, Scenario, shard_names
+from sinks import FileSink, HttpSink, NatsSink
+from sources import driver
 
 # Alerts are due within 30 s. Only time spent sleeping counts, so a loaded machine gets longer still.
 PATIENCE_S = 45
@@ -39,10 +40,12 @@ class Pipeline:
             (self.directory / name).mkdir()
         # Releases whatever is still held.
         cluster.cleanup.callback(shutil.rmtree, self.directory / "faults")
-        self.source = DRIVERS[scenario.source.name](cluster)
+        self.broker = broker = Broker(cluster) if scenario.needs_broker else None
+        self.source = driver(scenario.source.name, cluster, broker)
         self.files = {it.name: FileSink(cluster, it.name) for it in scenario.nodes if it.component == "file-sink"}
         self.servers = {it.name: HttpSink(cluster, it.name) for it in scenario.nodes if it.component == "http-sink"}
-        self.sinks: dict[str, FileSink | HttpSink] = {**self.files, **self.servers}
+        streams = {it.name: NatsSink(broker, it.name) for it in scenario.nodes if broker and it.component == "nats-sink"}
+        self.sinks: dict[str, FileSink | HttpSink | NatsSink] = {**self.files, **self.servers, **streams}
         # As last applied.
         self.nodes = {it.name: it for it in scenario.nodes}
         self.feeding: Future[None] = feeder.submit(lambda: None)
@@ -62,6 +65,7 @@ class Pipeline:
             self.source.feed(scenario.messages)
         runtimes = {scenario.source.runtime, *(it.runtime for it in scenario.nodes)}
         self.add_workers(*sorted(runtimes), *["cli"] * (scenario.cli_workers - 1))
+        self.require("the newest feature level, which shards need", self.cluster.has_newest_level)
         self.apply()
         self.await_running()
 
@@ -96,7 +100,8 @@ class Pipeline:
         traces = {name: observe.trace(self.cluster, name) for name in self.nodes}
         failed = observe.dead_letters(self.cluster)
         has_restarts = any(it.is_retired or it.lost_session() or "stopped" in dict(it.history()) for it in self.cluster.workers)
-        return Observed(deliveries, saved, traces, failed, self.retried, self.uncertain(), has_restarts)
+        kept = {it.name: observe.kept(self.cluster, it.name) for it in self.nodes.values() if it.has_timers}
+        return Observed(deliveries, saved, traces, failed, self.retried, self.uncertain(), has_restarts, kept)
 
     def uncertain(self) -> set[int]:
         """The messages that need not arrive. Each restart of the source can add those that were fed before it."""
@@ -124,7 +129,8 @@ class Pipeline:
 
     def await_running(self) -> None:
         network = config.network(replace(self.scenario, nodes=tuple(self.nodes.values())))
-        self.require("all processes to run", lambda: all(self.host(it["id"]) for it in network["processes"]))
+        shards = [name for it in network["processes"] for name in shard_names(it["id"], it.get("shards", 1))]
+        self.require("all processes to run", lambda: all(map(self.host, shards)))
 
     def await_arrival(self, node: str, number: int) -> None:
         def has_arrived() -> bool:

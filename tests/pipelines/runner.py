@@ -53,7 +53,7 @@ def _play(pipeline: Pipeline) -> list[Violation]:
             pipeline.fault(message.poison.node, message.number).unlink()
     pipeline.note("retrying failed messages")
     failed = ("network", "failed", NETWORK)
-    running = {it["process"] for it in pipeline.cluster.call("network", "top", NETWORK)}
+    running = {it["process"].split("--shard-")[0] for it in pipeline.cluster.call("network", "top", NETWORK)}
     # The letters of a removed keyed target go to the first target, which always stays.
     for removed in sorted({it["process"] for it in pipeline.cluster.call(*failed)} - running):
         pipeline.cluster.call(*failed, "--process", removed, "--retry", "--to", removed.split("-")[0] + "-0")

@@ -26,12 +26,14 @@ SOURCES = {
         Source("file", is_live=False),
         Source("follow"),
         Source("directory"),
+        Source("jetstream", has_keys=True, accepts_oversized=False),
         Source("timer", is_live=False, accepts_oversized=False),
         Source("command", loses="restart"),
         Source("http", has_keys=True, loses="crash"),
         Source("send", has_keys=True, accepts_oversized=False),
         Source("rust", runtime="rust", has_keys=True),
         Source("python", runtime="python", has_keys=True),
+        Source("jetstream-subject", has_keys=True, accepts_oversized=False),
     )
 }
 
@@ -46,8 +48,13 @@ class Node:
     instances: int = 1
     targets: int = 0
     assigns_keys: bool = False
-    # Nodes with the same runtime and group share a partition.
+    # Nodes with the same runtime and group share a partition, unless they have shards.
     group: int = 0
+    shards: int = 1
+    # The port of its inputs that it receives: "fired" has the outputs of their timers.
+    port: str = "out"
+    # A time to live that no scenario reaches, so nothing may expire.
+    has_ttl: bool = False
 
     @property
     def runtime(self) -> str:
@@ -61,6 +68,10 @@ class Node:
     @property
     def has_state(self) -> bool:
         return self.component.endswith("-state")
+
+    @property
+    def has_timers(self) -> bool:
+        return self.component.endswith("-timer")
 
     @property
     def processes(self) -> list[str]:
@@ -94,7 +105,7 @@ class Event:
     node: str
     gate: str
     held: int
-    # The new number of instances or targets, or the HTTP status of an outage (0: the connection is closed).
+    # The new number of instances, targets or shards, or the HTTP status of an outage (0: the connection is closed).
     value: int = 0
 
 
@@ -113,8 +124,15 @@ class Scenario:
     # With least-privilege roles.
     has_tls: bool = False
 
+    @property
+    def needs_broker(self) -> bool:
+        return self.source.name.startswith("jetstream") or any(it.component == "nats-sink" for it in self.nodes)
+
     def summary(self) -> str:
-        components = " ".join(it.component + (f"*{it.instances}" if it.instances > 1 else "") for it in self.nodes)
+        components = " ".join(
+            it.component + (f"*{it.instances}" if it.instances > 1 else "") + (f"/{it.shards}" if it.shards > 1 else "")
+            for it in self.nodes
+        )
         tls = " with TLS" if self.has_tls else ""
         return f"{self.source.name} > {self.topology}({components}) [{' '.join(it.kind for it in self.events)}]{tls}"
 
@@ -125,3 +143,8 @@ class Scenario:
             *map(str, (self.source, *self.nodes, *self.events)),
             *(f"message {it.number}: {it.poison or it.kind}" for it in self.messages if it.poison or it.kind != "plain"),
         ]
+
+
+def shard_names(process: str, count: int) -> list[str]:
+    """The names under which workers run a process."""
+    return [f"{process}--shard-{index}-of-{count}" for index in range(count)] if count > 1 else [process]

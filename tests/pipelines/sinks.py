@@ -4,6 +4,7 @@ import threading
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from broker import Broker
 from cluster import Cluster
 from oracle import Delivery, number_of
 from programs.step import step
@@ -22,6 +23,19 @@ class FileSink:
 
     def deliveries(self) -> list[Delivery]:
         return [Delivery(line) for path in self._paths if path.exists() for line in path.read_bytes().split(b"\n")[:-1]]
+
+
+class NatsSink:
+    def __init__(self, broker: Broker, name: str) -> None:
+        self.table = {"nats": broker.url, "subject": f"{name}.data"}
+        self._broker, self._name = broker, name
+        self._received: list[Delivery] = []
+        broker.create_stream(name)
+
+    def deliveries(self) -> list[Delivery]:
+        for data, headers in self._broker.read(self._name, len(self._received) + 1):
+            self._received.append(Delivery(data, headers.get("Message-Key", ""), headers.get("Nats-Msg-Id", "")))
+        return list(self._received)
 
 
 class HttpSink(ThreadingHTTPServer):

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 
 import config
+from broker import Broker
 from cluster import CALL_TIMEOUT_S, Cluster, RunError
 from scenario import NETWORK, Message
 from security import SOURCE_TOKEN
@@ -109,6 +110,28 @@ class Send(Driver):
         # 1: some messages failed, which the oracle judges.
         if code not in (0, 1):
             raise RunError("command", f"network send exited with {code}")
+
+
+class JetStream(Driver):
+    """Publishes to a stream. With a subject filter, other messages leave gaps in the sequence numbers."""
+
+    def __init__(self, cluster: Cluster, broker: Broker, has_filter: bool) -> None:
+        super().__init__(cluster, {"nats": broker.url, "stream": "input", **({"subject": "input.data"} if has_filter else {})})
+        self._broker, self._has_filter = broker, has_filter
+        broker.create_stream("input")
+
+    def feed(self, messages: Sequence[Message]) -> None:
+        for message in messages:
+            key = {"Message-Key": message.key} if message.key else {}
+            self._broker.request("input.data", message.data, {"Nats-Msg-Id": str(message.number), **key})
+            if self._has_filter and message.number % 3:
+                self._broker.request("input.other", b"@0@other@")
+
+
+def driver(name: str, cluster: Cluster, broker: Broker | None) -> Driver:
+    if broker and name.startswith("jetstream"):
+        return JetStream(cluster, broker, has_filter=name == "jetstream-subject")
+    return DRIVERS[name](cluster)
 
 
 DRIVERS: dict[str, Callable[[Cluster], Driver]] = {

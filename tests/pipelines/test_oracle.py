@@ -87,3 +87,22 @@ def test_two_targets_count_a_message_only_after_a_change_and_a_restart() -> None
     assert rules(twice, changed) == {"overcount"}
     assert rules(replace(twice, has_restarts=True), keyed) == {"overcount"}
     assert not rules(replace(twice, has_restarts=True), changed)
+
+
+def test_a_stream_takes_no_duplicate_even_after_a_restart() -> None:
+    stream = replace(CHAIN, nodes=(COUNT, replace(SINK, component="nats-sink")))
+    assert not rules(seen(POST_A, POST_B, has_restarts=True), stream)
+    assert rules(seen(POST_A, POST_B, POST_A, has_restarts=True), stream) == {"duplicate"}
+
+
+def test_resharding_excuses_no_miscount() -> None:
+    resharded = replace(CHAIN, nodes=(replace(COUNT, shards=2), SINK), events=(Event("reshard", "count", "count", 0, 3),))
+    assert rules(seen(POST_A, POST_B, counted=(1, 1), has_restarts=True), resharded) == {"undercount", "overcount"}
+
+
+def test_each_timer_takes_effect_once_and_leaves_nothing() -> None:
+    window, collector = Node("window", "line-timer", (SOURCE,)), replace(COUNT, inputs=("window",), port="fired")
+    timers = replace(CHAIN, nodes=(window, replace(SINK, inputs=("window",)), collector))
+    assert not rules(replace(seen(POST_A, POST_B), traces={"count": [("count", 1), ("count", 0)]}), timers)
+    assert rules(seen(POST_A, POST_B, counted=(1, 1), has_restarts=True), timers) == {"undercount", "overcount"}
+    assert rules(replace(seen(POST_A, POST_B), kept={"window": ["state/window/k"]}), timers) == {"kept"}

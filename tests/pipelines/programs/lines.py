@@ -1,4 +1,4 @@
-"""Line protocol programs. The argument selects one: `forward`, `state` or `lookup`."""
+"""Line protocol programs. The argument selects one: `forward`, `state`, `timer` or `lookup`."""
 
 import base64
 import json
@@ -6,7 +6,7 @@ import os
 import sys
 from typing import Any
 
-from programs.step import label, step
+from programs.step import delays_ms, fire, label, step
 
 
 def encode(value: object) -> bytes:
@@ -23,9 +23,18 @@ def forward(message: dict[str, Any]) -> dict[str, Any]:
         return {"retry" if fault == "retry" else "failed": message["id"], "why": "injected fault"}
     assigns_keys = json.loads(os.environ["QUORATE_CONFIG"])["assigns_keys"]
     reply = {"done": message["id"], "out": [{"data": data, "key": key if assigns_keys else message["key"]}]}
-    if sys.argv[1] == "state":
+    if sys.argv[1] != "forward":
         reply["save"] = f"{message.get('state', '')}{number} "
+    if sys.argv[1] == "timer":
+        reply["timers"] = [{"name": name, "after_ms": it} for name, it in delays_ms(number).items()]
     return reply
+
+
+def on_timer(message: dict[str, Any]) -> dict[str, Any]:
+    state, labels, cancelled = fire(message["timer"], message["key"], message.get("state", ""))
+    out = [{"data": it, "key": message["key"], "port": "fired"} for it in labels]
+    change = {"save": state} if state else {"forget": True}
+    return {"done": message["id"], "out": out, "timers": [{"name": cancelled, "cancel": True}], **change}
 
 
 def lookup(message: dict[str, Any]) -> dict[str, Any]:
@@ -38,5 +47,6 @@ def lookup(message: dict[str, Any]) -> dict[str, Any]:
 
 handle = lookup if sys.argv[1] == "lookup" else forward
 for line in sys.stdin.buffer:
-    sys.stdout.buffer.write(encode(handle(json.loads(line))) + b"\n")
+    received = json.loads(line)
+    sys.stdout.buffer.write(encode(on_timer(received) if "timer" in received else handle(received)) + b"\n")
     sys.stdout.buffer.flush()

@@ -4,6 +4,10 @@ A payload contains the label `@NUMBER@KEY@`. A process is named `NODE` or `NODE-
 `PROCESS NUMBER` to `trace/NODE`, obeys the file `faults/NODE.NUMBER` if there is one (`hold`, `retry`, `refuse` or
 `crash`), and forwards the payload unchanged. A stateful component also appends the number to the state of the key.
 
+A component with timers does the same, and sets the timers `NUMBER` and, later, `never-NUMBER`. When the first fires it
+cancels the second, removes the number from the state, forgets an empty state, and sends a label on the port `fired` for
+each occurrence that it removed. A firing that finds none sends one too, so that it shows as an overcount.
+
 A batch command starts Python for every batch, so this module keeps its imports minimal.
 """
 
@@ -32,3 +36,16 @@ def step(process: str, number: int, directory: str = ".") -> str | None:
         if fault != "hold":
             return fault
         time.sleep(POLL_S)
+
+
+def delays_ms(number: int) -> dict[str, int]:
+    """The timers of a message. Some outlast the beginning of an event."""
+    delay = (0, 20, 300, 1500)[number % 4]
+    return {str(number): delay, f"never-{number}": delay + 200}
+
+
+def fire(timer: str, key: str, state: str) -> tuple[str, list[str], str]:
+    """Returns the new state, the outputs, and the timer to cancel."""
+    number = timer.removeprefix("never-")
+    rest = "".join(f"{it} " for it in state.split() if it != number)
+    return rest, [f"@{number}@{key}@"] * max(1, state.split().count(number)), f"never-{number}"

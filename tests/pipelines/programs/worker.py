@@ -7,7 +7,7 @@ from typing import Any
 
 import quorate
 
-from programs.step import POLL_S, label, step
+from programs.step import POLL_S, delays_ms, fire, label, step
 
 
 @quorate.source(name="python-source")
@@ -37,10 +37,26 @@ def count(message: quorate.Message, config: dict[str, Any]) -> quorate.Send:
     return output
 
 
+@quorate.process(name="python-timer", state=True)
+def window(message: quorate.Message, config: dict[str, Any]) -> Iterator[quorate.Send]:
+    if message.timer is None:
+        yield count(message, config)
+        for name, delay in delays_ms(label(message.data)[0]).items():
+            message.set_timer(name, after=delay / 1000)
+        return
+    state, labels, cancelled = fire(message.timer, message.key, (message.state or b"").decode())
+    message.cancel_timer(cancelled)
+    if state:
+        message.save(state.encode())
+    else:
+        message.forget()
+    yield from (quorate.Send(it.encode(), key=message.key, port="fired") for it in labels)
+
+
 @quorate.process(name="python-batch", batch=7, wait=POLL_S)
 def batch(messages: list[quorate.Message], config: dict[str, Any]) -> Iterator[quorate.Send]:
     for message in messages:
         yield forward(message, config)
 
 
-quorate.run(tail, forward, count, batch, name=sys.argv[1], ttl=float(sys.argv[2]))
+quorate.run(tail, forward, count, window, batch, name=sys.argv[1], ttl=float(sys.argv[2]))

@@ -49,6 +49,9 @@ struct Stage<const STATE: bool> {
     assigns_keys: bool,
 }
 
+/// A stage with state that also sets timers.
+struct Window(Stage<true>);
+
 /// Follows the input file.
 struct Tail {
     file: BufReader<File>,
@@ -91,6 +94,36 @@ impl<const STATE: bool> Process for Stage<STATE> {
 
     async fn handle(&mut self, message: &Message, output: &mut Output) -> Result<(), Failure> {
         self.step(message, output).await
+    }
+}
+
+impl Process for Window {
+    const KEEPS_STATE: bool = true;
+
+    async fn handle(&mut self, message: &Message, output: &mut Output) -> Result<(), Failure> {
+        let Some(timer) = message.timer() else {
+            self.0.step(message, output).await?;
+            let (number, _) = label(&message.data)?;
+            let delay = Duration::from_millis([0, 20, 300, 1500][number.parse::<usize>()? % 4]);
+            output.set_timer(&number, delay);
+            output.set_timer(&format!("never-{number}"), delay + Duration::from_millis(200));
+            return Ok(());
+        };
+        let number = timer.trim_start_matches("never-");
+        let state = output.parsed_state::<String>()?.unwrap_or_default();
+        let (found, rest): (Vec<_>, Vec<_>) =
+            state.split_whitespace().partition(|it| *it == number);
+        output.cancel_timer(&format!("never-{number}"));
+        if rest.is_empty() {
+            output.forget();
+        } else {
+            output.save(rest.join(" ") + " ");
+        }
+        for _ in 0..found.len().max(1) {
+            let label = format!("@{number}@{}@", String::from_utf8_lossy(&message.key));
+            output.send("fired", label).key(message.key.clone());
+        }
+        Ok(())
     }
 }
 
@@ -158,6 +191,7 @@ async fn main() -> anyhow::Result<()> {
         .source("rust-source", Tail::open)
         .configured_process("rust", Stage::<false>::new)
         .configured_process("rust-state", Stage::<true>::new)
+        .configured_process("rust-timer", |config| Window(Stage::new(config)))
         .configured_batches("rust-batch", batch, Stage::<false>::new);
     let mut options = WorkerOptions::new("127.0.0.1:0".parse()?);
     options.session = SessionOptions::new(Duration::from_secs(args.ttl_s));
