@@ -103,8 +103,18 @@ impl<'a> Job<'a> {
         self.progress().map(drop)
     }
 
-    /// Replaces a worker while messages are counted but unacknowledged.
-    pub(super) fn replace(&mut self, name: &'static str, how: Shutdown, by: Release) -> Result<()> {
+    /// Shards the stateful processes while messages are counted but unacknowledged.
+    pub(super) fn reshard(&self, shards: u32) -> Result<()> {
+        let stateful = r#"component = "stateful""#;
+        let network = NETWORK.replace(stateful, &format!("{stateful}, shards = {shards}"));
+        fs::write(self.folder.join("job.toml"), network.replace("KEYS", &KEYS.to_string()))?;
+        let hold = self.hold()?;
+        self.run(Release::New, "network apply job.toml")?;
+        Ok(fs::remove_file(hold)?)
+    }
+
+    /// Stalls `sum` until the returned file is removed, and waits until `count` is ahead of it.
+    fn hold(&self) -> Result<PathBuf> {
         let (hold, stalled) = (self.folder.join("hold"), self.folder.join("stalled"));
         File::create(&hold)?;
         self.wait(|| {
@@ -115,6 +125,12 @@ impl<'a> Job<'a> {
             Ok(())
         })?;
         fs::remove_file(stalled)?;
+        Ok(hold)
+    }
+
+    /// Replaces a worker while messages are counted but unacknowledged.
+    pub(super) fn replace(&mut self, name: &'static str, how: Shutdown, by: Release) -> Result<()> {
+        let hold = self.hold()?;
         let (_, worker) = self.workers.remove(name).context("no such worker")?;
         match how {
             Shutdown::Kill => {

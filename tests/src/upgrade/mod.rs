@@ -4,6 +4,7 @@
 //! 2. Under mixed workers, each coordinator is upgraded (the first also rolled back), and each leads at
 //!    every stage. The feature level rises after the last one, and not before.
 //! 3. Under new coordinators, the workers are upgraded, with rollbacks in between.
+//! 4. With only new workers, the job's state moves to packed deduplication records and to shards.
 //!
 //! Meanwhile a stateful job runs, and clients write, with and without sessions, and follow the change stream
 //! on every member ([`crate::crash::Load`]). Afterwards nothing acknowledged is lost, the job's counts are
@@ -59,6 +60,8 @@ const WORKERS_AFTER: &[Replacement] = &[
     ("w3", Shutdown::Kill, Release::New),
     ("w1", Shutdown::Kill, Release::New),
 ];
+/// Once no old worker is left, before and after resharding.
+const WORKERS_NEW: &[Replacement] = &[("w3", Shutdown::Kill, Release::New)];
 
 /// A worker, how it ends, and the release that replaces it.
 type Replacement = (&'static str, Shutdown, Release);
@@ -137,6 +140,10 @@ pub async fn replace_one_by_one(
     job.apply(Release::Old)?;
     job.apply(Release::New)?;
     replace_workers(&mut job, WORKERS_AFTER, say)?;
+    replace_workers(&mut job, WORKERS_NEW, say)?;
+    job.reshard(2)?;
+    say(format!("resharded: {}", job.progress()?));
+    replace_workers(&mut job, WORKERS_NEW, say)?;
     let job = job.end().await?;
     load.go_on(WRITES_PER_STEP, &cluster).await?;
     same_states(&mut cluster).await?;

@@ -4,6 +4,8 @@
 //! worker and the coordinator were killed, the stored offsets were at line 20 and 40 lines were counted.
 //! Lines 21 to 40 are therefore redelivered, and must match their deduplication marks. Messages fail in
 //! all three ranges, and are retried at the end.
+//!
+//! While the old worker is registered, new ones write its marks. Once it has left, they write packed records.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -88,7 +90,35 @@ async fn a_half_done_job_finishes_from_its_data_directory() -> Result<()> {
     for release in Release::WITH_WORKERS {
         let member = prepare()?;
         store::unpack(&release.path(JOB_DATA), &member.folder().join(DATA))?;
-        finish(member, *release).await?;
+        finish(member, *release, |member| {
+            let refused = member.run("network reset job count-a --timeout 60s")?;
+            ensure!(refused.stderr.contains("w1 is of version 0.1"), "{refused:?}");
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_half_done_job_finishes_with_shards() -> Result<()> {
+    for release in Release::WITH_WORKERS {
+        let member = prepare()?;
+        store::unpack(&release.path(JOB_DATA), &member.folder().join(DATA))?;
+        finish(member, *release, |member| {
+            remove_old_worker(member)?;
+            // The splitters too: the ids of their outputs must still match the marks.
+            let file = member.folder().join("job.toml");
+            let network = fs::read_to_string(&file)?
+                .replace(r#"component = "count""#, r#"component = "count", shards = 3"#)
+                .replace(r#"component = "split""#, r#"component = "split", shards = 2"#);
+            fs::write(file, network)?;
+            member.wait_newest_level()?;
+            let applied = member.succeed("network apply job.toml")?.json()?;
+            ensure!(applied[0]["outcome"] == "updated", "{applied:?}");
+            Ok(())
+        })
+        .await?;
     }
     Ok(())
 }
@@ -100,14 +130,25 @@ async fn a_half_done_job_finishes_from_its_backup() -> Result<()> {
         store::unpack(&release.path(JOB_BACKUP), &member.folder().join(BACKUP))?;
         member
             .succeed(&format!("snapshot restore {BACKUP} --config {CONFIG} --data-dir {DATA}"))?;
-        finish(member, *release).await?;
+        finish(member, *release, remove_old_worker).await?;
     }
     Ok(())
 }
 
-async fn finish(mut member: Member, release: Release) -> Result<()> {
+/// Waits until its session has expired.
+fn remove_old_worker(member: &Member) -> Result<()> {
+    eventually(|| member.succeed("worker leave w1").map(drop))
+}
+
+/// `change` runs before the first new worker starts.
+async fn finish(
+    mut member: Member,
+    release: Release,
+    change: fn(&Member) -> Result<()>,
+) -> Result<()> {
     member.start()?;
     Expected::before_repair(1..=COUNTED).check(&member).context("as stored")?;
+    change(&member)?;
 
     let worker = member.worker("w2")?;
     let remaining = Expected::before_repair(ACKNOWLEDGED + 1..=LINES).output;
