@@ -22,7 +22,7 @@ def builtin(name: str, **table: object) -> Callable[..., Any]:
     """
     source = table.get("source")
     if "command" in table or (isinstance(source, Mapping) and "command" in source):
-        raise ValueError(f"{name}: a Python worker cannot supervise commands; run them with `quorate worker run`")
+        raise ValueError(f"{name}: a Python worker cannot supervise commands; run them with `worker run`")
     function = functools.partial(_cannot_be_called, name)
     return attach(function, Component(name, function, table=f"{json.dumps(name)} = {toml_value(table)}"))
 
