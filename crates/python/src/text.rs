@@ -6,7 +6,7 @@ use pyo3::{
     prelude::*,
     pybacked::PyBackedBytes,
     sync::PyOnceLock,
-    types::{IntoPyDict as _, PyBytes, PyString},
+    types::{IntoPyDict as _, PyByteArray, PyBytes, PyInt, PyString},
 };
 use quorate_core::Name;
 
@@ -46,14 +46,25 @@ impl<'a, 'py> FromPyObject<'a, 'py> for Data {
     type Error = PyErr;
 
     fn extract(given: Borrowed<'a, 'py, PyAny>) -> PyResult<Self> {
-        if let Ok(Text(bytes)) = given.extract() {
+        // Counters are the commonest state. Not subclasses: `True` is an `int`.
+        if let Some(Ok(number)) = given.cast_exact::<PyInt>().ok().map(|it| it.extract::<i64>()) {
+            return Ok(Self(number.to_string().into()));
+        }
+        let is_text = given.is_instance_of::<PyString>()
+            || given.is_instance_of::<PyBytes>()
+            || given.is_instance_of::<PyByteArray>();
+        if is_text && let Ok(Text(bytes)) = given.extract() {
             return Ok(Self(bytes));
         }
-        static DUMPS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-        let strictly = [("allow_nan", false)].into_py_dict(given.py())?;
-        let dumps = DUMPS.import(given.py(), "json", "dumps")?;
-        let text = dumps.call((given,), Some(&strictly))?;
-        Ok(Self(text.extract::<Text>()?.0))
+        // `json.dumps` with an option would create an encoder for every call.
+        static ENCODE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+        let py = given.py();
+        let encode = ENCODE.get_or_try_init(py, || {
+            let strictly = [("allow_nan", false)].into_py_dict(py)?;
+            let encoder = py.import("json")?.call_method("JSONEncoder", (), Some(&strictly))?;
+            encoder.getattr("encode").map(Bound::unbind)
+        })?;
+        Ok(Self(encode.bind(py).call1((given,))?.extract::<Text>()?.0))
     }
 }
 

@@ -2,6 +2,8 @@
 
 import asyncio
 import collections
+import enum
+import json
 import random
 import sqlite3
 import threading
@@ -253,3 +255,41 @@ def test_a_call_that_outlasts_a_stop_or_a_move_is_not_repeated(programs, client,
         first.process.terminate()
     assert (first.result() + second.result()).count("began") == 1
     client.delete_network("late")
+
+
+def test_messages_that_share_one_entry_into_python_keep_their_own_state_and_failures(client):
+    calls = []
+
+    @quorate.source
+    def numbers():
+        # Far more than a source reads ahead.
+        return (quorate.Send(number, key=str(number % 2)) for number in range(3_000))
+
+    @quorate.process(state=True)
+    def total(message):
+        calls.append(number := int(message.text))
+        message.save(int(message.state or 0) + number)
+        if number == 2_000 and calls.count(number) == 1:
+            raise quorate.Retry("once more")
+        if number == 2_001:
+            raise quorate.Refuse("never")
+        if number == 2_002:
+            # Blocks on the worker's other threads.
+            client.put("seen", "1")
+
+    expected = {"0": str(sum(range(0, 3_000, 2))), "1": str(sum(range(1, 3_000, 2)) - 2_001)}
+    with running(client, quorate.Network("entries").connect(numbers, total)):
+        eventually("all are added", lambda: saved(client, "entries", "total") == expected)
+    assert calls == sorted([*range(3_000), 2_000])
+
+
+@pytest.mark.parametrize("value", [0, -7, 2**63, True, 1.5, None, [1, "é"], {"a": {"b": None}}, enum.IntEnum("E", "A").A])
+def test_values_are_encoded_as_json_dumps_does(value):
+    assert quorate.Message(value).text == json.dumps(value)
+
+
+def test_a_value_that_json_lacks_is_refused():
+    for value, error in [(float("nan"), ValueError), (object(), TypeError)]:
+        with pytest.raises(error):
+            quorate.Message(value)
+    assert quorate.Message(bytearray(b"\xff")).data == b"\xff"

@@ -8,7 +8,8 @@ import json
 import weakref
 from collections.abc import AsyncIterable, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Any, TypeVar, overload
+from types import GeneratorType
+from typing import Any, TypeVar, cast, overload
 
 from quorate import _event_loop
 from quorate._native import Message
@@ -30,6 +31,14 @@ class Send:
     key: str | bytes = ""
     port: str = "out"
     position: str | int | None = None
+
+    def __init__(self, data: object, key: str | bytes = "", port: str = "out", position: str | int | None = None) -> None:
+        # Faster than the generated one, which calls `object.__setattr__` for each field.
+        fields = self.__dict__
+        fields["data"], fields["key"], fields["port"], fields["position"] = data, key, port, position
+
+
+_PLAIN_TYPES = frozenset({Send, str, bytes, dict, list, int, float})
 
 
 @dataclass(frozen=True)
@@ -157,8 +166,11 @@ def make_handler(component: Component, config: str) -> Callable[..., object]:
     handle = _instantiate(component, config)
 
     def call(given: Any) -> None:
-        for item in _sent(handle(given)):
-            _send(given[0] if component.batch else given, item)
+        result = handle(given)
+        if result is not None:
+            sender = given[0] if component.batch else given
+            for item in _sent(result):
+                _send(sender, item)
 
     return call
 
@@ -210,12 +222,15 @@ def _instantiate(component: Component, config: str) -> Callable[[Any], Any]:
     if inspect.isclass(handle):
         made: Any = handle(**_asked(handle, config=json.loads(config)))
         handle = made.handle
-    return functools.partial(handle, **_asked(handle, config=json.loads(config)))
+    asked = _asked(handle, config=json.loads(config))
+    return functools.partial(handle, **asked) if asked else cast(Callable[[Any], Any], handle)
 
 
 def _send(sender: Message, item: object) -> None:
-    sent = item if isinstance(item, Send) else Send(item)
-    sender.send(sent.data, sent.key, sent.port)
+    if isinstance(item, Send):
+        sender.send(item.data, item.key, item.port)
+    else:
+        sender.send(item)
 
 
 def open_source(component: Component, config: str, position: bytes | None) -> Iterator[tuple[Any, ...]]:
@@ -243,6 +258,11 @@ def _asked(function: Callable[..., Any], **offered: object) -> dict[str, Any]:
 
 def _sent(given: Any) -> Iterable[Any]:
     """What a handler sends: all that it yields, or the one thing that it returns."""
+    # The checks for abstract classes below take longer than many handlers.
+    if type(given) in _PLAIN_TYPES:
+        return (given,)
+    if type(given) is GeneratorType and not given.gi_code.co_flags & inspect.CO_ITERABLE_COROUTINE:
+        return given
     if inspect.isawaitable(given):
         given = _event_loop.wait(given)
     return _iterate(given) if isinstance(given, AsyncIterable) else _as_items(given)

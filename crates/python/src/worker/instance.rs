@@ -62,6 +62,14 @@ pub(super) fn spawn(instance: BoxFuture<'static, ()>) -> io::Result<()> {
         .map(drop)
 }
 
+/// Holds the GIL for a batch of calls: handing it over costs more than a short call. Python still switches threads in a long one.
+pub(super) fn with_gil(calls: &mut dyn FnMut()) {
+    if gate().enter(|_| calls()).is_none() {
+        // The program ends, and each call finds that out.
+        calls();
+    }
+}
+
 impl Instance {
     /// The instance of this thread.
     pub(super) fn current(make: &Arc<Maker>, config: &Value) -> Arc<Self> {

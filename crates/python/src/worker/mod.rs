@@ -93,7 +93,11 @@ impl Worker {
         concurrency: NonZeroUsize,
     ) {
         let make = Arc::new(make);
-        self.add_hosted(component, concurrency, |all| match keeps_state {
+        let mut hosting = Hosting::new(instance::spawn, concurrency);
+        if !is_async {
+            hosting.enter = instance::with_gil;
+        }
+        self.add_hosted(component, hosting, |all| match keeps_state {
             true => all.configured_process(component, move |config| {
                 PythonProcess::<true>::new(&make, config, is_async)
             }),
@@ -114,7 +118,7 @@ impl Worker {
     ) -> PyResult<()> {
         let (make, options) = (Arc::new(make), batch_options(most, seconds(wait)?)?);
         let make = move |config: &Value| PythonProcess::<false>::new(&make, config, is_async);
-        self.add_hosted(component, NonZeroUsize::MIN, |all| {
+        self.add_hosted(component, Hosting::new(instance::spawn, NonZeroUsize::MIN), |all| {
             all.configured_batches(component, options, make)
         });
         Ok(())
@@ -175,10 +179,10 @@ impl Worker {
     fn add_hosted(
         &self,
         name: &str,
-        concurrency: NonZeroUsize,
+        hosting: Hosting,
         more: impl FnOnce(Components) -> Components,
     ) {
-        self.add(|all| hosted(more(all), name, Hosting::new(instance::spawn, concurrency)));
+        self.add(|all| hosted(more(all), name, hosting));
     }
 
     fn add(&self, more: impl FnOnce(Components) -> Components) {

@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, thread};
 
+use futures::executor::block_on;
 use pyo3::{exceptions::PyTypeError, prelude::*};
 use quorate_worker::{Failure, Record, Source};
 use serde_json::Value;
@@ -66,7 +67,9 @@ fn iterate(
         let record = Ok(record(&item?)?);
         let sent = match records.try_send(record) {
             Err(mpsc::error::TrySendError::Full(record)) => {
-                py.detach(|| records.blocking_send(record)).is_ok()
+                // Waking for every free slot would take the GIL from the processes once per record.
+                let refill = || block_on(records.reserve_many(AHEAD_MAX / 2)).map(drop);
+                py.detach(refill).is_ok() && records.try_send(record).is_ok()
             }
             sent => sent.is_ok(),
         };
