@@ -16,8 +16,8 @@ const LOSS: &str = "nft add table bridge trial && nft add chain bridge trial c \
     '{ type filter hook forward priority 0; }' && \
     nft add rule bridge trial c numgen random mod 100 '<' 5 drop";
 
-/// Delays packets.
-const DELAY: &str = "ip link set lo up && tc qdisc add dev lo root netem delay 1ms";
+/// Makes the device in which packets are delayed.
+const DELAY: &str = "ip tuntap add mode tun name trial";
 
 /// Traces a process for a moment; 124 says that it was still being traced when the time was up.
 const TRACE: &str = "sleep 5 & s=$!; timeout -s INT 0.4 strace -f -o /dev/null -e trace=fsync \
@@ -31,7 +31,7 @@ const POWER: &str = "d=$(mktemp -d) && mount -t tmpfs tmpfs $d && truncate -s 8M
 /// The class's tools and where they come from.
 const fn tools(class: FaultClass) -> &'static [(&'static str, &'static str)] {
     match class {
-        FaultClass::Delay => &[("tc", "iproute2")],
+        FaultClass::Delay => &[("python3", "python3")],
         FaultClass::SlowDisk => &[("strace", "strace")],
         FaultClass::Power => &[("mkfs.ext4", "e2fsprogs"), ("python3", "python3")],
         _ => &[],
@@ -47,7 +47,7 @@ pub(crate) async fn find(class: FaultClass) -> Result<(), String> {
     }
     match class {
         FaultClass::Loss => attempt(LOSS, "nftables cannot draw lots here (numgen)").await,
-        FaultClass::Delay => attempt(DELAY, "the kernel has no netem (module sch_netem)").await,
+        FaultClass::Delay => attempt(DELAY, "needs access to /dev/net/tun").await,
         FaultClass::SlowDisk => attempt(TRACE, "processes cannot be traced here").await,
         FaultClass::Power => attempt(POWER, "needs root and loop devices with ext4").await,
         FaultClass::Clock if wall::library().is_none() => {

@@ -22,7 +22,7 @@ use crate::{
         volume::{self, Volume},
     },
     history::{FaultEvent, FaultId, OverEvent, What},
-    net::{netem, nft::Disturbance},
+    net::{delay::Delay, nft::Disturbance},
 };
 
 /// How long a coordinator may take to end after its disk has failed it.
@@ -112,12 +112,13 @@ impl Fault {
     }
 
     async fn delay(&self, by: Duration, jitter: Duration) -> anyhow::Result<()> {
+        let mut delays = Vec::new();
         for host in self.hosts() {
-            netem::delay(*host, by, jitter).await?;
+            delays.push(Delay::start(*host, by, jitter).await?);
         }
         self.span.pass().await;
-        for host in self.hosts() {
-            netem::heal(*host).await?;
+        for delay in delays {
+            delay.heal().await?;
         }
         Ok(())
     }

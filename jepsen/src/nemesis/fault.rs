@@ -297,7 +297,7 @@ impl FaultClass {
             Self::Kill => "SIGKILL, and a start later",
             Self::Pause => "SIGSTOP, and SIGCONT later",
             Self::Loss => "packets get lost at random (nftables)",
-            Self::Delay => "packets are late (tc netem)",
+            Self::Delay => "packets are delayed and reordered",
             Self::Clock => "the wall clock jumps (libfaketime)",
             Self::Disk => "the disk is full",
             Self::SlowDisk => "fsync is slow or fails (strace)",

@@ -3,9 +3,9 @@
 //! Owns addresses and the set of cut ways. Every coordinator is a host of its own; all clients
 //! together are one more. Must not know why a way is cut.
 
+pub(crate) mod delay;
 pub(crate) mod isolate;
 pub(crate) mod namespace;
-pub(crate) mod netem;
 pub(crate) mod nft;
 pub(crate) mod secured;
 pub(crate) mod tool;

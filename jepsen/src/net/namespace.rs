@@ -40,14 +40,6 @@ pub(crate) fn command_on(node: MemberId) -> Command {
     command
 }
 
-/// Runs a tool on a coordinator's host to its end.
-pub(crate) async fn run_on(node: MemberId, command: &[&str]) -> anyhow::Result<()> {
-    let net = format!("--net=/run/netns/{}", name(node));
-    let mut arguments = vec![net.as_str()];
-    arguments.extend(command);
-    tool::run("nsenter", &arguments).await
-}
-
 async fn host(node: MemberId) -> anyhow::Result<()> {
     let (name, port) = (name(node), format!("v{node}"));
     ip(&format!("netns add {name}")).await?;
