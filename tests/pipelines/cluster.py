@@ -85,11 +85,6 @@ class Cluster:
             self.operator = self.security.token_holder("operator", *OPERATOR)
             self.sender = self.security.token_holder("sender", *SENDER)
 
-    def has_newest_level(self) -> bool:
-        """A new cluster raises its feature level shortly after it starts serving."""
-        status = self.call("status", who=self.security.admin if self.security else {})[0]
-        return bool(status["level"] == status["level_known"])
-
     def reserve_address(self) -> str:
         """A port that stays bound without listening: a server can bind it by number, but port 0 never yields it."""
         holder = self.cleanup.enter_context(socket.socket())

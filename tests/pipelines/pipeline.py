@@ -65,7 +65,6 @@ class Pipeline:
             self.source.feed(scenario.messages)
         runtimes = {scenario.source.runtime, *(it.runtime for it in scenario.nodes)}
         self.add_workers(*sorted(runtimes), *["cli"] * (scenario.cli_workers - 1))
-        self.require("the newest feature level, which shards need", self.cluster.has_newest_level)
         self.apply()
         self.await_running()
 

@@ -3,8 +3,11 @@
 //! Invariants: the fallback starts only if the atomic call was certainly not applied, and it stores every
 //! option, including those that the coordinators do not know.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_core::{Name, NetworkSpec, Record, internal::validate_options};
+use tokio::time::{Instant, sleep};
 
 use super::flow_options::NotApplied;
 use crate::{
@@ -16,6 +19,9 @@ use crate::{
     },
 };
 
+/// The leader tries to raise the level every second.
+const LEVEL_WAIT: Duration = Duration::from_secs(5);
+
 impl Call<ApplyDefinition> {
     /// Makes the call. If the cluster is too old for it, does a dry run, writes the options and then applies
     /// the spec, each with the call's timeout. That is not atomic: see [`AppliedDefinition::atomic`].
@@ -23,7 +29,7 @@ impl Call<ApplyDefinition> {
     /// # Errors
     /// The cluster is unavailable or rejects the definition.
     pub async fn or_in_steps(self) -> Result<Response<AppliedDefinition>, NotApplied> {
-        match self.clone().await {
+        match once_level_allows(&self.operation.definition.options, || self.clone()).await {
             Err(error) if is_too_old(&error) => {}
             result => return Ok(result?),
         }
@@ -90,7 +96,7 @@ impl Call<PlanDefinition> {
     /// # Errors
     /// The cluster is unavailable or would reject the definition.
     pub async fn or_in_steps(self) -> Result<Response<PlannedDefinition>, Error> {
-        match self.clone().await {
+        match once_level_allows(&self.operation.options, || self.clone()).await {
             Err(error) if is_too_old(&error) => {}
             result => return result,
         }
@@ -129,13 +135,31 @@ pub(super) fn decode(name: &Name, entry: Option<Bytes>) -> Result<NetworkOptions
         .map_err(|error| Error::invalid(options_key(name), error.to_string()))
 }
 
+/// Makes a call. Shards have no fallback, so a call with them waits for a new or just upgraded cluster to raise its level.
+async fn once_level_allows<T, F>(options: &NetworkOptions, call: impl Fn() -> F) -> Result<T, Error>
+where
+    F: IntoFuture<Output = Result<T, Error>>,
+{
+    let deadline = Instant::now() + LEVEL_WAIT;
+    let may_wait = || first_sharded(options).is_some() && Instant::now() < deadline;
+    loop {
+        match call().await {
+            Err(error) if error.reason() == Some(Reason::LevelTooLow) && may_wait() => {}
+            result => return result,
+        }
+        sleep(LEVEL_WAIT / 25).await;
+    }
+}
+
+fn first_sharded(options: &NetworkOptions) -> Option<&Name> {
+    let mut processes = options.processes.iter();
+    processes.find(|(_, it)| it.shards != ShardCount::default()).map(|(id, _)| id)
+}
+
 fn validate(options: &NetworkOptions, spec: &NetworkSpec) -> Result<(), Error> {
     validate_options(options, spec).map_err(|broken| Error::invalid(broken.field, broken.rule))?;
     // An older coordinator would store the option and ignore it.
-    let Some((id, _)) = options.processes.iter().find(|(_, it)| it.shards != ShardCount::default())
-    else {
-        return Ok(());
-    };
+    let Some(id) = first_sharded(options) else { return Ok(()) };
     let rule = "requires feature level 8: upgrade all coordinators; `quorate status` shows which";
     Err(Error::invalid(format!("options.processes.{id}.shards"), rule))
 }
