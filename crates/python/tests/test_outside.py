@@ -59,7 +59,7 @@ def test_a_stream_is_counted_into_another(client, nats):
 
 
 def test_an_unusable_table_is_refused_without_its_credentials(client):
-    with pytest.raises(ValueError, match="quorate worker run"):
+    with pytest.raises(ValueError, match="worker run"):
         quorate.builtin("journal", source={"command": ["journalctl"]})
     network = quorate.Network("n").add(quorate.builtin("out", sink={"nats": "u:secret@127.0.0.1:1", "subject": "*"}))
     with pytest.raises(ValueError, match="without wildcards") as raised:

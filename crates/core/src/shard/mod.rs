@@ -35,6 +35,7 @@ pub fn shard_of(key: &[u8], count: u32) -> u32 {
 
 /// One of the shards of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub struct Shard {
     /// From 0.
     pub index: u32,
@@ -50,6 +51,12 @@ impl Shard {
     #[must_use]
     pub fn of(process: &Name) -> Self {
         parse(process).map_or(Self::WHOLE, |(_, shard)| shard)
+    }
+
+    /// The first of `count` shards.
+    #[must_use]
+    pub fn first(count: u32) -> Self {
+        Self { index: 0, count }
     }
 
     /// The shard that has a key.

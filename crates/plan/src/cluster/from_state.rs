@@ -137,7 +137,7 @@ fn required_components(
 /// The soft groups of a partition's shards.
 fn shard_groups(partition: &Partition) -> impl Iterator<Item = Name> {
     let shards = partition.processes.iter().map(|it| (&it.id, Shard::of(&it.id).count));
-    shards.filter(|(_, count)| *count > 1).map(|(id, count)| Shard { index: 0, count }.name(id))
+    shards.filter(|(_, count)| *count > 1).map(|(id, count)| Shard::first(count).name(id))
 }
 
 pub(super) fn partitions(state: &State, at: CountedAt) -> Vec<PartitionSpec> {
