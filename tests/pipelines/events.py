@@ -66,8 +66,15 @@ def _evict(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
     host = pipeline.require(f"{process} to run", lambda: pipeline.host(process))
     if event.kind == "move":
         if host is not spare:
+
+            def has_moved() -> bool:
+                # Repeated, because the balancer may have begun to move the partition, and then cancelled that.
+                if not (is_stopped := ("stopped", process) in host.history()):
+                    _move(pipeline, host, spare)
+                return is_stopped
+
             _move(pipeline, host, spare)
-            after_release.callback(pipeline.require, f"{process} to move", lambda: ("stopped", process) in host.history())
+            after_release.callback(pipeline.require, f"{process} to move", has_moved)
         return
     if host is spare:
         pipeline.add_workers(host.runtime)
