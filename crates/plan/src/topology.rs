@@ -4,11 +4,11 @@
 //! common cycle; among those that may come next, the one with the lower number does. Needs no
 //! recursion: a chain of any length takes constant call depth.
 //!
-//! Sources: R. Tarjan, "Depth-first search and linear graph algorithms", SIAM J. Comput. 1972,
-//! section 4 (strongly connected components); A. Kahn, "Topological sorting of large networks",
-//! CACM 1962.
+//! Source: A. Kahn, "Topological sorting of large networks", CACM 1962.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
+
+use petgraph::{algo::kosaraju_scc, graph::DiGraph};
 
 use crate::view::NetworkView;
 
@@ -86,7 +86,7 @@ struct Components {
 
 impl Components {
     fn of(view: &NetworkView<'_>) -> Self {
-        let lead = Search::run(view);
+        let lead = leads(view);
         let mut by_lead: Vec<u32> = view.numbers().collect();
         by_lead.sort_unstable_by_key(|number| (lead[*number as usize], *number));
         let mut starts = vec![0; lead.len()];
@@ -110,91 +110,15 @@ impl Components {
     }
 }
 
-const NONE: u32 = u32::MAX;
-
-/// Tarjan's search with its own stack of calls.
-struct Search<'v> {
-    view: &'v NetworkView<'v>,
-    /// When a process was first seen, or [`NONE`].
-    seen: Vec<u32>,
-    /// The earliest process on the stack known to be reachable.
-    low: Vec<u32>,
-    /// The lead of a finished component's members, or [`NONE`].
-    lead: Vec<u32>,
-    /// Seen, and in no finished component.
-    stack: Vec<u32>,
-    /// The calls under way: a process, and how many of its edges were followed.
-    calls: Vec<(u32, usize)>,
-    clock: u32,
-}
-
-impl<'v> Search<'v> {
-    fn run(view: &'v NetworkView<'v>) -> Vec<u32> {
-        let fresh = vec![NONE; view.len() as usize];
-        let mut search = Self {
-            view,
-            seen: fresh.clone(),
-            low: fresh.clone(),
-            lead: fresh,
-            stack: Vec::new(),
-            calls: Vec::new(),
-            clock: 0,
-        };
-        for root in view.numbers() {
-            if search.seen[root as usize] == NONE {
-                search.enter(root);
-                search.finish_calls();
-            }
-        }
-        search.lead
-    }
-
-    fn enter(&mut self, process: u32) {
-        self.seen[process as usize] = self.clock;
-        self.low[process as usize] = self.clock;
-        self.clock += 1;
-        self.stack.push(process);
-        self.calls.push((process, 0));
-    }
-
-    fn finish_calls(&mut self) {
-        while let Some((process, followed)) = self.calls.last_mut() {
-            let process = *process;
-            let edge = self.view.edges_from(process).get(*followed);
-            *followed += 1;
-            match edge.map(|edge| edge.to) {
-                Some(to) if self.seen[to as usize] == NONE => self.enter(to),
-                Some(to) if self.lead[to as usize] == NONE => {
-                    self.lower(process, self.seen[to as usize]);
-                }
-                Some(_) => {}
-                None => self.leave(process),
-            }
+/// The lowest number in each process's component. Not `tarjan_scc`, which recurses.
+fn leads(view: &NetworkView<'_>) -> Vec<u32> {
+    let graph = DiGraph::<(), ()>::from_edges(view.edges().iter().map(|edge| (edge.from, edge.to)));
+    let mut lead: Vec<u32> = view.numbers().collect();
+    for component in kosaraju_scc(&graph) {
+        let lowest = component.iter().map(|member| lead[member.index()]).min().unwrap_or_default();
+        for member in component {
+            lead[member.index()] = lowest;
         }
     }
-
-    fn lower(&mut self, process: u32, bound: u32) {
-        let low = &mut self.low[process as usize];
-        *low = bound.min(*low);
-    }
-
-    fn leave(&mut self, process: u32) {
-        self.calls.pop();
-        let low = self.low[process as usize];
-        if let Some((caller, _)) = self.calls.last() {
-            self.lower(*caller, low);
-        }
-        if low == self.seen[process as usize] {
-            self.close_component(process);
-        }
-    }
-
-    /// Everything above `root` on the stack, and `root`, is one component.
-    fn close_component(&mut self, root: u32) {
-        let at = self.stack.iter().rposition(|process| *process == root).unwrap_or(0);
-        let lead = self.stack[at..].iter().copied().min().unwrap_or(root);
-        for process in self.stack.drain(at..) {
-            self.lead[process as usize] = lead;
-        }
-    }
+    lead
 }

@@ -1,63 +1,24 @@
-//! Which edges are part of a cycle: those within a strongly connected component (R. Tarjan, "Depth-First Search and
-//! Linear Graph Algorithms", 1972, section 4), without recursion, since networks may be long.
+//! Which edges are part of a cycle: those within a strongly connected component.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use petgraph::{algo::kosaraju_scc, graph::DiGraph};
 use quorate_core::{Name, ProcessEdge};
 
 pub(super) fn cyclic_edges(edges: &[ProcessEdge]) -> BTreeSet<(Name, Name)> {
     let names: BTreeSet<&Name> = edges.iter().flat_map(|edge| [&edge.from, &edge.to]).collect();
-    let numbers: BTreeMap<&Name, usize> = names.into_iter().zip(0..).collect();
-    let mut next = vec![Vec::new(); numbers.len()];
+    let mut graph = DiGraph::<&Name, ()>::new();
+    let nodes: BTreeMap<_, _> = names.into_iter().map(|it| (it, graph.add_node(it))).collect();
     for edge in edges {
-        next[numbers[&edge.from]].push(numbers[&edge.to]);
+        graph.add_edge(nodes[&edge.from], nodes[&edge.to], ());
     }
-    let component = components(&next);
-    let is_cyclic =
-        |edge: &&ProcessEdge| component[numbers[&edge.from]] == component[numbers[&edge.to]];
+    let mut component = BTreeMap::new();
+    // Not `tarjan_scc`: it recurses, and networks may be long.
+    for (number, members) in kosaraju_scc(&graph).into_iter().enumerate() {
+        component.extend(members.into_iter().map(|member| (graph[member], number)));
+    }
+    let is_cyclic = |edge: &&ProcessEdge| component[&edge.from] == component[&edge.to];
     edges.iter().filter(is_cyclic).map(|edge| (edge.from.clone(), edge.to.clone())).collect()
-}
-
-/// The number of the component of each node.
-fn components(next: &[Vec<usize>]) -> Vec<usize> {
-    const NEW: usize = usize::MAX;
-    let (mut order, mut low) = (vec![NEW; next.len()], vec![0; next.len()]);
-    let (mut component, mut count, mut found) = (vec![NEW; next.len()], 0, 0);
-    let (mut open, mut path) = (Vec::new(), Vec::new());
-    for root in 0..next.len() {
-        if order[root] == NEW {
-            path.push((root, 0));
-        }
-        while let Some((node, at)) = path.pop() {
-            if at == 0 {
-                (order[node], low[node]) = (count, count);
-                count += 1;
-                open.push(node);
-            }
-            if let Some(&to) = next[node].get(at) {
-                path.push((node, at + 1));
-                if order[to] == NEW {
-                    path.push((to, 0));
-                } else if component[to] == NEW {
-                    low[node] = low[node].min(order[to]);
-                }
-                continue;
-            }
-            if low[node] == order[node] {
-                while let Some(member) = open.pop() {
-                    component[member] = found;
-                    if member == node {
-                        break;
-                    }
-                }
-                found += 1;
-            }
-            if let Some((parent, _)) = path.last() {
-                low[*parent] = low[*parent].min(low[node]);
-            }
-        }
-    }
-    component
 }
 
 #[cfg(test)]
