@@ -19,6 +19,7 @@ use quorate_core::{
     apply_request,
     mutation::{Mutation, planted},
 };
+use quorate_platform::backoff::Backoff;
 use quorate_storage::{EncodedRequest, LogId, Mark, Published, View};
 use tokio::{
     sync::{oneshot, watch},
@@ -163,7 +164,7 @@ impl Coordinator {
         let flow = flow.unwrap_or_else(|| Flow::of(&self.parts.me));
         drop(request);
         let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
-        let mut backoff = Duration::from_millis(5);
+        let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
         loop {
             self.wait_for_leader(patience).await?;
             let waiting = proposer.submit_as(encoded.clone(), Origin::Here, flow, weight)?;
@@ -172,11 +173,10 @@ impl Coordinator {
                 answer => return answer,
             };
             // Nothing was applied: the leader was just changing. Try again while there is time.
-            if Instant::now() + backoff >= patience {
+            if Instant::now() + backoff.peek() >= patience {
                 return Err(refused);
             }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(Duration::from_millis(100));
+            backoff.wait().await;
         }
     }
 
@@ -288,7 +288,7 @@ impl Coordinator {
     /// election timeout.
     pub async fn read_index(&self, deadline: Instant) -> Result<LogIndex, Unanswered> {
         let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
-        let mut backoff = Duration::from_millis(5);
+        let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
         loop {
             self.wait_for_leader(patience).await?;
             let asked = tokio::time::timeout_at(deadline, self.parts.reads.index()).await;
@@ -297,11 +297,10 @@ impl Coordinator {
                 Ok(Err(error)) => error,
                 Err(_) => return Err(self.no_leader("no quorum confirmed the read in time")),
             };
-            if !refused.is_worth_another_try() || Instant::now() + backoff >= patience {
+            if !refused.is_worth_another_try() || Instant::now() + backoff.peek() >= patience {
                 return Err(refused);
             }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(Duration::from_millis(100));
+            backoff.wait().await;
         }
     }
 
@@ -520,11 +519,11 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<Result<MemberInfo, Rejection>, Unanswered> {
         let mut begun = false;
-        let mut backoff = Duration::from_millis(20);
+        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
         loop {
             let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
             let waited = self.wait_for_leader(patience).await;
-            let given_up = waited.is_err() || Instant::now() + backoff >= deadline;
+            let given_up = waited.is_err() || Instant::now() + backoff.peek() >= deadline;
             let answer = match waited {
                 Ok(()) => self.parts.members.change(change, origin, deadline).await,
                 Err(error) => Err(error),
@@ -539,8 +538,7 @@ impl Coordinator {
                 let fate = if begun { Fate::Unknown } else { Fate::NotApplied };
                 return Err(Unanswered::Unavailable { fate, leader, message });
             }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(Duration::from_millis(200));
+            backoff.wait().await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! The system calls of client and coordinator that the standard library lacks. Not a public API.
+//! The system calls that the standard library lacks, and the backoff between retries. Not a public API.
 //!
 //! Each Linux-only call has a fallback that needs only the standard library. Other systems use the fallback, and
 //! so does a process on Linux with `QUORATE_PLATFORM=portable`, which is how it is tested. File locks and disk
@@ -6,6 +6,7 @@
 //!
 //! Durability needs nothing here: `File::sync_data` is `fdatasync` on Linux, and `F_FULLFSYNC` on macOS.
 
+pub mod backoff;
 pub mod heap;
 #[cfg(target_os = "linux")]
 mod linux;

@@ -9,7 +9,6 @@
 //!
 //! Must not know the coordinators beyond what the client library says.
 
-mod backoff;
 mod caller;
 mod command;
 mod components;
@@ -32,6 +31,8 @@ mod shared_flow;
 mod source;
 mod store;
 mod suspension;
+
+use quorate_platform::backoff;
 
 /// For the `quorate` command and the Python package only. Not part of the released API.
 #[doc(hidden)]

@@ -2,6 +2,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
+use quorate_platform::backoff::Backoff;
 use rustls::{AlertDescription, pki_types::ServerName};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -47,7 +48,7 @@ enum Failure {
 impl Monitor {
     /// Returns when the server is no longer valid.
     pub(crate) async fn run(mut self) -> Refusal {
-        let (mut backoff, mut retry_at) = (BACKOFF.0, Instant::now());
+        let (mut backoff, mut retry_at) = (Backoff::new(BACKOFF.0, BACKOFF.1), Instant::now());
         // Up to half a second, so that many connections do not renew at the same moment.
         let jitter = Duration::from_millis(2) * self.binding[0].into();
         loop {
@@ -60,13 +61,14 @@ impl Monitor {
                 },
             };
             if now.presented() == self.presented.presented() {
-                (backoff, retry_at) = (BACKOFF.0, Instant::now());
+                backoff.reset();
+                retry_at = Instant::now();
             } else if retry_at > Instant::now() {
                 pause = pause.min(retry_at - Instant::now());
             } else {
                 if let Err(failure) = self.renew(&now).await {
                     self.failed(failure, now);
-                    (backoff, retry_at) = ((backoff * 2).min(BACKOFF.1), Instant::now() + backoff);
+                    retry_at = Instant::now() + backoff.next_delay();
                 }
                 continue;
             }

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header::CONTENT_TYPE};
 use quorate_core::State;
 use quorate_http::{Endpoint, PostError, RequestOptions};
+use quorate_platform::backoff::Backoff;
 use tokio::{
     sync::mpsc::{self, error::TrySendError},
     time::sleep,
@@ -49,7 +50,7 @@ impl Hook {
         let url = Some(&config.health.webhook_url).filter(|url| !url.is_empty())?;
         let timeout = Duration::from_millis(config.health.webhook_timeout_ms);
         let endpoint = Endpoint::new(url, options.clone(), timeout)
-            .inspect_err(|error| tracing::error!(%error, "no alert can be posted"));
+            .inspect_err(|error| tracing::error!(%error, "cannot post alerts to the webhook"));
         Some(Self { endpoint: endpoint.ok()?, cluster_name: config.cluster.name.to_string() })
     }
 }
@@ -105,7 +106,7 @@ async fn send(hook: Hook, mut waiting: mpsc::Receiver<Bytes>, activity: HealthAc
         match post(&hook.endpoint, &body).await {
             Ok(()) => activity.webhook(|webhook| webhook.sent += 1),
             Err(error) => {
-                tracing::warn!(%error, "an alert was not posted; it is given up");
+                tracing::warn!(%error, "cannot post an alert; giving up");
                 activity.webhook(|webhook| webhook.failed += 1);
             }
         }
@@ -115,15 +116,14 @@ async fn send(hook: Hook, mut waiting: mpsc::Receiver<Bytes>, activity: HealthAc
 /// Posts with exponential backoff. Returns the error of the last attempt.
 async fn post(endpoint: &Endpoint, body: &Bytes) -> Result<(), PostError> {
     let json = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-    let (mut tries, mut rejections, mut rest) = (0, 0, REST);
+    let (mut tries, mut rejections, mut backoff) = (0, 0, Backoff::new(REST, Duration::MAX));
     while let Err(error) = endpoint.post(json.clone(), body.clone()).await {
         tries += 1;
         if tries == TRIES_MAX || !error.should_retry(&mut rejections) {
             return Err(error);
         }
-        tracing::warn!(%error, "an alert was not posted; retrying");
-        sleep(rest.max(error.retry_after().unwrap_or_default())).await;
-        rest *= 2;
+        tracing::warn!(%error, "cannot post an alert; retrying");
+        sleep(backoff.next_delay().max(error.retry_after().unwrap_or_default())).await;
     }
     Ok(())
 }
