@@ -61,7 +61,7 @@ fn dependencies_say_why_they_are_there() {
 }
 
 #[test]
-fn dependencies_are_used_and_may_be_used() {
+fn dependencies_are_used() {
     report("dependencies", &dependencies::violations(&root()));
 }
 
