@@ -9,7 +9,7 @@ use quorate_client::{Client, ClientConfig, Error};
 use quorate_core::{Key, KeyRange, Kind, Revision};
 
 use super::payload::Payload;
-use crate::{args::BenchLoad, commands::Context};
+use crate::{args::BenchLoad, context::Context};
 
 /// How many connections there are unless it is said.
 const CONNECTIONS_DEFAULT: u32 = 16;

@@ -14,7 +14,7 @@ use super::{
     payload::Payload,
     put::{report, spread},
 };
-use crate::{args::BenchGet, commands::Context};
+use crate::{args::BenchGet, context::Context};
 
 /// Measures reads.
 ///

@@ -28,7 +28,7 @@ use tokio::{
 use super::{Finished, pauses::pauses};
 use crate::{
     args::BenchMessages,
-    commands::Context,
+    context::Context,
     output::bench::{BenchMore, BenchReport},
 };
 

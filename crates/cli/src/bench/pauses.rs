@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     args::{BenchMessages, Pauses},
-    commands::Context,
+    context::Context,
     output::bench::{BenchMore, BenchReport},
 };
 

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     args::{BenchLoad, BenchPut},
-    commands::Context,
+    context::Context,
     output::bench::{BenchMore, BenchReport},
 };
 

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     args::BenchWatch,
-    commands::Context,
+    context::Context,
     failure::{Exit, Failure},
     progress,
 };

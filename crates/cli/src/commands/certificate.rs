@@ -1,14 +1,12 @@
 //! `certificate`: files, without a cluster.
 
 use std::{
-    fs::{self, File, OpenOptions, Permissions},
-    io::{self, Write as _},
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown},
-    path::{Path, PathBuf},
+    fs,
+    path::Path,
     time::{Duration, SystemTime},
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use quorate_tls::{Authority, Certificate, Issued, Purpose, internal};
 use serde_json::json;
 
@@ -17,6 +15,7 @@ use crate::{
     args::{CertificateCommand, ServingCertificate},
     failure::Failure,
     output::note,
+    pair::Pair,
     profile,
 };
 
@@ -30,8 +29,9 @@ pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> 
         CertificateCommand::Init { name, place, days } => {
             let pair = Pair::of(&place.dir, CA);
             if pair.key.exists() || pair.certificate.exists() {
-                let message = format!("{} has an authority already", place.dir.display());
-                let hint = "`quorate certificate member NAME --address HOST` makes a certificate with it; another --dir makes another";
+                let message = format!("{} already has a CA", place.dir.display());
+                let hint = "`quorate certificate member NAME --address HOST` issues a certificate \
+                            with it; use another --dir for a new CA";
                 return Err(Failure::rejected(message).hint(hint).into());
             }
             fs::create_dir_all(&place.dir)?;
@@ -78,10 +78,10 @@ struct Made {
 impl Made {
     fn write(&self, context: &Context, dir: &Path) -> Result<()> {
         let Self { what, purpose, name, addresses, days } = self;
-        let pair = Pair::of_holder(dir, name)?;
+        let pair = holder_pair(dir, name)?;
         if pair.key.exists() || pair.certificate.exists() {
-            let message = format!("{} has a certificate of {name} already", dir.display());
-            let hint = format!("`quorate certificate renew {name}` makes a new one");
+            let message = format!("{} already has a certificate for {name}", dir.display());
+            let hint = format!("`quorate certificate renew {name}` renews it");
             return Err(Failure::rejected(message).hint(hint).into());
         }
         let authority = authority(dir)?;
@@ -92,73 +92,19 @@ impl Made {
     }
 }
 
-/// The files of a certificate.
-pub(crate) struct Pair {
-    /// The certificate.
-    pub(crate) certificate: PathBuf,
-    /// Its key.
-    pub(crate) key: PathBuf,
-}
-
-impl Pair {
-    /// Those of this name.
-    pub(crate) fn of(dir: &Path, name: &str) -> Self {
-        Self { certificate: dir.join(format!("{name}.pem")), key: dir.join(format!("{name}.key")) }
+fn holder_pair(dir: &Path, name: &str) -> Result<Pair, Failure> {
+    if name == CA || name.contains(['/', '\\']) || name.starts_with('.') {
+        return Err(wrong(format!("{name:?} is not a valid file name for a certificate")));
     }
-
-    fn of_holder(dir: &Path, name: &str) -> Result<Self, Failure> {
-        if name == CA || name.contains(['/', '\\']) || name.starts_with('.') {
-            return Err(wrong(format!("{name:?} is no name for a certificate's files")));
-        }
-        Ok(Self::of(dir, name))
-    }
-
-    /// Writes both under temporary names, then renames them. A new key is private to its owner.
-    ///
-    /// # Errors
-    /// When they cannot be written.
-    pub(crate) fn write(&self, made: &Issued) -> Result<()> {
-        let files = [(&self.key, &made.key, 0o600), (&self.certificate, &made.certificate, 0o644)];
-        let staged = |file: &Path| PathBuf::from(format!("{}.new", file.display()));
-        let written = files.iter().try_for_each(|(file, text, mode)| {
-            stage(file, &staged(file), text, *mode).with_context(|| file.display().to_string())
-        });
-        let renamed = written.and_then(|()| {
-            files.iter().try_for_each(|(file, ..)| {
-                fs::rename(staged(file), file).with_context(|| file.display().to_string())
-            })
-        });
-        if renamed.is_err() {
-            for (file, ..) in files {
-                drop(fs::remove_file(staged(file)));
-            }
-        }
-        renamed?;
-        let dir = self.key.parent().filter(|dir| !dir.as_os_str().is_empty());
-        Ok(File::open(dir.unwrap_or(Path::new(".")))?.sync_all()?)
-    }
-}
-
-/// Writes the replacement of `file`. It keeps the owner and the group's access, so that a service can still read it.
-fn stage(file: &Path, staged: &Path, text: &str, mode: u32) -> io::Result<()> {
-    drop(fs::remove_file(staged));
-    let mut new = OpenOptions::new().write(true).create_new(true).mode(mode).open(staged)?;
-    // Only root may give a file away.
-    if let Ok(old) = fs::metadata(file)
-        && fchown(&new, Some(old.uid()), Some(old.gid())).is_ok()
-    {
-        new.set_permissions(Permissions::from_mode(mode | (old.mode() & 0o040)))?;
-    }
-    new.write_all(text.as_bytes())?;
-    new.sync_all()
+    Ok(Pair::of(dir, name))
 }
 
 fn authority(dir: &Path) -> Result<Authority> {
     let pair = Pair::of(dir, CA);
     let read = |file: &Path| {
         fs::read_to_string(file).map_err(|error| {
-            Failure::usage(format!("the authority cannot be read: {}: {error}", file.display()))
-                .hint("`quorate certificate init` makes one; --dir says where it is")
+            Failure::usage(format!("cannot read the CA: {}: {error}", file.display()))
+                .hint("`quorate certificate init` creates one; --dir sets its location")
         })
     };
     let issued = Issued { certificate: read(&pair.certificate)?, key: read(&pair.key)? };
@@ -187,7 +133,7 @@ fn all(dir: &Path) -> Result<Vec<String>> {
 /// Writes nothing unless all new certificates are valid.
 fn renew(context: &Context, dir: &Path, names: &[String], days: u32) -> Result<()> {
     let read = |name: &String| {
-        let pair = Pair::of_holder(dir, name)?;
+        let pair = holder_pair(dir, name)?;
         let missing =
             |error| Failure::not_found(format!("{}: {error}", pair.certificate.display()));
         let old = fs::read(&pair.certificate).map_err(missing)?;

@@ -14,10 +14,8 @@ use quorate_core::{Alert, AlertId, Name, Severity};
 use quorate_json::values::AlertRow;
 use tokio::time::{Instant, sleep};
 
-use super::{
-    Context,
-    status::{Probe, Survey},
-};
+use super::{Context, status::Survey};
+use crate::probe::Probe;
 
 /// The check of the leader that finds the same later.
 const UNHEARD: &str = "member_unheard";
@@ -103,7 +101,7 @@ fn unheard(member: &Member) -> (AlertId, Alert) {
     };
     let has_client = !member.client_address.is_empty();
     let address = if has_client { &member.client_address } else { &member.peer_address };
-    let message = format!("{what} {} at {address} does not answer", member.id);
+    let message = format!("{what} {} at {address} is unreachable", member.id);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let since_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
     let subject = member.id.to_string();

@@ -7,15 +7,13 @@ mod access;
 mod balance;
 mod bench;
 mod bulk;
-pub(crate) mod certificate;
+mod certificate;
 mod changes;
 mod completions;
 mod config;
 mod connection;
-mod context;
 mod decisions;
 mod events;
-pub(crate) mod explain;
 mod follow;
 mod health;
 mod history;
@@ -35,7 +33,7 @@ mod session;
 mod settings;
 mod snapshot;
 mod state;
-pub(crate) mod status;
+mod status;
 mod top;
 mod txn;
 mod unlimited;
@@ -46,9 +44,9 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-pub(crate) use self::context::Context;
 use crate::{
     args::{Cli, Command, NetworkCommand},
+    context::Context,
     dev,
     failure::Failure,
     output::Format,

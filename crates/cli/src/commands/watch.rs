@@ -7,8 +7,8 @@ use quorate_client::{Error, Reason, Start, WatchEvent, WatchOptions};
 use quorate_core::Filter;
 use quorate_json::changes::Step;
 
-use super::{Context, explain::explain};
-use crate::{args::Watch, output::events::lines};
+use super::Context;
+use crate::{args::Watch, explain::explain, output::events::lines};
 
 /// Follows.
 pub(super) async fn run(context: &Context, args: Watch) -> Result<()> {

@@ -31,10 +31,11 @@ use self::{
 };
 use crate::{
     args::{Dev, LogFormat},
-    commands::{Context, status::Probe},
+    context::Context,
     failure::{Exit, Failure},
     logging,
     output::cluster::StatusRow,
+    probe::Probe,
     signals::StopSignal,
 };
 

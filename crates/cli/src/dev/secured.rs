@@ -16,7 +16,7 @@ use quorate_node::config::{self, SecurityMode};
 use quorate_tls::{Authority, Purpose};
 use tokio::time::{Instant, sleep};
 
-use crate::{commands::certificate::Pair, profile};
+use crate::{pair::Pair, profile};
 
 /// Who may do everything.
 const ADMIN: &str = "dev";

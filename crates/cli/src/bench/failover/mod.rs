@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use self::stage::Stage;
 use crate::{
-    args::BenchFailover, commands::Context, failure::Failure, output::failover::FailoverReport,
+    args::BenchFailover, context::Context, failure::Failure, output::failover::FailoverReport,
 };
 
 /// Measures failover.

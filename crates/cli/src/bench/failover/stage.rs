@@ -22,7 +22,7 @@ use super::{
     plan::Plan,
 };
 use crate::{
-    args::BenchFailover, bench::fleet::rotated, commands::Context, failure::Failure, progress,
+    args::BenchFailover, bench::fleet::rotated, context::Context, failure::Failure, progress,
 };
 
 /// So many calls are made at the same time.

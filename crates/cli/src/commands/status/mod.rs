@@ -1,6 +1,5 @@
 //! `status`: how the coordinators are, and whether a leader has a majority.
 
-mod probe;
 mod survey;
 
 use std::time::Duration;
@@ -9,7 +8,7 @@ use anyhow::Result;
 use quorate_client::MemberState;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::{probe::Probe, survey::Survey};
+pub(crate) use self::survey::Survey;
 use super::Context;
 use crate::{
     args::Status,
@@ -53,11 +52,12 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
         let first = survey.rows.iter().find_map(|row| row.error.clone()).unwrap_or_default();
         let hint = match first.contains("TLS") {
             true => {
-                "--ca, and --cert and --key or --token-file, say whom you trust and who you are"
+                "use --ca to trust the cluster's CA, and --cert and --key or --token-file to \
+                 authenticate"
             }
             false => "`quorate dev` starts a cluster on this machine",
         };
-        return failure(format!("no coordinator answers: {first}"))
+        return failure(format!("no coordinator is reachable: {first}"))
             .hint(format!("tried {}", endpoints.join(", ")))
             .hint(hint);
     }
@@ -69,12 +69,13 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
     let (answering, needed) = (voters.iter().filter(answers).count(), voters.len() / 2 + 1);
     if answering < needed {
         return failure(format!(
-            "no leader has a majority: {answering} of {} voters answer, and {needed} are needed",
+            "no leader has a quorum: {answering} of {} voters are reachable, and {needed} are \
+             needed",
             voters.len()
         ))
         .hint(format!("start {}", silent(&survey.rows)));
     }
-    failure("no leader has a majority: an election may be under way".to_owned())
+    failure("no leader has a quorum: an election may be in progress".to_owned())
         .hint("`quorate status --wait` waits until there is a leader")
 }
 

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use quorate_client::{ClientConfig, Error, Member, MemberState, security::Security};
 
-use super::Probe;
-use crate::output::cluster::StatusRow;
+use crate::{output::cluster::StatusRow, probe::Probe};
 
 /// How the coordinators are.
 #[derive(Debug, Default)]
@@ -50,8 +49,8 @@ impl Survey {
                     // Another coordinator may have taken the address.
                     let is_it = row.error.is_some() || row.member_id == Some(*id);
                     let other = || match row.member_id {
-                        Some(other) => format!("member {other} answers there"),
-                        None => "a coordinator that is not a member answers there".to_owned(),
+                        Some(other) => format!("member {other} responds there"),
+                        None => "a coordinator that is not a member responds there".to_owned(),
                     };
                     let row =
                         if is_it { row } else { StatusRow::unreachable(&row.endpoint, other()) };

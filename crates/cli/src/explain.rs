@@ -19,12 +19,12 @@ pub(crate) fn explain(error: &Error, endpoints: &[String]) -> Failure {
         ErrorKind::Unavailable => {
             failure = failure
                 .hint(format!("tried {}", endpoints.join(", ")))
-                .hint("nothing was changed; `quorate status` shows which coordinators answer");
+                .hint("nothing was changed; `quorate status` shows which coordinators are reachable");
         }
         ErrorKind::OutcomeUnknown => {
             failure = failure
                 .hint(format!("tried {}", endpoints.join(", ")))
-                .hint("the change may have been made, or may still be: check before you repeat it");
+                .hint("the change may have been applied, or may still be: check before you retry");
         }
         ErrorKind::Rejected if error.reason().is_none() => {
             failure = failure.hint("--endpoints must name the client addresses of coordinators: `listen.client`, by default port 7100 + member id");
@@ -78,7 +78,7 @@ fn line(error: &Error) -> String {
         // A coordinator's other two servers: one knows no such calls, the other no gRPC.
         let port = if error.message().contains("HTTP status") { "metrics" } else { "peers" };
         return format!(
-            "{endpoint} is not for clients: it answers like a coordinator's port for {port}"
+            "{endpoint} is not a client address: it responds like a coordinator's port for {port}"
         );
     }
     let text = match (error.kind(), error.reason()) {

@@ -61,14 +61,14 @@ impl Probe {
     }
 
     /// The members that the coordinator at an endpoint knows of; without a majority too.
-    pub(super) async fn members(&self, endpoint: &str, timeout: Duration) -> Option<Vec<Member>> {
+    pub(crate) async fn members(&self, endpoint: &str, timeout: Duration) -> Option<Vec<Member>> {
         let endpoint = self.0.endpoints().iter().find(|known| known.as_str() == endpoint)?;
         let call = self.0.members().via(endpoint).consistency(Consistency::Local);
         Some(call.timeout(timeout).await.ok()?.value.members)
     }
 
     /// Rows for members without a client address, as the coordinator at an endpoint reports them.
-    pub(super) async fn ask_through(
+    pub(crate) async fn ask_through(
         &self,
         endpoint: &str,
         ids: &[u64],

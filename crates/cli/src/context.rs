@@ -9,9 +9,9 @@ use quorate_client::{
     security::{Files, Security},
 };
 
-use super::explain::explain;
 use crate::{
     args::{Global, Secured},
+    explain::explain,
     failure::Failure,
     output::Output,
 };
@@ -102,13 +102,14 @@ fn security(secured: &Secured) -> Result<Security> {
     let own = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert, key)),
         (None, None) => None,
-        _ => return Err(Failure::usage("--cert and --key are of use only together").into()),
+        _ => return Err(Failure::usage("--cert and --key must be given together").into()),
     };
     let Some(ca) = ca else {
         if !secured.shows_anything() {
             return Ok(Security::default());
         }
-        let message = "--cert, --key and --token-file need --ca: the authority that coordinators are trusted by";
+        let message = "--cert, --key and --token-file require --ca: the CA certificate that \
+                       verifies the coordinators";
         return Err(Failure::usage(message).into());
     };
     let security = Security::read(Files { ca, own }).and_then(|security| match token_file {
