@@ -13,6 +13,9 @@ use toml::{Spanned, de::DeValue};
 
 use super::error::Position;
 
+/// How much of the text a syntax error quotes.
+const FOUND_CHARS_MAX: usize = 40;
+
 /// A value and where it begins, in bytes.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Node {
@@ -56,7 +59,11 @@ impl Node {
         let start = |error: &toml::de::Error| error.span().map_or(0, |span| span.start);
         if let Some(first) = errors.iter().min_by_key(|error| start(error)) {
             let position = Position::of(text, start(first));
-            return Err(SyntaxError { position, message: first.message().to_owned() });
+            let found = match first.span().and_then(|span| text.get(span)) {
+                Some(part) if !part.is_empty() => part,
+                _ => token_at(text, start(first)),
+            };
+            return Err(SyntaxError { position, message: with_found(first.message(), found) });
         }
         let root = Spanned::new(table.span(), DeValue::Table(table.into_inner()));
         Ok(Self { offset: None, ..Self::of_toml(root) })
@@ -92,14 +99,54 @@ impl Node {
     }
 
     pub(super) fn from_json(text: &str) -> Result<Self, SyntaxError> {
-        serde_json::from_str(text).map_err(|error| SyntaxError {
-            position: Position { line: error.line().max(1), column: error.column().max(1) },
-            message: match error.to_string().rsplit_once(" at line ") {
-                Some((message, _)) => message.to_owned(),
-                None => error.to_string(),
-            },
-        })
+        serde_json::from_str(text).map_err(|error| json_error(text, &error))
     }
+}
+
+fn json_error(text: &str, error: &serde_json::Error) -> SyntaxError {
+    let full = error.to_string();
+    let message = full.rsplit_once(" at line ").map_or(&*full, |(message, _)| message);
+    // The parser's column counts bytes, and is 0 right after a line break.
+    let lines = text.split_inclusive('\n').take(error.line().saturating_sub(1));
+    let line_start: usize = lines.map(str::len).sum();
+    let at = (line_start + error.column()).saturating_sub(1);
+    let message = match message {
+        // A word such as `nan`, which begins like `null`. The parser may have stopped behind it.
+        "expected ident" => with_found("expected value", token_at(text, at.saturating_sub(1))),
+        _ if !error.is_syntax() || message.contains("found") => message.to_owned(),
+        _ => with_found(message, token_at(text, at)),
+    };
+    SyntaxError { position: Position::of(text, at.max(line_start)), message }
+}
+
+/// The word or number around this byte, or else the character there. Empty at the end.
+fn token_at(text: &str, offset: usize) -> &str {
+    let of_word = |it: char| it.is_alphanumeric() || "+-._".contains(it);
+    let offset = (0..=offset).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let (before, rest) = text.split_at(offset);
+    match rest.chars().next() {
+        Some(first) if of_word(first) => {
+            let end = text.len() - rest.trim_start_matches(of_word).len();
+            &text[before.trim_end_matches(of_word).len()..end]
+        }
+        first => &rest[..first.map_or(0, char::len_utf8)],
+    }
+}
+
+/// Adds what was found to a parser's message. Characters that cannot be seen are named.
+fn with_found(message: &str, found: &str) -> String {
+    let is_invisible = |it: char| !it.is_ascii_graphic() && it.escape_debug().len() > 1;
+    let found = match found.chars().next() {
+        None => "the end of the file".to_owned(),
+        Some('\n' | '\r') => "the end of the line".to_owned(),
+        Some(it) if is_invisible(it) => format!("U+{:04X}", u32::from(it)),
+        Some(_) => {
+            let visible = found.chars().take_while(|it| !is_invisible(*it));
+            let shown: String = visible.take(FOUND_CHARS_MAX).collect();
+            format!("`{shown}{}`", if shown.len() < found.len() { "..." } else { "" })
+        }
+    };
+    format!("{message}, found {found}")
 }
 
 impl<'de> Deserialize<'de> for Node {

@@ -296,7 +296,7 @@ fn sums_that_nobody_can_count() {
 fn what_is_no_toml_or_json() {
     assert_eq!(
         said("[[processes]]\nid = \"a\nb\"\n"),
-        "net.toml:2:8: invalid basic string, expected `\"`"
+        "net.toml:2:8: invalid basic string, expected `\"`, found the end of the line"
     );
     assert!(
         said("a = 1\na = 2\n").starts_with("net.toml:2:1: duplicate key"),
@@ -304,11 +304,44 @@ fn what_is_no_toml_or_json() {
         said("a = 1\na = 2")
     );
     let error = json("{\n  \"schemaVersion\": \n}").unwrap_err();
-    assert_eq!(error.to_string(), "net.json:3:1: expected value");
+    assert_eq!(error.to_string(), "net.json:3:1: expected value, found `}`");
     let error = json("{\"a\": 1, \"a\": 2}").unwrap_err();
     assert!(error.to_string().contains("duplicate key \"a\""), "{error}");
     assert!(matches!(json(&"[".repeat(100_000)), Err(FileError::Syntax { .. })));
     assert!(matches!(toml(&format!("a = {}", "[".repeat(100_000))), Err(FileError::Syntax { .. })));
+}
+
+#[test]
+fn a_json_syntax_error_says_what_was_found() {
+    for (text, expected) in [
+        (r#"{"a": NaN}"#, "1:7: expected value, found `NaN`"),
+        (r#"{"a": -Infinity}"#, "1:8: invalid number, found `-Infinity`"),
+        (r#"{"a": nan}"#, "1:8: expected value, found `nan`"),
+        ("{\"a\": tru\n}", "2:1: expected value, found `tru`"),
+        (r#"{"a": 1e999}"#, "1:11: number out of range, found `1e999`"),
+        (r#"{"größe": None}"#, "1:11: expected value, found `None`"),
+        ("{\r\n  'a': 1}", "2:3: key must be a string, found `'`"),
+        ("{\"a\": “b”}", "1:7: expected value, found `“`"),
+        ("{\"a\":\u{a0}1}", "1:6: expected value, found U+00A0"),
+        ("{\"a\": 1\n", "2:1: EOF while parsing an object"),
+    ] {
+        assert_eq!(json(text).unwrap_err().to_string(), format!("net.json:{expected}"));
+    }
+}
+
+#[test]
+fn a_toml_syntax_error_says_what_was_found() {
+    let long = "x".repeat(41);
+    for (text, found) in [
+        ("a = word", "`word`"),
+        ("a = NaN", "`NaN`"),
+        ("a = 1\na = 2", "`a`"),
+        ("a =\n", "the end of the line"),
+        ("[a", "the end of the file"),
+        (&format!("a = {long}"), &format!("`{}...`", &long[1..])),
+    ] {
+        assert!(said(text).ends_with(&format!(", found {found}")), "{}", said(text));
+    }
 }
 
 #[test]
