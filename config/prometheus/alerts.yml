@@ -35,7 +35,7 @@
             "severity": "critical"
           },
           "annotations": {
-            "summary": "A coordinator does not answer the leader",
+            "summary": "A coordinator is unreachable from the leader",
             "description": "`quorate health` shows which one. If another one fails, the quorum may be lost."
           }
         },
@@ -47,7 +47,7 @@
             "severity": "critical"
           },
           "annotations": {
-            "summary": "A coordinator answers the leader, but stores no new writes",
+            "summary": "A coordinator responds to the leader, but stores no new writes",
             "description": "`quorate health` shows which one. New writes are on fewer disks than they should be. Check its log."
           }
         },

@@ -19,8 +19,8 @@ use crate::{
     workload::{Workload, client::Reads},
 };
 
-/// Runs real coordinators on hosts of their own, breaks the network and the processes, and judges
-/// what clients saw.
+/// Runs real coordinators on separate virtual hosts, injects network and process faults, and checks
+/// the history that clients observed.
 #[derive(Debug, Parser)]
 #[command(name = "quorate-jepsen", version, after_help = AFTER_HELP)]
 pub(crate) struct Arguments {
@@ -48,35 +48,36 @@ Example:
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Runs a workload under faults and judges it. Needs Linux; no root.
+    /// Runs a workload under faults and checks its history. Needs Linux; no root.
     Run(Box<RunArgs>),
     /// Runs every workload under every class of faults, one after the other.
     Matrix(Box<MatrixArgs>),
     /// Lists workloads and faults, and which of them this machine can run.
     List,
-    /// Judges a history that a run has saved.
+    /// Checks a history that a run has saved.
     Check(CheckArgs),
 }
 
 /// Arguments of `run`.
 #[derive(Debug, Args)]
 pub(crate) struct RunArgs {
-    /// What clients do.
+    /// The workload that clients run.
     #[arg(long, value_enum, default_value = "register")]
     pub(crate) workload: Workload,
-    /// The classes of faults, mixed.
+    /// The fault classes to mix.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "partition,kill")]
     pub(crate) nemesis: Vec<FaultClass>,
-    /// How long faults are made, in seconds or with a unit. Healing and checking come on top.
+    /// How long faults are injected, in seconds or with a unit. Recovery and checking take extra
+    /// time.
     #[arg(long, value_name = "DURATION", default_value_t = 60, value_parser = seconds)]
     pub(crate) time: u64,
-    /// How many coordinators.
+    /// Number of coordinators.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(3..=NODES_MAX))]
     pub(crate) nodes: u64,
-    /// Seeds the choice of faults and operations [default: drawn].
+    /// Seeds the choice of faults and operations [default: random].
     #[arg(long)]
     pub(crate) seed: Option<u64>,
-    /// The binary under test [default: beside this program, else target/release, target/debug].
+    /// The binary under test [default: next to this program, else target/release, target/debug].
     #[arg(long, value_name = "PATH", env = "QUORATE_BIN", hide_env_values = true)]
     pub(crate) quorate: Option<PathBuf>,
     /// The service of the workload `shards` [default: example_carts, found like the binary under test].
@@ -86,23 +87,25 @@ pub(crate) struct RunArgs {
     /// in target/jepsen, or in ./jepsen-store].
     #[arg(long, value_name = "DIR")]
     pub(crate) store: Option<PathBuf>,
-    /// Operations a second, all clients together.
+    /// Total operations per second, over all clients.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(crate) rate: u64,
-    /// How many clients, dealt to the coordinators in turn [default: two for each coordinator; shards: ten].
+    /// Number of clients, assigned to the coordinators round-robin [default: two for each
+    /// coordinator; shards: ten].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=200))]
     pub(crate) clients: Option<u64>,
-    /// How fresh reads are asked to be. A run with local reads must come out invalid: it shows that
-    /// the checks bite.
+    /// Read consistency. A run with local reads must be invalid, which shows that the checker
+    /// detects stale reads.
     #[arg(long, value_enum, default_value = "linearizable")]
     pub(crate) reads: Reads,
-    /// How long a client waits for an answer, in milliseconds.
+    /// Timeout of each operation, in milliseconds.
     #[arg(long, default_value_t = 3_000, value_parser = clap::value_parser!(u64).range(50..=60_000))]
     pub(crate) op_timeout_ms: u64,
-    /// Secure all connections, between coordinators too, with certificates of the run.
+    /// Use mutual TLS on all connections, between coordinators too, with generated certificates.
     #[arg(long)]
     pub(crate) tls: bool,
-    /// Let workers of the workload `messages` be written in Python: the program that runs them, with the package `quorate`.
+    /// Run the workers of the workload `messages` in Python: the interpreter, with the package
+    /// `quorate` installed.
     #[arg(long, value_name = "PATH", conflicts_with = "tls")]
     pub(crate) python: Option<PathBuf>,
     /// Save the history as Jepsen's EDN too.
@@ -111,15 +114,15 @@ pub(crate) struct RunArgs {
     /// Keep the coordinators' data of a valid run too.
     #[arg(long)]
     pub(crate) keep_data: bool,
-    /// Answered operations without which the run means nothing [default: five a second
-    /// (lock, ownership, connection and allocation: one), or a twentieth of the rate if that is less].
+    /// Minimum number of completed operations for a conclusive run [default: five per second (lock,
+    /// ownership, connection and allocation: one), or 5% of the rate if that is less].
     #[arg(long)]
     pub(crate) min_ops: Option<u64>,
-    /// Faults without which the run means nothing [default: one in 12 s, or in 30 s for classes that
-    /// take long, and one of each class].
+    /// Minimum number of faults for a conclusive run [default: one in 12 s, or in 30 s for classes
+    /// that take long, and one of each class].
     #[arg(long)]
     pub(crate) min_faults: Option<u64>,
-    /// Changes of leader without which the run means nothing [default: one in 30 s, at least one;
+    /// Minimum number of leader changes for a conclusive run [default: one in 30 s, at least one;
     /// membership: one; none for classes that leave the leader in place].
     #[arg(long)]
     pub(crate) min_leader_changes: Option<u64>,
@@ -128,14 +131,14 @@ pub(crate) struct RunArgs {
 /// Arguments of `matrix`.
 #[derive(Debug, Args)]
 pub(crate) struct MatrixArgs {
-    /// The file of results, a JSON object a line. What is in it is not run again [default: a new
+    /// The results file, one JSON object per line. Runs that it lists are skipped [default: a new
     /// one where `run` puts its results].
     #[arg(long, value_name = "FILE")]
     pub(crate) resume: Option<PathBuf>,
-    /// How long faults are made in each run, in seconds or with a unit.
+    /// How long faults are injected in each run, in seconds or with a unit.
     #[arg(long, value_name = "DURATION", default_value_t = 60, value_parser = seconds)]
     pub(crate) time: u64,
-    /// How many coordinators.
+    /// Number of coordinators.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(3..=NODES_MAX))]
     pub(crate) nodes: u64,
     /// The workloads [default: all].
@@ -144,16 +147,16 @@ pub(crate) struct MatrixArgs {
     /// The classes of faults [default: all].
     #[arg(long, value_enum, value_delimiter = ',')]
     nemeses: Vec<FaultClass>,
-    /// Seeds the first run; each further one has the next number [default: drawn].
+    /// Seeds the first run; each further one has the next number [default: random].
     #[arg(long)]
     pub(crate) seed: Option<u64>,
-    /// Be content with what this machine can run.
+    /// Succeed even if this machine has to skip some runs.
     #[arg(long)]
     pub(crate) allow_skips: bool,
-    /// Run once more what is in the file and not valid.
+    /// Repeat the runs in the file that are not valid.
     #[arg(long)]
     pub(crate) again: bool,
-    /// Where the table goes [default: beside the file of results].
+    /// Output file for the table [default: next to the results file].
     #[arg(long, value_name = "FILE")]
     pub(crate) table: Option<PathBuf>,
     /// The binary under test, as for `run`.

@@ -117,11 +117,9 @@ async fn what_cannot_be_restored_is_refused_and_nothing_is_written() -> Result<(
     let mut damaged = good.clone();
     damaged[good.len() / 2] ^= 1;
     let cut = &good[..good.len() - 1];
-    for (bytes, why) in [
-        (&damaged[..], "damaged"),
-        (cut, "cut off"),
-        (b"something else", "not a backup of Quorate"),
-    ] {
+    for (bytes, why) in
+        [(&damaged[..], "corrupt"), (cut, "cut off"), (b"something else", "not a Quorate backup")]
+    {
         fs::write(&file, bytes)?;
         let inspected = quorate(&cluster, &["snapshot", "inspect", text(&file)?])?;
         ensure!(inspected.code == 1 && inspected.stderr.contains(why), "{inspected:?}");
@@ -130,7 +128,7 @@ async fn what_cannot_be_restored_is_refused_and_nothing_is_written() -> Result<(
     }
     fs::write(&file, &good)?;
     let any = |epoch| ["--cluster-id", "0123456789abcdef", "--restore-epoch", epoch];
-    for (epoch, why) in [("0", "at least 1"), ("7", "was not drawn for this backup")] {
+    for (epoch, why) in [("0", "at least 1"), ("7", "was not generated for this backup")] {
         let refused = run_restore(&cluster, &file, &any(epoch))?;
         ensure!(refused.code == 2 && refused.stderr.contains(why), "{refused:?}");
     }

@@ -23,7 +23,8 @@ pub(crate) fn prepare(config: &mut Config) {
             descriptors = limit,
             connections_max = room,
             configured = wanted,
-            "few file descriptors: fewer client connections are accepted; raise the limit (ulimit -n, LimitNOFILE)"
+            "the file descriptor limit is low, so fewer client connections are accepted; raise it \
+             (ulimit -n, LimitNOFILE)"
         );
     }
 }

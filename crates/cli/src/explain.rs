@@ -17,9 +17,9 @@ pub(crate) fn explain(error: &Error, endpoints: &[String]) -> Failure {
     let mut failure = Failure::new(exit, line(error));
     match error.kind() {
         ErrorKind::Unavailable => {
-            failure = failure
-                .hint(format!("tried {}", endpoints.join(", ")))
-                .hint("nothing was changed; `quorate status` shows which coordinators are reachable");
+            failure = failure.hint(format!("tried {}", endpoints.join(", "))).hint(
+                "nothing was changed; `quorate status` shows which coordinators are reachable",
+            );
         }
         ErrorKind::OutcomeUnknown => {
             failure = failure

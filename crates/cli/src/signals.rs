@@ -66,10 +66,7 @@ fn end_when_stopped() -> io::Result<()> {
 pub(crate) fn end_within(limit: Duration, code: i32) -> io::Result<()> {
     let end = move || {
         thread::sleep(limit);
-        tracing::error!(
-            seconds = limit.as_secs(),
-            "the stop did not end in time; the process ends"
-        );
+        tracing::error!(seconds = limit.as_secs(), "graceful shutdown timed out; exiting");
         logging::flush();
         process::exit(code);
     };

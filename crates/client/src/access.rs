@@ -195,7 +195,7 @@ fn values<T: RecordValue + Clone>(
         Some((key.id::<T>()?, Versioned { created, modified, version, value }))
     };
     let found = keyed_records(records, field)?.into_iter().map(read).collect::<Option<_>>();
-    found.ok_or_else(|| ConvertError::new(field, "a record of another kind"))
+    found.ok_or_else(|| ConvertError::new(field, "unexpected record kind"))
 }
 
 /// Asks who the caller is.

@@ -58,7 +58,7 @@ impl Operation for ListAlerts {
             let field = format!("alerts[{at}]");
             let (key, record) = keyed_record(record).map_err(|error| error.within(&field))?;
             alert_of(&key, &record)
-                .ok_or_else(|| ConvertError::new(field, "a record of another kind"))
+                .ok_or_else(|| ConvertError::new(field, "unexpected record kind"))
         };
         answer.alerts.into_iter().enumerate().map(read).collect()
     }

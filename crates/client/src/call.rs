@@ -174,7 +174,7 @@ pub(crate) use rpc;
 
 /// A call that is not made yet: set its options, then await it.
 #[derive(Debug, Clone)]
-#[must_use = "a call is made when it is awaited"]
+#[must_use = "a call does nothing unless it is awaited"]
 pub struct Call<O> {
     pub(crate) client: Client,
     pub(crate) operation: O,

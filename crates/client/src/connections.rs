@@ -159,7 +159,7 @@ fn found(record: v1::Record, field: &str) -> Result<FoundConnection, ConvertErro
             let connection = Versioned { created, modified, version, value: value.clone() };
             Ok(FoundConnection { id, connection, status })
         }
-        _ => Err(ConvertError::new(field, "a record of another kind")),
+        _ => Err(ConvertError::new(field, "unexpected record kind")),
     }
 }
 

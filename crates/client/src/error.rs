@@ -172,7 +172,7 @@ impl Error {
 
     /// The deadline passed while an attempt was under way.
     pub(crate) fn timed_out(effect: Effect, after: Duration) -> Self {
-        let message = format!("no answer within {after:.1?}");
+        let message = format!("no response within {after:.1?}");
         let error = Self::no_time(message);
         if effect == Effect::Write { error.into_unknown() } else { error }
     }
@@ -200,7 +200,7 @@ impl Error {
 
     /// An answer that this library does not understand.
     pub(crate) fn unreadable(effect: Effect, error: &ConvertError) -> Self {
-        let message = format!("the answer cannot be read: {error}");
+        let message = format!("invalid response: {error}");
         let details = ErrorDetails { reason: None, ..ErrorDetails::new(Reason::NoQuorum, message) };
         let error = Self::of(ErrorKind::Unavailable, details.with_code(Code::Internal));
         if effect == Effect::Write { error.into_unknown() } else { error }
@@ -209,7 +209,8 @@ impl Error {
     /// An answer from before what this client has seen.
     pub(crate) fn stale(answered: Revision, seen: Revision) -> Self {
         let message = format!(
-            "the coordinator is behind: it answered at revision {answered}, after {seen} was seen"
+            "the coordinator is behind: it responded at revision {answered}, but this client has \
+             seen {seen}"
         );
         Self::of(ErrorKind::Unavailable, ErrorDetails::new(Reason::NoQuorum, message))
     }

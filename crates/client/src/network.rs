@@ -260,7 +260,7 @@ fn listed<T>(
 ) -> Result<Vec<T>, ConvertError> {
     let read = |record| {
         let (key, record) = keyed_record(record).map_err(|error| error.within(field))?;
-        select(&key, &record).ok_or_else(|| ConvertError::new(field, "a record of another kind"))
+        select(&key, &record).ok_or_else(|| ConvertError::new(field, "unexpected record kind"))
     };
     records.into_iter().map(read).collect()
 }

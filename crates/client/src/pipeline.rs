@@ -157,7 +157,8 @@ impl Pipeline {
             // The stream has ended, or its runtime has. A call of its own finds out why.
             return M::unasked(asked).map_or_else(|| Ok(Err(broken())), Err);
         }
-        let wrong = || Status::internal("the coordinator answered another kind of call");
+        let wrong =
+            || Status::internal("the coordinator's response is for a different kind of call");
         match told.await {
             Ok(Told::Answer(answer)) => Ok(M::answered(*answer).ok_or_else(wrong)),
             Ok(Told::Failure(status)) => Ok(Err(status)),
@@ -187,7 +188,7 @@ impl Pipeline {
 }
 
 fn broken() -> Status {
-    Status::unavailable("the connection to the coordinator broke")
+    Status::unavailable("the connection to the coordinator was lost")
 }
 
 /// Opens the stream and serves it until it ends or nobody can ask any more.
@@ -306,7 +307,7 @@ impl Sent {
                 Told::Failure(Status::with_details(code, message, failure.details))
             }
             Some(answer) => Told::Answer(Box::new(answer)),
-            None => Told::Failure(Status::internal("the coordinator's answer is empty")),
+            None => Told::Failure(Status::internal("the coordinator's response is empty")),
         };
         drop(caller.send(told));
     }

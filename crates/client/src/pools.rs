@@ -204,7 +204,7 @@ fn found_pool(summary: v1::PoolSummary) -> Result<FoundPool, ConvertError> {
     let record = pool.ok_or_else(|| ConvertError::new("pool", "required"))?;
     let (key, record) = keyed_record(record).map_err(|error| error.within("pool"))?;
     let (pool_name, pool) = pool_of(&key, &record)
-        .ok_or_else(|| ConvertError::new("pool", "a record of another kind"))?;
+        .ok_or_else(|| ConvertError::new("pool", "unexpected record kind"))?;
     let tenant = |(text, tenant): (String, v1::TenantUse)| {
         Ok(FoundTenant {
             name: name(&text, "tenants")?,
@@ -337,7 +337,7 @@ impl Operation for ListAllocations {
     fn read(&self, answer: v1::ListAllocationsResponse) -> Result<AllocationPage, ConvertError> {
         let found = |(key, record): KeyedRecord| {
             allocation_of(&key, &record)
-                .ok_or_else(|| ConvertError::new("allocations", "a record of another kind"))
+                .ok_or_else(|| ConvertError::new("allocations", "unexpected record kind"))
         };
         let records = keyed_records(answer.allocations, "allocations")?;
         let allocations = records.into_iter().map(found).collect::<Result<_, _>>()?;

@@ -42,9 +42,7 @@ impl Security {
     /// When the file has no token, or connections are not made with TLS: others could read it.
     pub fn with_token_file(self, file: impl Into<PathBuf>) -> Result<Self, TlsError> {
         if !self.is_secured() {
-            return Err(TlsError::Invalid(
-                "a token is sent only with TLS: it needs a CA file".into(),
-            ));
+            return Err(TlsError::Invalid("a token requires TLS: provide a CA file".into()));
         }
         Ok(Self { token: Some(Arc::new(TokenFile::open(file.into())?)), ..self })
     }

@@ -84,7 +84,7 @@ impl Operation for Check {
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
         if answer.verdicts.len() != self.1.len() {
-            return Err(ConvertError::new("verdicts", "one for each sender"));
+            return Err(ConvertError::new("verdicts", "must have one entry per sender"));
         }
         Ok(answer.verdicts)
     }

@@ -84,7 +84,7 @@ impl SnapshotDownload {
         let message = match timeout(SILENCE_MAX, self.messages.message()).await {
             Err(_) => return Err(Error::timed_out(Effect::None, SILENCE_MAX)),
             Ok(Err(status)) => return Err(Error::from_status(&status, Effect::None)),
-            Ok(Ok(None)) => return Err(Error::no_time("the backup ended before it was complete")),
+            Ok(Ok(None)) => return Err(Error::no_time("the backup is truncated")),
             Ok(Ok(Some(message))) => message,
         };
         self.complete = message.last;
@@ -122,7 +122,7 @@ impl Operation for SaveSnapshot {
             SnapshotServiceClient::new(channel).max_decoding_message_size(message_bytes_max);
         let mut rest = client.save(request).await?.into_inner();
         let first = rest.message().await?;
-        let first = first.ok_or_else(|| Status::unavailable("the backup has no beginning"))?;
+        let first = first.ok_or_else(|| Status::unavailable("the backup has no header"))?;
         Ok(tonic::Response::new(OpenedSnapshot { first, rest }))
     }
 

@@ -40,7 +40,9 @@ impl TokenFile {
             match header(&self.path) {
                 Ok(new) if new != *read.1 => read.1 = Arc::new(new),
                 Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "the token that was read before stays in use"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot reload the token; keeping the previous one")
+                }
             }
         }
         read.1.clone()

@@ -42,7 +42,7 @@ impl Client {
 
 /// Puts a transaction together.
 #[derive(Debug, Clone)]
-#[must_use = "a transaction happens when it is committed"]
+#[must_use = "a transaction does nothing unless it is committed"]
 pub struct TransactionBuilder {
     client: Client,
     transaction: Transaction,

@@ -47,8 +47,8 @@ impl Watermark {
         }
         let Identity { cluster_id, restore_epoch } = answered;
         Err(format!(
-            "answered for cluster {cluster_id} (restore epoch {restore_epoch}), this client talks \
-             to cluster {} (restore epoch {})",
+            "the response is from cluster {cluster_id} (restore epoch {restore_epoch}), but this \
+             client uses cluster {} (restore epoch {})",
             known.cluster_id, known.restore_epoch
         ))
     }

@@ -316,7 +316,7 @@ fn found(summary: v1::WorkerSummary) -> Result<FoundWorker, ConvertError> {
     let record = worker.ok_or_else(|| ConvertError::new("worker", "required"))?;
     let (key, record) = keyed_record(record).map_err(|error| error.within("worker"))?;
     let (name, worker) = worker_of(&key, &record)
-        .ok_or_else(|| ConvertError::new("worker", "a record of another kind"))?;
+        .ok_or_else(|| ConvertError::new("worker", "unexpected record kind"))?;
     Ok(FoundWorker { name, worker, partitions, load_ppm })
 }
 

@@ -37,7 +37,10 @@ pub enum DecodeError {
     #[error("format version {0}, this build reads version {FORMAT}")]
     Format(u8),
     /// Written at a level that is not known here.
-    #[error("written at level {level}, known is level {known}: a newer release reads it")]
+    #[error(
+        "written at feature level {level}, but this release supports only {known}: use a \
+             newer release"
+    )]
     Newer {
         /// The level.
         level: Level,
@@ -45,7 +48,7 @@ pub enum DecodeError {
         known: Level,
     },
     /// Not decodable.
-    #[error("damaged: {0}")]
+    #[error("corrupt: {0}")]
     Damaged(String),
 }
 
@@ -83,7 +86,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (&version, rest) = bytes.split_first().ok_or(DecodeError::Empty)?;
     check_version(version, Level::NEWEST)?;
     let (value, used) = decode_part(rest)?;
-    if used == rest.len() { Ok(value) } else { Err(DecodeError::Damaged("bytes left over".into())) }
+    if used == rest.len() { Ok(value) } else { Err(DecodeError::Damaged("trailing bytes".into())) }
 }
 
 /// The level of a format version, if whoever knows `known` can read it.

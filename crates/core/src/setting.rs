@@ -113,7 +113,7 @@ settings! {
     balance_below_ppm = 100_000, 1_000..=1_000_000;
     /// Time a partition stays with its owner after it was granted or its processes changed, in milliseconds, unless it must move. Cannot exceed the time that the history covers.
     balance_cooldown_ms = 300_000, 0..=30 * 24 * 3_600_000;
-    /// Whether the leader moves partitions to balance load and shorten traffic: 1 yes, 0 no.
+    /// Whether the leader moves partitions to balance load and reduce traffic: 1 yes, 0 no.
     balance_enabled = 1, 0..=1;
     /// Minimum share of all traffic that a move for traffic must save, in parts per million.
     balance_gain_ppm_min = 100, 0..=1_000_000;
@@ -137,21 +137,21 @@ settings! {
     connection_backoff_ms_max = 60_000, 1..=24 * 3_600_000;
     /// Maximum number of unacknowledged bytes on a connection. Default for networks that do not set bytes_in_flight_max.
     connection_bytes_in_flight_max = 8 * MIB, 1..=1_024 * MIB;
-    /// Time limit for establishing a connection, in milliseconds. Default for networks that do not set connect_timeout_ms.
+    /// Timeout for establishing a connection, in milliseconds. Default for networks that do not set connect_timeout_ms.
     connection_connect_timeout_ms = 60_000, 10..=3_600_000;
     /// How often the leader looks for connections to retry or to give up, in milliseconds.
     connection_interval_ms = 500, 10..=3_600_000;
     /// Maximum number of unacknowledged messages on a connection. Default for networks that do not set messages_in_flight_max.
     connection_messages_in_flight_max = 1_000, 1..=1_000_000;
-    /// Time limit for the answer to a request on a connection, in milliseconds. Default for networks that do not set request_timeout_ms.
+    /// Timeout for the response to a request on a connection, in milliseconds. Default for networks that do not set request_timeout_ms.
     connection_request_timeout_ms = 30_000, 1..=24 * 3_600_000;
     /// Whether the leader retries broken connections and gives up failed ones: 1 yes, 0 no.
     connections_enabled = 1, 0..=1;
     /// Whether the leader grants and revokes allocations of pools: 1 yes, 0 no.
     distribute_enabled = 1, 0..=1;
-    /// How often the leader looks at pools that changed, in milliseconds.
+    /// How often the leader reconciles pools that changed, in milliseconds.
     distribute_interval_ms = 50, 10..=3_600_000;
-    /// Time limit for one run of a health check, in milliseconds.
+    /// Timeout for one run of a health check, in milliseconds.
     health_check_ms_max = 5_000, 10..=600_000;
     /// An alert is raised when a data directory has less free space than this, in bytes. It is critical below a quarter of it. 0 turns the check off.
     health_disk_free_bytes_min = 1024 * MIB, 0..=1024 * 1024 * 1024 * MIB;
@@ -199,7 +199,7 @@ settings! {
     pool_tenants_max = 1_000, 1..=10_000;
     /// Maximum number of pools.
     pools_max = 1_000, 1..=100_000;
-    /// Maximum number of records in one answer.
+    /// Maximum number of records in one response.
     range_records_max = 10_000, 1..=1_000_000;
     /// Maximum size of the records that one transaction returns, in bytes.
     reply_bytes_max = 16 * MIB, KIB..=128 * MIB;
@@ -209,7 +209,7 @@ settings! {
     reported_loads_max = 10_000, 1..=100_000;
     /// A process loses instances only after fewer have been enough for this time, in milliseconds.
     scale_down_stabilisation_ms = 300_000, 0..=24 * 3_600_000;
-    /// Whether the leader adjusts the number of instances of processes to their load: 1 yes, 0 no.
+    /// Autoscaling: whether the leader adjusts the instance count of processes to their load: 1 yes, 0 no.
     scale_enabled = 1, 0..=1;
     /// How often the leader looks for processes to scale, in milliseconds.
     scale_interval_ms = 15_000, 100..=24 * 3_600_000;

@@ -14,7 +14,7 @@ pub struct NotText {
 }
 
 const NOT_UTF8: &str = "not UTF-8 text; save the file as UTF-8";
-const HALF: &str = "damaged UTF-16 text; save the file as UTF-8";
+const HALF: &str = "corrupt UTF-16 text; save the file as UTF-8";
 const UNMARKED: &str = "looks like UTF-16 without a byte order mark; save the file as UTF-8";
 
 /// The text that these bytes are.

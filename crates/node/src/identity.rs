@@ -68,14 +68,13 @@ impl Visitor {
             return Ok(self.shown(account, None));
         };
         if !self.is_secured {
-            return Err(unknown(
-                "a token was sent without TLS: others may have read it, so revoke it",
-            ));
+            return Err(unknown("a token was sent without TLS and may be compromised: revoke it"));
         }
         let secret = token.to_str().ok().and_then(|text| text.strip_prefix("Bearer "));
         let secret = secret.and_then(|text| text.parse::<Secret>().ok());
-        let secret = secret
-            .ok_or_else(|| unknown("the header authorization is no token of this cluster"))?;
+        let secret = secret.ok_or_else(|| {
+            unknown("the authorization header does not contain a valid token for this cluster")
+        })?;
         Ok(self.shown(AccountName::new(secret.account()).ok(), Some(secret.sha256())))
     }
 
@@ -86,8 +85,8 @@ impl Visitor {
 }
 
 /// What somebody is told who shows nothing.
-const NOBODY: &str = "it is not known who calls: show a certificate (--cert and --key) or a token (--token-file, or the header \
-     `authorization: Bearer TOKEN`)";
+const NOBODY: &str = "authentication required: provide a client certificate (--cert and --key) or \
+                      a token (--token-file, or the header `authorization: Bearer TOKEN`)";
 
 /// Who makes a call. The default is this process itself, which may do everything.
 #[derive(Debug, Clone, Default)]
@@ -140,7 +139,7 @@ impl Identity {
             let now = SystemClock.unix_ms();
             let mut tokens = known.into_iter().flat_map(|account| account.tokens.values());
             if !tokens.any(|it| it.sha256 == *token && it.ends_ms > now) {
-                return Err(unknown("the token has ended, was revoked, or is unknown"));
+                return Err(unknown("the token has expired, was revoked, or is unknown"));
             }
         }
         let of = |account: AccountName, is_limited| Ok(Some(Attribution { account, is_limited }));

@@ -35,7 +35,9 @@ pub(crate) async fn run(coordinator: Coordinator, initial: InitialSettings, new:
                     }
                     break;
                 }
-                Err(unanswered) => tracing::debug!(%unanswered, "initial settings are not written"),
+                Err(unanswered) => {
+                    tracing::debug!(%unanswered, "cannot write the initial settings")
+                }
             }
             sleep(BACKOFF).await;
         }
@@ -54,7 +56,8 @@ pub(crate) async fn run(coordinator: Coordinator, initial: InitialSettings, new:
             setting,
             configured,
             in_force,
-            "the cluster has another value than this file: `quorate settings set {setting} {configured}` changes it"
+            "the cluster's value differs from this file: `quorate settings set {setting} \
+             {configured}` changes it"
         );
     }
 }

@@ -310,7 +310,7 @@ impl Node {
         if self.coordinator.status().role == Role::Leader {
             let deadline = Instant::now() + HANDOVER_MAX;
             if let Err(error) = self.coordinator.transfer_leader(None, deadline).await {
-                tracing::debug!(%member, %error, "leadership was not handed over");
+                tracing::debug!(%member, %error, "leadership was not transferred");
             }
         }
         self.stop_clients.cancel();
@@ -321,7 +321,7 @@ impl Node {
         };
         let (_, ended) = tokio::join!(stopped, tokio::time::timeout(GRACE, finished));
         if ended.is_err() {
-            tracing::warn!(%member, "some connections did not end in time");
+            tracing::warn!(%member, "some connections did not close in time");
         }
         tracing::info!(%member, "stopped");
     }

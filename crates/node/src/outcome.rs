@@ -60,7 +60,7 @@ pub enum Unanswered {
         retry_after: Duration,
     },
     /// The command is too large for a log entry. gRPC `INVALID_ARGUMENT`, reason `LIMIT_EXCEEDED`.
-    #[error("the request takes {bytes} bytes in the log, and at most {max} are allowed")]
+    #[error("the request takes {bytes} bytes in the log; the maximum is {max}")]
     TooLarge {
         /// What it takes.
         bytes: usize,

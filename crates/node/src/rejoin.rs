@@ -102,7 +102,7 @@ pub fn follow(config: Config) -> Result<Config, ConfigError> {
             member = %note.id,
             replaces = %note.replaces,
             configured = %config.node.id,
-            "this data directory is of a member that rejoined"
+            "this data directory belongs to a member that rejoined"
         );
     }
     Ok(note.of(config))

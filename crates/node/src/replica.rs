@@ -460,14 +460,19 @@ impl Replica {
             match timeout(END_MAX, raft.shutdown()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::warn!(%error, "consensus did not stop cleanly"),
-                Err(_) => tracing::warn!("consensus does not end; it is left"),
+                Err(_) => tracing::warn!("consensus did not stop in time; abandoning it"),
             }
         }
         if timeout(END_MAX, self.tasks.wait()).await.is_err() {
-            tracing::warn!(tasks = self.tasks.len(), "some tasks do not end; they are left");
+            tracing::warn!(
+                tasks = self.tasks.len(),
+                "some tasks did not stop in time; abandoning them"
+            );
         }
         if timeout(CLOSE_MAX, self.storage.close()).await.is_err() {
-            tracing::error!("the storage does not close; what was acknowledged is in its log");
+            tracing::error!(
+                "the storage did not close in time; all acknowledged writes are in its log"
+            );
         }
     }
 

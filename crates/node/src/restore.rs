@@ -200,8 +200,8 @@ fn identity(backup: &Backup, choice: Choice) -> Result<Identity, RestoreFailure>
         Some(id) if is_drawn_for(id, drawn_for) && id != before.cluster_id => id,
         Some(id) => {
             return Err(RestoreFailure::Configuration(format!(
-                "cluster id {id} was not drawn for this backup and restore epoch {restore_epoch}: \
-                 give both as the first restore of the same backup printed them"
+                "cluster id {id} was not generated for this backup and restore epoch \
+                 {restore_epoch}: give both as the first restore of the same backup printed them"
             )));
         }
     };

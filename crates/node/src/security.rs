@@ -107,8 +107,9 @@ impl Security {
     /// What is wrong when anybody who reaches this coordinator may do everything. None: nothing is.
     pub(crate) fn exposure(&self) -> Option<&'static str> {
         self.is_exposed.then_some(
-            "anybody who reaches this coordinator can read and change everything: set security.mode to tls \
-             (docs/security.md), or to plain if only trusted machines reach it",
+            "anyone who can reach this coordinator can read and change everything without \
+             authentication: set security.mode to tls (docs/security.md), or to plain if only \
+             trusted machines can reach it",
         )
     }
 

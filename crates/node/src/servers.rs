@@ -130,7 +130,7 @@ impl Servers {
                 .add_routes(routes);
             let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
             if let Err(error) = served.await {
-                tracing::warn!(%error, "clients are not told what this coordinator waits for");
+                tracing::warn!(%error, "cannot report to clients what this coordinator is waiting for");
             }
         }))
     }

@@ -65,10 +65,10 @@ impl Tasks {
                 () = stop.cancelled() => {}
                 _ = reason.wait_for(Option::is_some) => {}
                 () = tokio::time::sleep(REASON_MAX) => {
-                    tracing::error!(task = name, "a task of this coordinator {how} unasked");
+                    tracing::error!(task = name, "a task of this coordinator {how} unexpectedly");
                     failed.send_if_modified(|failed| {
                         let is_first = failed.is_none();
-                        failed.get_or_insert_with(|| Fatal(format!("its task `{name}` {how} unasked")));
+                        failed.get_or_insert_with(|| Fatal(format!("its task `{name}` {how} unexpectedly")));
                         is_first
                     });
                 }
@@ -114,9 +114,9 @@ mod tests {
     async fn a_lasting_task_that_ends_fails_the_coordinator_by_name() {
         let said = |fatal: Option<Fatal>| fatal.map(|fatal| fatal.to_string());
         let ended = said(told(|_| async {}).await);
-        assert_eq!(ended.as_deref(), Some("its task `sweeper` ended unasked"));
+        assert_eq!(ended.as_deref(), Some("its task `sweeper` ended unexpectedly"));
         let panicked = said(told(|_| async { panic!("a mistake") }).await);
-        assert_eq!(panicked.as_deref(), Some("its task `sweeper` panicked unasked"));
+        assert_eq!(panicked.as_deref(), Some("its task `sweeper` panicked unexpectedly"));
         assert_eq!(
             said(told(CancellationToken::cancelled_owned).await),
             None,

@@ -186,7 +186,7 @@ pub enum PlanError {
         place: NoPlace,
     },
     /// The strategy's answer does not keep the constraints: a bug in the strategy.
-    #[error("strategy {strategy} broke a constraint: {conflict}")]
+    #[error("strategy {strategy} violated a constraint: {conflict}")]
     Constraint {
         /// Its name.
         strategy: String,

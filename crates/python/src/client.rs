@@ -254,6 +254,7 @@ impl Client {
 
 /// A time that Python gives in seconds.
 pub(crate) fn seconds(time: f64) -> PyResult<Duration> {
-    Duration::try_from_secs_f64(time)
-        .map_err(|_| PyValueError::new_err(format!("{time} is no time in seconds, from 0 on")))
+    Duration::try_from_secs_f64(time).map_err(|_| {
+        PyValueError::new_err(format!("{time} is not a non-negative number of seconds"))
+    })
 }

@@ -168,11 +168,14 @@ impl HeldLock {
         let said = self.look(|turn| async move {
             match &**turn {
                 Turn::Leadership(it) => it.proclaim(value.0).await.map_err(Trouble::from),
-                Turn::Lock(_) => Err(Trouble::new("Rejected", "a lock says nothing")),
+                Turn::Lock(_) => Err(Trouble::new(
+                    "Rejected",
+                    "only a leadership can proclaim a value, not a lock",
+                )),
             }
         });
         self.face.run(py, async move {
-            said.await.unwrap_or_else(|| Err(Trouble::new("LockLost", "it was given up")))
+            said.await.unwrap_or_else(|| Err(Trouble::new("LockLost", "it was released")))
         })
     }
 

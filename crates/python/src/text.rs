@@ -34,7 +34,7 @@ impl<'a, 'py> FromPyObject<'a, 'py> for Text {
             return Ok(Self(Bytes::copy_from_slice(&bytes)));
         }
         let kind = given.get_type().name()?.to_string();
-        Err(PyTypeError::new_err(format!("str or bytes are expected, and not {kind}")))
+        Err(PyTypeError::new_err(format!("expected str or bytes, not {kind}")))
     }
 }
 

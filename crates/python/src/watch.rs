@@ -83,8 +83,8 @@ pub(crate) fn start(since: &Bound<'_, PyAny>) -> PyResult<Start> {
         return Ok(Start::Resume(token.map_err(|trouble| trouble.into_exception(since.py()))?));
     }
     let revision = since.extract::<u64>();
-    let revision = revision
-        .map_err(|_| PyTypeError::new_err("since is a revision, or the token of a change"))?;
+    let revision =
+        revision.map_err(|_| PyTypeError::new_err("since must be a revision or a change token"))?;
     Ok(Start::From(Revision(revision)))
 }
 

@@ -28,7 +28,7 @@ def test_text_and_bytes_come_back(client):
     assert (os.fsencode(record.key), record.value) == (b"\xff\x00", b"\xfe")
     assert client.get(record.key).value == b"\xfe", "a key that is no text is accepted as it was given"
     assert client.get("nothing") is None
-    with pytest.raises(TypeError, match="str or bytes are expected, and not int"):
+    with pytest.raises(TypeError, match="expected str or bytes, not int"):
         client.put("a", 1)
 
 
@@ -109,7 +109,7 @@ def test_a_watch_goes_on_after_a_token(client):
     # In the middle of a revision all of it comes again.
     assert next(client.watch("x/", since=all_of_them[1].token)).key == "x/2"
     assert next(client.watch("x/", since=all_of_them[2].token)).deleted
-    with pytest.raises(quorate.Rejected, match="no token"):
+    with pytest.raises(quorate.Rejected, match="not a valid change token"):
         client.watch("x/", since="yesterday")
 
 

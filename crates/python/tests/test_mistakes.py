@@ -43,7 +43,7 @@ def test_an_election_is_won_or_not_at_once(client):
 
 
 def test_times_are_not_negative(client):
-    with pytest.raises(ValueError, match="no time in seconds"), client.lock("x", wait=-1):
+    with pytest.raises(ValueError, match="non-negative number of seconds"), client.lock("x", wait=-1):
         pass
 
 
@@ -65,7 +65,7 @@ def test_components_are_what_they_seem_to_be():
 
     with pytest.raises(ValueError, match="two components have the name 'inner'"):
         quorate.Network("x").connect(inner, another)
-    with pytest.raises(ValueError, match="keeps no state"):
+    with pytest.raises(ValueError, match="cannot keep state"):
         quorate.process(state=True, batch=5)
     with pytest.raises(TypeError, match=r"quorate\.sync\.Client"):
         quorate.run(inner, client=quorate.Client())

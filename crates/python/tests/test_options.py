@@ -46,7 +46,7 @@ def test_a_profile_fills_in_what_nobody_said(environment, tmp_path):
 
 
 def test_a_certificate_needs_its_key(environment):
-    with pytest.raises(ValueError, match="needs its key"):
+    with pytest.raises(ValueError, match="must be given together"):
         options(None, None, cert="me.pem")
 
 

@@ -99,7 +99,7 @@ def test_mistakes_are_named(client):
         client.router("mistaken", 3)
     with pytest.raises(quorate.Rejected, match="give an address"), client.shards("mistaken", 2, address="0.0.0.0:80"):
         pass
-    with pytest.raises(RuntimeError, match="within a `with`"):
+    with pytest.raises(RuntimeError, match="only inside `with`"):
         client.shards("mistaken", 2, address="a:1").owned()
     with pytest.raises(TypeError, match=r"needs quorate\.Client"):
         client.singleton("job", job)

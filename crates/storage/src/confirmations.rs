@@ -21,7 +21,7 @@ pub type Confirmations = BTreeMap<MemberId, LogId>;
 pub(crate) fn read(disk: &dyn Disk) -> io::Result<Confirmations> {
     let Some(bytes) = disk.read_file(FILE)? else { return Ok(Confirmations::new()) };
     let rows = unseal::<Vec<(u64, Position)>>(&bytes).unwrap_or_else(|error| {
-        tracing::warn!(%error, "what is known of other members cannot be read: it is learned anew");
+        tracing::warn!(%error, "cannot read the recorded log positions of other members; rebuilding them");
         Vec::new()
     });
     Ok(rows.into_iter().map(|(id, last)| (MemberId(id), last.into())).collect())

@@ -152,7 +152,7 @@ impl Keeper {
             let mark = settled.journal;
             // It is longer after a crash while it grew.
             let Some(journal) = journal.as_ref().and_then(|bytes| bytes.get(..mark.bytes())) else {
-                return Err(OpenError::Damaged("the journal is missing or cut off".into()));
+                return Err(OpenError::Damaged("the journal is missing or truncated".into()));
             };
             for frame in journal::scan(journal, &mark, settled.sequence)? {
                 let next = record.sequence + 1;
@@ -163,7 +163,7 @@ impl Keeper {
             }
             record.journal.bytes = mark.bytes;
         } else if journal.is_some_and(|bytes| journal::holds_frames(&bytes)) {
-            let why = "the durability record is missing, the journal is there";
+            let why = "the durability record is missing, but the journal exists";
             return Err(OpenError::Damaged(why.into()));
         }
         // No room before a settlement.
@@ -318,7 +318,7 @@ fn next_part(frame: &mut Bytes) -> Option<Bytes> {
 }
 
 fn unreadable() -> OpenError {
-    OpenError::Damaged("a frame of the journal is not what was written".into())
+    OpenError::Damaged("a journal frame is corrupt".into())
 }
 
 /// An id that no other journal has. `RandomState` has keys from the operating system's randomness,

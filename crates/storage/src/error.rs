@@ -16,8 +16,9 @@ pub enum OpenError {
     },
     /// Something that was durable is missing or not as it was written.
     #[error(
-        "the data directory is damaged: {0}. A vote or entries that this coordinator acknowledged \
-         may be lost, so it must not take part again under its id: run `quorate member rejoin --config FILE`"
+        "the data directory is corrupt: {0}. A vote or entries that this coordinator acknowledged \
+         may be lost, so it must not participate again under its id: run `quorate member rejoin \
+         --config FILE`"
     )]
     Damaged(String),
     /// It belongs to something else than the caller said.
@@ -60,7 +61,7 @@ impl From<Fatal> for io::Error {
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
     /// A block or the whole is not what its writer made.
-    #[error("checkpoint is damaged: {0}")]
+    #[error("checkpoint is corrupt: {0}")]
     Damaged(String),
     /// It was written at a level that this coordinator does not know.
     #[error("checkpoint: {0}")]

@@ -155,7 +155,7 @@ pub(crate) fn unseal_as<T: DeserializeOwned>(wanted: u8, bytes: &[u8]) -> Result
     }
     let (decoded, used) =
         codec::decode_part(value).map_err(|error| FormatError(error.to_string()))?;
-    if used == value.len() { Ok(decoded) } else { Err(FormatError("bytes left over".into())) }
+    if used == value.len() { Ok(decoded) } else { Err(FormatError("trailing bytes".into())) }
 }
 
 /// The version of a sealed value that is as it was written, whatever that version is.
@@ -173,7 +173,7 @@ fn open(bytes: &[u8]) -> Result<(u8, &[u8]), FormatError> {
     let end = usize::try_from(u32::from_le_bytes(length)).ok().and_then(|n| n.checked_add(4));
     let sealed = end.and_then(|end| rest.get(..end)).ok_or_else(short)?;
     if checksum(version, sealed) != u32::from_le_bytes([a, b, c, d]) {
-        return Err(FormatError("the checksum is wrong".into()));
+        return Err(FormatError("checksum mismatch".into()));
     }
     Ok((version, &sealed[4..]))
 }
@@ -215,7 +215,7 @@ mod tests {
         for length in [1_u64 << 24, 1 << 40, i64::MAX as u64, u64::MAX] {
             // A number that serde writes as bincode writes a length that is large.
             let error = unseal::<String>(&seal(&length)).unwrap_err();
-            assert!(error.to_string().starts_with("damaged: "), "{error}");
+            assert!(error.to_string().starts_with("corrupt: "), "{error}");
             unseal::<(Vec<u8>, String)>(&seal(&length)).unwrap_err();
         }
     }

@@ -49,7 +49,7 @@ pub(crate) fn read(disk: &dyn Disk) -> Result<Option<NodeIdentity>, OpenError> {
         match unseal(&bytes) {
             Ok(identity) => return Ok(Some(identity)),
             Err(error) => {
-                tracing::warn!(file, %error, "a record of who this coordinator is cannot be read");
+                tracing::warn!(file, %error, "an identity record cannot be read");
                 damaged.get_or_insert(error);
             }
         }

@@ -134,7 +134,7 @@ impl Fault {
     /// What it means for the sector at this byte.
     fn at(&self, at: usize) -> OpenError {
         match self {
-            Self::Damaged => OpenError::Damaged(format!("the journal is damaged at byte {at}")),
+            Self::Damaged => OpenError::Damaged(format!("the journal is corrupt at byte {at}")),
             Self::Version(version) => OpenError::Format(format!(
                 "the journal is of version {version}, this build reads version {VERSION}"
             )),
@@ -253,8 +253,8 @@ impl File<'_> {
             let in_place = usize::from(sector.number) * SECTOR_BYTES == page - end;
             if sector.sequence > expected || (sector.sequence == expected && !in_place) {
                 return Err(OpenError::Damaged(format!(
-                    "the journal or the durability record lost something: frame {expected} is \
-                     missing, a part of frame {} is there",
+                    "the journal or the durability record lost data: frame {expected} is missing, \
+                     but part of frame {} exists",
                     sector.sequence
                 )));
             }
@@ -373,12 +373,12 @@ mod tests {
         for at in (0..end).step_by(3) {
             let mut flipped = file.clone();
             flipped[at] ^= 1 << (at % 8);
-            refused(&flipped, 2, "damaged at byte");
+            refused(&flipped, 2, "corrupt at byte");
         }
         for sector in 0..end / SECTOR_BYTES {
             let mut zeroed = file.clone();
             zeroed[sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES].fill(0);
-            refused(&zeroed, 2, "damaged at byte");
+            refused(&zeroed, 2, "corrupt at byte");
         }
     }
 

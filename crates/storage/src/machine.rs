@@ -218,7 +218,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let identity = snapshot.summary().identity;
         if identity != self.published.load().state.identity() {
             let cluster = identity.cluster_id;
-            let message = format!("the checkpoint is of another cluster: {cluster}");
+            let message = format!("the checkpoint belongs to another cluster: {cluster}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         let installed = self.checkpoints.install(snapshot).await;

@@ -87,7 +87,8 @@ async fn fill(
     }
     if state.identity() != identity.cluster() {
         let (is, wanted) = (state.identity().cluster_id, identity.cluster_id);
-        let message = format!("the state is of cluster {is}, the member of cluster {wanted}");
+        let message =
+            format!("the state belongs to cluster {is}, but the member to cluster {wanted}");
         return Err(OpenError::WrongIdentity(message).into());
     }
     let Started { mut log, checkpoints, .. } = storage.start(identity.cluster())?;
@@ -108,7 +109,7 @@ fn membership(
     let nodes: BTreeMap<u64, MemberAddress> =
         voters.iter().map(|(id, address)| (id.get(), address.clone())).collect();
     if ids.is_empty() {
-        return Err(RestoreError::Members("there is none".into()));
+        return Err(RestoreError::Members("at least one is required".into()));
     }
     let membership = Membership::new(vec![ids], nodes)
         .map_err(|error| RestoreError::Members(error.to_string()))?;

@@ -267,7 +267,7 @@ impl Storage {
     pub fn start(&self, identity: Identity) -> Result<Started, OpenError> {
         let mut phase = self.inner.phase.lock();
         let Phase::Open(mut keeper) = std::mem::replace(&mut *phase, Phase::Closed) else {
-            return Err(OpenError::Io(io::Error::other("started before, or closed")));
+            return Err(OpenError::Io(io::Error::other("already started or closed")));
         };
         let Inner { parts, options, executor, level, metrics, fatal, .. } = &*self.inner;
         let (databases, in_place) = (&parts.databases, parts.log.clone().map(InPlace::new));
@@ -376,7 +376,7 @@ impl Drop for Inner {
 fn read_removal(disk: &dyn Disk) -> Result<Option<String>, OpenError> {
     let Some(bytes) = disk.read_file(REMOVAL)? else { return Ok(None) };
     // Whatever it says, it is there.
-    Ok(Some(unseal(&bytes).unwrap_or_else(|_| "a note of it cannot be read".to_owned())))
+    Ok(Some(unseal(&bytes).unwrap_or_else(|_| "the removal record cannot be read".to_owned())))
 }
 
 /// The state of the current checkpoint, or an empty one.

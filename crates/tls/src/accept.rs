@@ -187,7 +187,7 @@ impl Acceptor {
         });
         let late = |_| {
             let seconds = HANDSHAKE_MAX.as_secs();
-            TlsError::Refused(format!("the other side said nothing for {seconds} s"))
+            TlsError::Refused(format!("the peer sent nothing for {seconds} s"))
         };
         accepted.await.map_err(late).and_then(|it| it)
     }

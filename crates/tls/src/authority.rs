@@ -131,7 +131,7 @@ impl Authority {
 /// # Errors
 /// When that is a CA's, or its names cannot be kept.
 pub fn renew(authority: &Authority, old: &[u8], valid: Duration) -> Result<Issued, TlsError> {
-    let none = || invalid("it has no certificate in PEM");
+    let none = || invalid("it contains no PEM certificate");
     let der = CertificateDer::from_pem_slice(old).map_err(|_| none())?;
     let (old, read) = parse(&der).zip(Certificate::read(&der)).ok_or_else(none)?;
     if old.is_ca() {
@@ -144,7 +144,7 @@ pub fn renew(authority: &Authority, old: &[u8], valid: Duration) -> Result<Issue
     let purpose = if read.is_server { Purpose::Member } else { Purpose::Client };
     let issued = authority.issue(purpose, params)?;
     let new = CertificateDer::from_pem_slice(issued.certificate.as_bytes()).map_err(invalid)?;
-    let changed = || invalid("its names cannot be kept");
+    let changed = || invalid("its names cannot be preserved");
     is_same_holder(&der, &new).then_some(issued).ok_or_else(changed)
 }
 
@@ -210,7 +210,7 @@ fn valid_for(valid: Duration) -> CertificateParams {
 
 /// A name as certificates have it: an IP address, an address of mail, or a host name.
 fn alternative(name: &str) -> Result<SanType, TlsError> {
-    let wrong = |why| TlsError::Invalid(format!("{name:?} is no name for a certificate: {why}"));
+    let wrong = |why| TlsError::Invalid(format!("{name:?} is not a valid certificate name: {why}"));
     if name.is_empty() || name.len() > 253 {
         return Err(wrong("it must have 1 to 253 characters".to_owned()));
     }

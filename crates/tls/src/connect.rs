@@ -170,8 +170,7 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             let tcp = connecting.await?.into_inner();
             let Some(tls) = &this.tls else { return Ok(TokioIo::new(Stream::Plain(tcp))) };
-            let late =
-                || TlsError::Refused("the other side does not answer the TLS handshake".into());
+            let late = || TlsError::Refused("the TLS handshake timed out".into());
             let secured = timeout(this.handshake_max, tls.secure(tcp, &host)).await;
             match secured.unwrap_or_else(|_| Err(late())) {
                 Err(TlsError::Plain(_)) if this.or_plain => {

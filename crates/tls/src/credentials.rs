@@ -148,7 +148,9 @@ pub(crate) fn trust(file: &Path, pem: &[u8]) -> Result<Trust, TlsError> {
 fn system_trust() -> Result<Trust, TlsError> {
     let mut trust = Trust::empty();
     let added = load_native_certs().certs.into_iter().filter_map(|ca| trust.add(ca).ok()).count();
-    let none = || TlsError::Invalid("this system trusts no authority: see SSL_CERT_FILE".into());
+    let none = || {
+        TlsError::Invalid("this system has no trusted CA certificates: see SSL_CERT_FILE".into())
+    };
     (added > 0).then_some(trust).ok_or_else(none)
 }
 
@@ -158,9 +160,9 @@ pub(crate) fn certificates(
     pem: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|error| TlsError::file(file, format!("no valid PEM: {error}")))?;
+    let found = found.map_err(|error| TlsError::file(file, format!("invalid PEM: {error}")))?;
     if found.is_empty() {
-        return Err(TlsError::file(file, "it has no certificate in PEM (BEGIN CERTIFICATE)"));
+        return Err(TlsError::file(file, "it contains no PEM certificate (BEGIN CERTIFICATE)"));
     }
     Ok(found)
 }
@@ -170,7 +172,7 @@ fn signing_key(pem: &[u8], leaf: &CertificateDer<'_>) -> Result<Arc<dyn SigningK
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| {
         match String::from_utf8_lossy(pem).contains("ENCRYPTED") {
             true => "the key is encrypted, which is not supported: decrypt it with `openssl pkey`",
-            false => "it has no private key in PEM (PKCS#8, PKCS#1 or SEC1)",
+            false => "it contains no PEM private key (PKCS#8, PKCS#1 or SEC1)",
         }
     })?;
     provider().key_provider.load_private_key(key).map_err(|_| {

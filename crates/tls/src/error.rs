@@ -24,7 +24,7 @@ pub enum TlsError {
     #[error("{0}")]
     Refused(String),
     /// The other side closed the connection before it said anything, as probes do.
-    #[error("the other side closed the connection before it said anything")]
+    #[error("the peer closed the connection without sending anything")]
     Left,
 }
 
@@ -36,18 +36,19 @@ impl TlsError {
 
     /// Credentials without a certificate were given to a server.
     pub(crate) fn no_certificate() -> Self {
-        Self::Invalid("there is no certificate to serve with".into())
+        Self::Invalid("no server certificate is configured".into())
     }
 
     /// A handshake failed. Says which side refused whom.
     pub(crate) fn handshake(error: &io::Error) -> Self {
         match error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
             Some(rustls::Error::InvalidMessage(_)) => Self::Plain(
-                "the other side does not speak TLS here: its security.mode may be plain".into(),
+                "the peer does not use TLS on this port: its security.mode may be plain".into(),
             ),
             Some(error) => Self::Refused(explain(error)),
             None if ended(error.kind()) => Self::Plain(
-                "the other side closed the connection during the TLS handshake: it may not speak TLS here"
+                "the peer closed the connection during the TLS handshake: it may not use TLS on \
+                 this port"
                     .into(),
             ),
             None => Self::Refused(format!("the TLS handshake failed: {error}")),
@@ -65,7 +66,7 @@ fn explain(error: &rustls::Error) -> String {
     use rustls::{AlertDescription as Alert, Error};
     let alert = match error {
         Error::AlertReceived(alert) => alert,
-        Error::NoCertificatesPresented => return "the other side presented no certificate".into(),
+        Error::NoCertificatesPresented => return "the peer presented no certificate".into(),
         error => return format!("the TLS handshake failed: {error}"),
     };
     let why = match alert {
@@ -82,9 +83,10 @@ fn explain(error: &rustls::Error) -> String {
         Alert::BadCertificate => "it is for another name, malformed, or not X.509 version 3",
         Alert::DecryptError => "its signature is invalid or uses an unsupported algorithm",
         Alert::CertificateRequired => {
-            return "the other side requires a certificate, and this side has none".into();
+            return "the peer requires a client certificate (mutual TLS), but none is configured"
+                .into();
         }
-        alert => return format!("the other side ended the TLS handshake with the alert {alert:?}"),
+        alert => return format!("the peer ended the TLS handshake with the alert {alert:?}"),
     };
-    format!("the other side refused this side's certificate: {why}")
+    format!("the peer refused this side's certificate: {why}")
 }

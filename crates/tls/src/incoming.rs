@@ -76,7 +76,7 @@ async fn accepted<T>(arrived: io::Result<(TcpStream, T)>) -> Option<(TcpStream, 
     let is_lost =
         [ErrorKind::ConnectionAborted, ErrorKind::ConnectionReset, ErrorKind::ConnectionRefused];
     if !is_lost.contains(&error.kind()) {
-        tracing::error!(%error, "no connection can be accepted: this process may have too many open files");
+        tracing::error!(%error, "cannot accept connections: this process may have too many open files");
         sleep(REST).await;
     }
     None

@@ -80,7 +80,7 @@ impl Refusal {
 
     /// The sentence about a peer.
     pub(crate) fn of_peer(&self) -> String {
-        format!("the other side's certificate {}", self.why)
+        format!("the peer's certificate {}", self.why)
     }
 }
 

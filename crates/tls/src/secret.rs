@@ -24,7 +24,8 @@ impl Secret {
     pub fn generate(account: &str) -> Result<Self, TlsError> {
         let mut random = [0; 32];
         let filled = SystemRandom::new().fill(&mut random);
-        filled.map_err(|_| TlsError::Invalid("the system gives no random numbers".into()))?;
+        filled
+            .map_err(|_| TlsError::Invalid("the system's random number generator failed".into()))?;
         Ok(Self { account: account.to_owned(), random })
     }
 

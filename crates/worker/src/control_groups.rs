@@ -113,7 +113,7 @@ impl ControlGroups {
             && limits.is_made
             && let Err(error) = self.write(name, limits)
         {
-            tracing::warn!(%error, process = %name.process, "its limits stay as they were");
+            tracing::warn!(%error, process = %name.process, "cannot update the limits of a control group");
         }
     }
 
@@ -180,7 +180,7 @@ impl Drop for ControlGroups {
 fn remove(groups: impl Iterator<Item = PathBuf>) {
     for path in groups {
         if let Err(error) = fs::remove_dir(&path) {
-            tracing::debug!(%error, path = %path.display(), "a control group stays");
+            tracing::debug!(%error, path = %path.display(), "cannot remove a control group");
         }
     }
 }

@@ -29,9 +29,10 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 /// How fresh reads are asked to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Reads {
-    /// As fresh as can be: what is under test.
+    /// Linearizable reads: the guarantee under test.
     Linearizable,
-    /// What the coordinator has: not linearizable, so a run with it shows that the checks bite.
+    /// Local reads: not linearizable, so a run with them shows that the checker detects stale
+    /// reads.
     Local,
 }
 

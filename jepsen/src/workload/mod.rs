@@ -99,9 +99,9 @@ pub(crate) enum Workload {
     Connection,
     /// Tenants that contend for a pool.
     Allocation,
-    /// Backups and what is made from them.
+    /// Backups and the clusters restored from them.
     Backup,
-    /// Messages through a network whose workers are struck.
+    /// Messages through a network whose workers suffer faults.
     Messages,
     /// Fenced counters in copies of a sharded service.
     Shards,

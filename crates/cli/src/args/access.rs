@@ -8,19 +8,19 @@ use quorate_core::{AccountName, Name, Permission};
 /// What to do with roles.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {
-    /// List roles and what they allow
+    /// List roles and their permissions
     #[command(after_help = ROLE_LIST_EXAMPLES)]
     List,
-    /// Create a role, or replace what it allows
+    /// Create a role, or replace its permissions
     #[command(after_help = ROLE_SET_EXAMPLES)]
     Set {
         /// Name of the role
         name: Name,
-        /// What accounts with this role may do, such as "write keys:orders/*"; can be given several times
+        /// A permission of this role, such as "write keys:orders/*"; can be repeated
         #[arg(long, value_name = "PERMISSION")]
         allow: Vec<Permission>,
     },
-    /// Delete a role that no account has
+    /// Delete a role that is not assigned to any account
     #[command(after_help = ROLE_DELETE_EXAMPLES)]
     Delete {
         /// Name of the role
@@ -37,9 +37,9 @@ pub(crate) enum AccountCommand {
     /// Create an account, or replace its roles
     #[command(after_help = ACCOUNT_SET_EXAMPLES)]
     Set {
-        /// Name of the account: that of its certificate, or the one that its tokens begin with
+        /// Name of the account: the name in its certificate, or the prefix of its tokens
         name: AccountName,
-        /// Its roles; without any, it may do nothing
+        /// Roles of the account; without any, it has no permissions
         #[arg(long, value_name = "ROLE,...", value_delimiter = ',')]
         role: Vec<Name>,
     },
@@ -49,7 +49,7 @@ pub(crate) enum AccountCommand {
         /// Name of the account
         name: AccountName,
     },
-    /// Make a token for an account and print it once
+    /// Create a token for an account and print it once
     #[command(after_help = TOKEN_EXAMPLES)]
     Token {
         /// Name of the account
@@ -57,7 +57,7 @@ pub(crate) enum AccountCommand {
         /// Name of the token, for `account list` and `account revoke`
         #[arg(long, value_name = "NAME", default_value = "default")]
         id: Name,
-        /// Number of days for which it is valid
+        /// Validity period, in days
         #[arg(long, value_name = "DAYS", default_value_t = 90, value_parser = clap::value_parser!(u32).range(1..=3_650))]
         days: u32,
         /// Write it to this new file, which only you can read, instead of printing it
@@ -81,12 +81,13 @@ Examples:
   quorate role list --output json";
 
 const ROLE_SET_EXAMPLES: &str = "\
-A permission is a right, an area and, if you like, a name or the beginning of names with a star:
+A permission is a right, an area and, optionally, a name or a prefix that ends with a star:
 
   rights  read (see), write (use: change keys, run partitions), admin (define: networks, pools)
   areas   keys, networks, workers, pools, settings, members, backups, access, all
 
-Each right includes those before it. Open streams end when their account may no longer see them.
+Each right includes those before it. Open streams end when their account loses the permission to
+read them.
 
 Examples:
   quorate role set orders --allow 'write keys:orders/*' --allow 'read keys:prices/*'
@@ -104,19 +105,19 @@ Examples:
   quorate account list --output json";
 
 const ACCOUNT_SET_EXAMPLES: &str = "\
-The account `anonymous` stands for everybody who shows neither a certificate nor a token. As long as
-it does not exist, they may do everything where TLS is optional, and nothing where it is required.
+The account `anonymous` applies to unauthenticated clients (no certificate and no token). If it
+does not exist, they have full access where TLS is optional, and none where it is required.
 
 Examples:
   quorate account set web --role orders,prices
-  quorate account set anonymous                     they may do nothing from now on";
+  quorate account set anonymous                     deny unauthenticated clients everything";
 
 const ACCOUNT_DELETE_EXAMPLES: &str = "\
 Examples:
   quorate account delete web";
 
 const TOKEN_EXAMPLES: &str = "\
-Programs can show a token instead of a certificate: `--token-file`, or the HTTP header
+Programs can authenticate with a token instead of a certificate: `--token-file`, or the HTTP header
 `authorization: Bearer TOKEN`. The cluster stores only its hash, so it cannot be shown again.
 
 Examples:

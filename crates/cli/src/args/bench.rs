@@ -31,8 +31,7 @@ pub(crate) struct BenchLoad {
     /// Total number of requests
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub(crate) total: u64,
-    /// Number of warm-up requests, which are not measured [default: a tenth of the total, at most
-    /// 2000]
+    /// Number of warm-up requests, which are not measured [default: 10% of the total, at most 2000]
     #[arg(long, value_name = "N")]
     pub(crate) warmup: Option<u64>,
     /// Number of connections, shared by the clients [default: one per client, at most 16]
@@ -48,7 +47,7 @@ pub(crate) struct BenchLoad {
     /// Do not delete the written keys at the end
     #[arg(long)]
     pub(crate) keep: bool,
-    /// Write without sessions: cheaper, but a write whose answer is lost cannot be retried safely
+    /// Write without sessions: cheaper, but a write whose response is lost cannot be retried safely
     #[arg(long)]
     pub(crate) no_sessions: bool,
 }
@@ -82,7 +81,7 @@ pub(crate) struct BenchGet {
     /// Size of each value, in bytes
     #[arg(long, value_name = "B", default_value_t = 256)]
     pub(crate) value_size: u32,
-    /// How fresh the answer must be: linearizable, local, or at-least=REV
+    /// Read consistency: linearizable, local, or at-least=REV
     #[arg(long, value_name = "LEVEL", default_value = "linearizable", value_parser = values::consistency)]
     pub(crate) consistency: Consistency,
 }
@@ -128,17 +127,17 @@ pub(crate) struct BenchMessages {
     /// Size of each message, in bytes
     #[arg(long, value_name = "B", default_value_t = 256, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
     pub(crate) value_size: u32,
-    /// Maximum number of unfinished messages
+    /// Maximum number of messages in flight
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) window: u32,
-    /// Number of processes that send
+    /// Number of sending processes
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256), conflicts_with = "pauses")]
     pub(crate) clients: u32,
     /// Messages per second [default: as many as possible]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "pauses")]
     pub(crate) rate: Option<u32>,
-    /// Measure instead for how long nothing arrives: while the receiving partition moves, or after
-    /// its worker was killed, with a TTL of 2 s
+    /// Measure delivery pauses instead: while the receiving partition moves, or after its worker is
+    /// killed, with a TTL of 2 s
     #[arg(long, value_name = "CAUSE")]
     pub(crate) pauses: Option<Pauses>,
 }
@@ -148,7 +147,7 @@ pub(crate) struct BenchMessages {
 pub(crate) enum Pauses {
     /// Planned moves.
     Move,
-    /// A worker that is gone without a word.
+    /// A worker crash.
     Kill,
 }
 
@@ -172,7 +171,7 @@ pub(crate) struct BenchFailover {
     /// Total number of partitions
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) partitions: u32,
-    /// Number of workers that die at the same moment; less than --workers
+    /// Number of workers that fail simultaneously; less than --workers
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) kill: u32,
     /// TTL of the workers' sessions: a lost worker's partitions are reassigned after this time

@@ -10,7 +10,7 @@ use super::values;
 #[derive(Debug, Args)]
 #[command(after_help = STATUS_EXAMPLES)]
 pub(crate) struct Status {
-    /// Wait until a leader has a majority, at most this long [default without a value: 1m]
+    /// Wait until a leader has a quorum, at most this long [default without a value: 1m]
     #[arg(
         long,
         value_name = "DURATION",
@@ -23,11 +23,11 @@ pub(crate) struct Status {
 }
 
 const STATUS_EXAMPLES: &str = "\
-Asks the coordinators in --endpoints who the members are, and then each member how it is. One
-address that answers is enough, and no majority is needed. Exit code 0 while a leader has a
-majority, even if other members are down; 4 otherwise.
+Asks the coordinators in --endpoints who the members are, and then each member for its status. One
+reachable address is enough, and no quorum is needed. Exit code 0 while a leader has a quorum, even
+if other members are down; 4 otherwise.
 
-Roles: leader, follower, learner (has no vote), candidate (seeks a majority), forming (waits for
+Roles: leader, follower, learner (has no vote), candidate (seeks election), forming (waits for
 other members before there is a cluster), unreachable.
 
 Examples:

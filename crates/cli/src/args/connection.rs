@@ -102,7 +102,7 @@ States:
   connecting   the owners are establishing the connection
   up           it carries messages
   broken       it carries no messages and is retried after a back-off
-  failed       it has used up its retries; see `quorate connection retry ID`
+  failed       its retries are exhausted; see `quorate connection retry ID`
 
 Examples:
   quorate connection list

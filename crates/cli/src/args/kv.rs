@@ -57,7 +57,7 @@ pub(crate) struct KvGet {
     /// The key
     #[arg(value_name = "KEY")]
     pub(crate) key: String,
-    /// How fresh the answer must be: linearizable, local, or at-least=REV
+    /// Read consistency: linearizable, local, or at-least=REV
     #[arg(long, value_name = "LEVEL", default_value = "linearizable", value_parser = values::consistency)]
     pub(crate) consistency: Consistency,
     /// Print the value byte for byte, without a newline at the end
@@ -70,7 +70,7 @@ Exit code 3 if the key does not exist.
 
 Consistency:
   linearizable   the newest value; needs a quorum
-  local          what the coordinator that answers has, perhaps an older value; needs no quorum
+  local          the contacted coordinator's value, which may be stale; needs no quorum
   at-least=REV   as local, but waits until that coordinator has reached this revision
 
 Examples:
@@ -94,7 +94,7 @@ pub(crate) struct KvList {
     /// List keys without their values
     #[arg(long)]
     pub(crate) keys_only: bool,
-    /// How fresh the answer must be: linearizable, local, or at-least=REV
+    /// Read consistency: linearizable, local, or at-least=REV
     #[arg(long, value_name = "LEVEL", default_value = "linearizable", value_parser = values::consistency)]
     pub(crate) consistency: Consistency,
     /// Follow changes

@@ -14,7 +14,7 @@ pub(crate) struct Lock {
     /// Name of the lock
     #[arg(value_name = "NAME", value_parser = values::name)]
     pub(crate) name: Name,
-    /// How long the lock stays taken if this process or its machine dies
+    /// Lease duration: how long the lock stays held if this process or its machine dies
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
     pub(crate) ttl: Duration,
     /// Maximum time to wait for the lock, in seconds; 0 does not wait [default: no limit]
@@ -33,11 +33,11 @@ Exit code: that of the command (128 + N if signal N ended it); 1 if the lock was
 --wait; 6 if the lock was lost while the command ran, because the cluster was unreachable for
 too long or somebody deleted the lock's key.
 
-When the lock is lost, the command is stopped before another client can get the lock: a guard
+When the lock is lost, the command is stopped before another client can get the lock: a supervisor
 process sends SIGTERM to the process group when a quarter of the TTL is left, and SIGKILL at its
-end. The guard also does this if `lock` itself hangs. If `lock` is killed, the
-guard sends SIGTERM at once and SIGKILL a quarter of the TTL later. A process that leaves the
-group (setsid, daemons) is not stopped.
+end. The supervisor also does this if `lock` itself hangs. If `lock` is killed, the supervisor
+sends SIGTERM immediately and SIGKILL a quarter of the TTL later. A process that leaves the group
+(setsid, daemons) is not stopped.
 
 Ctrl-C and SIGTERM are passed on to the command; the second one kills it. If the command reads
 from the terminal, Ctrl-C and Ctrl-Z go to it directly.

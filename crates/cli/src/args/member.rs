@@ -12,14 +12,14 @@ pub(crate) enum MemberCommand {
     /// List the coordinators of the cluster
     #[command(after_help = LIST_EXAMPLES)]
     List(Follow),
-    /// Transfer leadership to another coordinator, and wait until it leads
+    /// Transfer leadership to another coordinator, and wait until it is the leader
     #[command(after_help = TRANSFER_EXAMPLES)]
     Transfer {
         /// Id of the new leader [default: the most up-to-date follower]
         #[arg(value_name = "ID", value_parser = member_id())]
         id: Option<u64>,
     },
-    /// Add a coordinator; it joins as a learner, without a vote, once you start it
+    /// Add a coordinator; it joins as a learner (non-voting member) once you start it
     #[command(
         after_help = ADD_EXAMPLES,
         override_usage = "quorate member add [OPTIONS] [ID] --peer <HOST:PORT> --client <HOST:PORT>"
@@ -32,7 +32,7 @@ pub(crate) enum MemberCommand {
         #[command(flatten)]
         addresses: Addresses,
     },
-    /// Turn a learner that has caught up into a voter
+    /// Promote a learner that has caught up to a voter
     #[command(after_help = PROMOTE_EXAMPLES)]
     Promote {
         /// Id of the learner
@@ -42,14 +42,14 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         wait: bool,
     },
-    /// Remove a member for good; its id cannot be used again
+    /// Remove a member permanently; its id cannot be used again
     #[command(after_help = REMOVE_EXAMPLES)]
     Remove {
         /// Id of the member
         #[arg(value_name = "ID", value_parser = member_id())]
         id: u64,
-        /// Remove it even if too few of the remaining voters answer to form a quorum; the cluster then
-        /// accepts no writes until enough of them are back
+        /// Remove it even if too few of the remaining voters are reachable to form a quorum; the
+        /// cluster then accepts no writes until enough of them are back
         #[arg(long)]
         force: bool,
     },
@@ -88,7 +88,7 @@ pub(crate) struct Replace {
     /// Addresses of the new member
     #[command(flatten)]
     pub(crate) addresses: Addresses,
-    /// Remove the old member even if too few of the remaining voters answer to form a quorum
+    /// Remove the old member even if too few of the remaining voters are reachable to form a quorum
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -102,7 +102,8 @@ pub(crate) struct Rejoin {
     /// Its data directory; overrides node.data_dir of the file
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR", hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Remove the lost member even if too few of the remaining voters answer to form a quorum
+    /// Remove the lost member even if too few of the remaining voters are reachable to form a
+    /// quorum
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -132,14 +133,15 @@ Examples:
   quorate member add 4 --peer 10.0.0.4:7204 --client 10.0.0.4:7104";
 
 const PROMOTE_EXAMPLES: &str = "\
-Without --wait, the command is rejected while the learner does not answer or lags behind.
+Without --wait, the command is rejected while the learner is unreachable or lags behind.
 
 Examples:
   quorate member promote 4
   quorate member promote 4 --wait --timeout 2m";
 
 const REMOVE_EXAMPLES: &str = "\
-If the member leads, it transfers leadership first. The removed coordinator stops by itself.
+If the member is the leader, it transfers leadership first. The removed coordinator stops
+automatically.
 
 Examples:
   quorate member remove 4

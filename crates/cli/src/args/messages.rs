@@ -23,7 +23,8 @@ pub(crate) struct NetworkSend {
     /// Each line begins with the message's key and a tab. Messages with equal keys stay in order
     #[arg(long)]
     pub(crate) keyed: bool,
-    /// Print the answer to each message instead of a count; a message without one prints an empty line
+    /// Print the response to each message instead of a count; a message without one prints an empty
+    /// line
     #[arg(long)]
     pub(crate) answers: bool,
 }
@@ -73,8 +74,8 @@ pub(crate) struct NetworkFailed {
 }
 
 const SEND_EXAMPLES: &str = "\
-Returns when every message is finished with everything that came of it. Exit code 1 if any
-failed. Messages that are under way when this command is killed may be lost.
+Returns when every message and all its downstream messages are processed. Exit code 1 if any
+failed. Messages that are in flight when this command is killed may be lost.
 
 Examples:
   quorate network send orders parse orders.jsonl
@@ -82,15 +83,15 @@ Examples:
   quorate network send orders parse --answers < orders.jsonl";
 
 const REQUEST_EXAMPLES: &str = "\
-Any process of the network may answer; the first answer counts. --timeout says how long to wait.
+Any process of the network may respond; the first response counts. --timeout sets how long to wait.
 
 Examples:
   quorate network request orders check '{\"order\": 17}'
   quorate network request orders check 17 --timeout 30s";
 
 const FAILED_EXAMPLES: &str = "\
-A message fails when a process refuses it, or crashes with it several times. Up to 1,000 are kept
-for each process.
+A message fails when a process rejects it, or crashes on it several times. It then goes to the
+dead-letter queue, which keeps up to 1,000 for each process.
 
 Examples:
   quorate network failed orders

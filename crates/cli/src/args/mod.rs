@@ -82,7 +82,7 @@ Terms:
 const EXAMPLES: &str = "\
 Examples:
   quorate dev                               start a cluster of three coordinators on this machine
-  quorate status                            show who leads and how far each coordinator is
+  quorate status                            show the leader and each coordinator's progress
   quorate kv put greeting hello             write a key
   quorate kv get greeting                   read it (linearizable)
   quorate network apply config/networks/clickstream.toml
@@ -92,8 +92,8 @@ Examples:
   quorate lock backup -- ./backup.sh        run a command; one at a time in the whole cluster
   quorate status --output json | jq .role   print JSON, one object per line
 
-A profile says where the coordinators are and who you are: a file that QUORATE_PROFILE names, or
-~/.config/quorate/profile.toml. `quorate certificate client NAME` makes one.
+A profile holds the endpoints and your credentials: a file that QUORATE_PROFILE names, or
+~/.config/quorate/profile.toml. `quorate certificate client NAME` creates one.
 
 Exit codes: 0 success, 1 rejected, 2 wrong usage, 3 not found, 4 unavailable (nothing was
 changed), 5 outcome unknown (the change may have been made), 6 lock lost.";
@@ -142,7 +142,7 @@ impl Global {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// Addresses of coordinators; if one does not answer, the next is tried
+    /// Addresses of coordinators; if one is unreachable, the next is tried
     #[arg(
         long,
         global = true,
@@ -163,15 +163,15 @@ pub(crate) struct Global {
     #[arg(long, global = true)]
     pub(crate) wide: bool,
 
-    /// Time limit for each request, such as 500ms, 5s or 1m [default: 5s]
+    /// Timeout for each request, such as 500ms, 5s or 1m [default: 5s]
     #[arg(long, global = true, value_name = "DURATION", value_parser = values::duration)]
     pub(crate) timeout: Option<Duration>,
 
-    /// Why you make this change; `watch` and `history` show it
+    /// Reason for this change; `watch` and `history` show it
     #[arg(long, global = true, default_value = "", hide_default_value = true, value_name = "TEXT")]
     pub(crate) reason: String,
 
-    /// Who makes this change; `watch` and `history` show it
+    /// Author of this change; `watch` and `history` show it
     #[arg(
         long,
         global = true,
@@ -182,8 +182,9 @@ pub(crate) struct Global {
     )]
     pub(crate) label: String,
 
-    /// Retry a change whose answer was lost, without making it twice; uses a session, which takes
-    /// two more revisions. Without this option, a lost answer ends the command with exit code 5
+    /// Retry a change whose response was lost, without applying it twice; uses a session, which
+    /// takes two more revisions. Without this option, a lost response ends the command with exit
+    /// code 5
     #[arg(long, global = true)]
     pub(crate) exactly_once: bool,
 
@@ -214,7 +215,7 @@ pub(crate) enum Command {
     /// Check configuration files, or print a commented example
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Make and renew certificates for secured connections
+    /// Create and renew certificates for TLS and mutual TLS
     #[command(subcommand)]
     Certificate(CertificateCommand),
     /// Show each coordinator's role, term, revision and state hash
@@ -231,7 +232,7 @@ pub(crate) enum Command {
     History(History),
     /// List past events: workers lost, partitions moved, alerts raised, ...
     Events(Events),
-    /// List the alerts that are raised
+    /// List active alerts
     #[command(after_help = health::HEALTH_EXAMPLES)]
     Health,
     /// Take a lock, run a command, release the lock
@@ -254,7 +255,7 @@ pub(crate) enum Command {
     /// Request, list and release allocations of a resource pool
     #[command(subcommand)]
     Allocation(AllocationCommand),
-    /// Move partitions to even out load and shorten traffic, or preview the moves
+    /// Move partitions to even out load and reduce cross-worker traffic, or preview the moves
     Balance(Balance),
     /// List and change the cluster's settings
     #[command(subcommand)]
@@ -274,13 +275,13 @@ pub(crate) enum Command {
     /// List and evict sessions
     #[command(subcommand)]
     Session(SessionCommand),
-    /// List, change and delete roles: what accounts may do
+    /// List, change and delete roles and their permissions (RBAC)
     #[command(subcommand)]
     Role(RoleCommand),
-    /// List, change and delete accounts, and make tokens for them
+    /// List, change and delete accounts, and create tokens for them
     #[command(subcommand)]
     Account(AccountCommand),
-    /// Show who the cluster takes you for, and what you may do
+    /// Show your account and its permissions
     #[command(after_help = access::WHOAMI_EXAMPLES)]
     Whoami,
     /// Measure throughput, latency and failover time, and check every reply

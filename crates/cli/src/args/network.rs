@@ -31,12 +31,12 @@ pub(crate) enum NetworkCommand {
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
     },
-    /// Print a drawing of a network, colored by partition
+    /// Print a graph of a network, colored by partition
     Graph(NetworkGraph),
     /// List the networks
     #[command(after_help = LIST_EXAMPLES)]
     List(Follow),
-    /// Adjust the number of instances of processes to their observed load
+    /// Autoscale now: adjust the number of instances of processes to their observed load
     #[command(after_help = SCALE_EXAMPLES)]
     Scale {
         /// Name of the network
@@ -46,21 +46,21 @@ pub(crate) enum NetworkCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Show what processes do: the busiest first, and what they wait for
+    /// Show the load and backpressure of processes, busiest first
     #[command(after_help = TOP_EXAMPLES)]
     Top {
         /// Name of the network
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
-        /// Show it once [default: on a terminal it is kept up to date until Ctrl-C]
+        /// Print once [default: on a terminal, refresh until Ctrl-C]
         #[arg(long)]
         once: bool,
     },
-    /// Hand lines into a network as messages
+    /// Send lines to a network as messages
     Send(NetworkSend),
-    /// Hand one message into a network and print the answer
+    /// Send one message to a network and print the response
     Request(NetworkRequest),
-    /// List messages that failed, send them again, or forget them
+    /// List, retry or drop failed messages (the dead-letter queue)
     Failed(NetworkFailed),
     /// Make a source read its input again, from the beginning or from an offset
     Rewind(NetworkRewind),
@@ -176,19 +176,19 @@ Examples:
   quorate network list --watch";
 
 const TOP_EXAMPLES: &str = "\
-BUSY is the share of its time that a process works, of all its instances. WAITING are messages
-that have come and not begun; UNFINISHED are those it sent, OLDEST is the age of the oldest. WINDOW
-is the used share of the limit on unfinished messages to another partition. A process that WAITS
-FOR another starts no message until that one takes more. The bottleneck is at the end of such a
-chain, or where BUSY is near 100%.
+BUSY is a process's utilization, over all its instances. WAITING counts its queued messages;
+UNFINISHED counts those it sent that are still in flight, and OLDEST is the age of the oldest.
+WINDOW is the used share of the limit on in-flight messages to another partition. A process that
+WAITS FOR another is under backpressure: it starts no message until that one accepts more. The
+bottleneck is at the end of such a chain, or where BUSY is near 100%.
 
 Examples:
   quorate network top orders
   quorate network top orders --once --output json";
 
 const SCALE_EXAMPLES: &str = "\
-The leader does this by itself every scale_interval_ms. This command does it immediately, even
-in maintenance mode, and does not wait until a load has been low for
+The leader does this automatically every scale_interval_ms (autoscaling). This command does it
+immediately, even in maintenance mode, and does not wait until a load has been low for
 scale_down_stabilisation_ms. Processes with a fixed parallelism are not listed.
 
 Examples:
@@ -215,7 +215,7 @@ pub(crate) enum PartitionCommand {
         #[command(flatten)]
         follow: Follow,
     },
-    /// Show why a partition is on its worker, and how it would do on the others
+    /// Show why a partition is on its worker, and compare the other workers
     #[command(after_help = EXPLAIN_PARTITION_EXAMPLES)]
     Explain {
         /// Partition, such as net/0
@@ -262,7 +262,7 @@ pub(crate) enum PartitionCommand {
 }
 
 const SPLIT_EXAMPLES: &str = "\
-The network's strategy distributes the partition's processes and keeps to the network's
+The network's strategy distributes the partition's processes and respects the network's
 constraints. The part with the highest load keeps the partition's number; the others get new
 numbers and are granted to workers. Other partitions do not change. The owner stops the
 processes that left its partition.

@@ -20,7 +20,7 @@ pub(crate) struct Logging {
     /// info,quorate_node=debug. Openraft logs only errors unless you name it
     #[arg(long, value_name = "FILTER", env = "RUST_LOG", hide_env_values = true)]
     pub(crate) log: Option<String>,
-    /// Log format: lines for people, or one JSON object per line
+    /// Log format: human-readable lines, or one JSON object per line
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub(crate) log_format: Option<LogFormat>,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true,
         value_parser = clap::value_parser!(u16).range(..=64))]
     pub(crate) workers: u16,
-    /// Secure all connections with certificates of its own, and write a profile that lets you in
+    /// Use mutual TLS with generated certificates, and write a profile with your credentials
     #[arg(long)]
     pub(crate) tls: bool,
     /// What is logged
@@ -66,9 +66,9 @@ Ctrl-C stops the cluster.
 Examples:
   quorate dev                          keep the data in a temporary directory
   quorate dev --dir ./quorate-data     keep the data; the same command starts the cluster again
-  quorate dev --processes              print process ids; kill one and see the others go on
-  quorate dev --processes --workers 3  see a network run, kill a worker, and see it go on
-  quorate dev --tls                    see what certificates, roles and accounts are like
+  quorate dev --processes              print process ids; kill one to see failover
+  quorate dev --processes --workers 3  run a sample network; kill a worker to see it recover
+  quorate dev --tls                    try mutual TLS, roles and accounts
   quorate dev --base-port 0            pick free ports and print them";
 
 /// Runs one coordinator.
@@ -81,7 +81,7 @@ pub(crate) struct Serve {
     /// Data directory; overrides node.data_dir of the file
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR", hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Stop when standard input ends: for a parent process whose end must be ours
+    /// Stop when standard input closes, so that this process exits with its parent
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
     /// What is logged
@@ -94,8 +94,8 @@ Each field of the configuration file can also be set by an environment variable,
 QUORATE_RAFT_HEARTBEAT_MS for heartbeat_ms in [raft]. Flags override environment variables,
 which override the file.
 
-SIGTERM and Ctrl-C stop the coordinator cleanly. It exits with an error if its data is damaged
-or cannot be written.
+SIGTERM and Ctrl-C shut the coordinator down gracefully. It exits with an error if its data is
+corrupt or cannot be written.
 
 Examples:
   quorate serve --config config/node1.toml --data-dir /var/lib/quorate

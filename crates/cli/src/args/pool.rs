@@ -41,7 +41,7 @@ pub(crate) struct PoolCreate {
     /// required): 'NAME weight=2 guarantee=cpu=4 limit=cpu=8 priority=1'
     #[arg(long, value_name = "TENANT", value_parser = tenant)]
     pub(crate) tenant: Vec<(Name, Tenant)>,
-    /// How long a holder may keep a grant after the leader has revoked it
+    /// Grace period: how long a holder may keep a grant after the leader has revoked it
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = values::duration)]
     pub(crate) grace: Duration,
     /// Reserve released resources for an allocation that has waited this long [default: never]
@@ -91,7 +91,7 @@ pub(crate) struct AllocationRequest {
     /// Name of the pool
     #[arg(value_name = "POOL", value_parser = values::name)]
     pub(crate) pool: Name,
-    /// Tenant that the allocation counts for
+    /// Tenant that the allocation is charged to
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) tenant: Name,
     /// Amount: cpu in cores, memory in bytes or as 4GiB, others as whole numbers

@@ -8,13 +8,13 @@ use clap::{Args, Subcommand};
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Security options")]
 pub(crate) struct Secured {
-    /// Connect with TLS to coordinators whose certificates were signed by an authority in this file
+    /// Connect with TLS, and trust the certificate authorities (CAs) in this file
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_CA", hide_env_values = true)]
     pub(crate) ca: Option<PathBuf>,
-    /// Your certificate: coordinators know you by its name
+    /// Client certificate for mutual TLS; its name is your account
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_CERT", hide_env_values = true)]
     pub(crate) cert: Option<PathBuf>,
-    /// The key of your certificate
+    /// Private key of the client certificate
     // Many commands have an argument that is called `key`.
     #[arg(
         long = "key",
@@ -24,7 +24,7 @@ pub(crate) struct Secured {
         hide_env_values = true
     )]
     pub(crate) key_file: Option<PathBuf>,
-    /// A file with your token, instead of a certificate
+    /// File with a token to authenticate with, instead of a certificate
     #[arg(
         long,
         global = true,
@@ -45,44 +45,44 @@ impl Secured {
 /// What to do with certificates.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {
-    /// Make a small certificate authority for a cluster
+    /// Create a certificate authority (CA) for a cluster
     #[command(after_help = INIT_EXAMPLES)]
     Init {
-        /// The name of the authority
+        /// Name of the CA
         #[arg(long, value_name = "NAME", default_value = "quorate")]
         name: String,
         /// Where its files are
         #[command(flatten)]
         place: Place,
-        /// Number of days for which it is valid
+        /// Validity period, in days
         #[arg(long, value_name = "DAYS", default_value_t = 3650, value_parser = days())]
         days: u32,
     },
-    /// Make the certificate of a coordinator
+    /// Create a certificate for a coordinator
     #[command(
         override_usage = "quorate certificate member [OPTIONS] <NAME> --address <HOST,...>",
         after_help = MEMBER_EXAMPLES
     )]
     Member(ServingCertificate),
-    /// Make the certificate of a worker, for its connections to coordinators and other workers
+    /// Create a certificate for a worker, for its connections to coordinators and other workers
     #[command(
         override_usage = "quorate certificate worker [OPTIONS] <NAME> --address <HOST,...>",
         after_help = WORKER_EXAMPLES
     )]
     Worker(ServingCertificate),
-    /// Make the certificate of a person or a program that connects
+    /// Create a client certificate for a person or a program
     #[command(after_help = CLIENT_EXAMPLES)]
     Client {
-        /// Its name: what coordinators know it by
+        /// Name in the certificate: the account that it authenticates as
         name: String,
         /// Where its files are
         #[command(flatten)]
         place: Place,
-        /// Number of days for which it is valid
+        /// Validity period, in days
         #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = days())]
         days: u32,
     },
-    /// Make new certificates with the names of old ones, and new keys
+    /// Renew certificates, with the same names and new keys
     #[command(after_help = RENEW_EXAMPLES)]
     Renew {
         /// Names of the certificates [default: all in the directory]
@@ -90,7 +90,7 @@ pub(crate) enum CertificateCommand {
         /// Where its files are
         #[command(flatten)]
         place: Place,
-        /// Number of days for which they are valid
+        /// Validity period, in days
         #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = days())]
         days: u32,
     },
@@ -99,7 +99,8 @@ pub(crate) enum CertificateCommand {
 /// The certificate of somebody to whom others connect.
 #[derive(Debug, Args)]
 pub(crate) struct ServingCertificate {
-    /// Its name: what coordinators know it by. A coordinator's name must also be in security.members
+    /// Name in the certificate: the account that it authenticates as. A coordinator's name must
+    /// also be in security.members
     pub(crate) name: String,
     /// Host names and IP addresses at which others reach it
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', required = true)]
@@ -107,7 +108,7 @@ pub(crate) struct ServingCertificate {
     /// Where its files are
     #[command(flatten)]
     pub(crate) place: Place,
-    /// Number of days for which it is valid
+    /// Validity period, in days
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = days())]
     pub(crate) days: u32,
 }
@@ -125,8 +126,8 @@ fn days() -> clap::builder::RangedI64ValueParser<u32> {
 }
 
 const INIT_EXAMPLES: &str = "\
-Writes ca.pem, which everybody needs, and ca.key, which signs certificates. Keep ca.key away from
-coordinators and clients.
+Writes ca.pem, which every coordinator, worker and client needs, and ca.key, which signs
+certificates. Keep ca.key away from coordinators and clients.
 
 Examples:
   quorate certificate init
@@ -140,14 +141,14 @@ Examples:
   quorate certificate member node1 --address 127.0.0.1";
 
 const WORKER_EXAMPLES: &str = "\
-Writes NAME.pem and NAME.key. The worker needs both, and ca.pem. Messages to it are encrypted then.
+Writes NAME.pem and NAME.key. The worker needs both, and ca.pem. Messages to it are then encrypted.
 
 Examples:
   quorate certificate worker w1 --address 10.0.0.7";
 
 const CLIENT_EXAMPLES: &str = "\
-Writes NAME.pem and NAME.key. A client needs both, and ca.pem. NAME.toml is a profile: it tells
-commands where these files are, and --endpoints.
+Writes NAME.pem and NAME.key. A client needs both, and ca.pem. NAME.toml is a profile: it holds the
+paths of these files, and --endpoints.
 
 Examples:
   quorate certificate client alice
@@ -155,7 +156,7 @@ Examples:
   QUORATE_PROFILE=certificates/alice.toml quorate status";
 
 const RENEW_EXAMPLES: &str = "\
-Running coordinators take new files within seconds, or at once on SIGHUP. No call fails.
+Running coordinators reload the files within seconds, or immediately on SIGHUP. No call fails.
 
 Examples:
   quorate certificate renew

@@ -30,7 +30,7 @@ Examples:
   quorate session list --watch";
 
 const EVICT_EXAMPLES: &str = "\
-The session keeps its locks, partitions and allocations until its TTL has run out, because its
+The session keeps its locks, partitions and allocations until its TTL expires, because its
 holder may act until then. The holder can open a new session, unless you revoke its access.
 
 Examples:

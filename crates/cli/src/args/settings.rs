@@ -18,7 +18,7 @@ pub(crate) enum SettingsCommand {
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
     },
-    /// Change a setting of the whole cluster; takes effect at once
+    /// Change a setting of the whole cluster; takes effect immediately
     #[command(after_help = SET_EXAMPLES)]
     Set {
         /// Name of the setting; `quorate settings list` shows them all
@@ -85,7 +85,7 @@ Examples:
   quorate maintenance off";
 
 const BALANCE_EXAMPLES: &str = "\
-The leader does this by itself every balance_interval_ms. This command does it immediately, even
+The leader does this automatically every balance_interval_ms. This command does it immediately, even
 in maintenance mode, and includes partitions that were granted recently (balance_cooldown_ms).
 
 Each owner is asked to release its partition, which is then granted to the new worker. The

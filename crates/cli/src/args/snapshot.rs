@@ -34,7 +34,7 @@ pub(crate) struct SnapshotSave {
     /// Replace the file if it exists
     #[arg(long)]
     pub(crate) force: bool,
-    /// How fresh the backup must be: linearizable, at-least=REV, or local (needs no quorum)
+    /// Consistency of the backup: linearizable, at-least=REV, or local (needs no quorum)
     #[arg(long, value_name = "LEVEL", default_value = "linearizable", value_parser = values::consistency)]
     pub(crate) consistency: Consistency,
 }
@@ -51,7 +51,7 @@ Examples:
                           save what one coordinator has, after the quorum was lost";
 
 const INSPECT_EXAMPLES: &str = "\
-Verifies all checksums and the consistency of the records. Exit code 1 if the file is damaged,
+Verifies all checksums and the consistency of the records. Exit code 1 if the file is corrupt,
 truncated, not a backup, or has a format that this version cannot read.
 
 Examples:

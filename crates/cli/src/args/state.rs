@@ -79,7 +79,7 @@ Examples:
 const REWIND_EXAMPLES: &str = "\
 Replayed messages get new ids, so saved state counts them again. OFFSET is a byte offset at the
 end of a line for a file, 'BYTES NAME' for a directory, a sequence number for a JetStream stream,
-and the position of a record for your own source. The whole network is suspended meanwhile.
+and the offset of a record for your own source. The whole network is suspended meanwhile.
 
 Examples:
   quorate network rewind words lines

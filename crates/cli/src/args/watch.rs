@@ -34,8 +34,8 @@ pub(crate) struct Watch {
     /// Print the previous value of each record, too
     #[arg(long)]
     pub(crate) previous: bool,
-    /// If the next changes are no longer in the history, start over with all current records instead
-    /// of ending with an error
+    /// If the next changes are no longer in the history, restart from a snapshot of all current
+    /// records instead of failing
     #[arg(long)]
     pub(crate) resync: bool,
     /// Stop after this number of revisions with matching changes

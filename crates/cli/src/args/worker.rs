@@ -18,7 +18,7 @@ pub(crate) enum WorkerCommand {
     /// List workers
     #[command(after_help = LIST_EXAMPLES)]
     List(Follow),
-    /// Take a worker out of service: its partitions move to other workers
+    /// Take a worker out of service: its partitions move gracefully to other workers
     #[command(after_help = DRAIN_EXAMPLES)]
     Drain {
         /// Name of the worker
@@ -58,18 +58,18 @@ pub(crate) enum WorkerCommand {
 /// What every worker says of itself.
 #[derive(Debug, Args)]
 pub(crate) struct DeclaredWorker {
-    /// Name of the worker; no other live worker has it
+    /// Name of the worker; must be unique among live workers
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) name: Name,
-    /// Capacity: cpu in cores, memory in bytes or as 8GiB, others as whole numbers. What is not
-    /// given is not limited
+    /// Capacity: cpu in cores, memory in bytes or as 8GiB, others as whole numbers. Omitted
+    /// resources are unlimited
     #[arg(long, value_name = "RESOURCE=AMOUNT,...", default_value = "", hide_default_value = true,
         value_parser = values::resources)]
     pub(crate) capacity: Resources,
     /// Labels, such as zone=a; networks may require them (`requires`)
     #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
     pub(crate) labels: Vec<(String, String)>,
-    /// TTL of its session: how long it keeps its partitions after its last sign of life
+    /// TTL of its session: how long it keeps its partitions after its last keep-alive
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
     pub(crate) ttl: Duration,
 }
@@ -84,33 +84,34 @@ pub(crate) struct WorkerRun {
     /// File with the components that it can run: commands, sources and sinks
     #[arg(long, value_name = "FILE")]
     pub(crate) components: Option<PathBuf>,
-    /// Where it listens for other workers and callers; port 0 picks a free one
+    /// Address to listen on for other workers and callers; port 0 picks a free one
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7400")]
     pub(crate) listen: SocketAddr,
-    /// Address at which they reach it [default: where it listens]
+    /// Address to advertise to them [default: the listen address]
     #[arg(long, value_name = "HOST:PORT", value_parser = values::endpoint)]
     pub(crate) address: Option<String>,
-    /// Serve metrics for Prometheus at http://IP:PORT/metrics [default: they are not served]
+    /// Serve metrics for Prometheus at http://IP:PORT/metrics [default: off]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) metrics: Option<SocketAddr>,
-    /// Limit the CPU and memory of commands to what their processes need, in control groups below this one, such as
-    /// system.slice/quorate-worker.service (Linux) [default: they are not limited]
+    /// Limit the CPU and memory of commands to what their processes need, in control groups
+    /// (cgroups) below this one, such as system.slice/quorate-worker.service (Linux) [default: no
+    /// limits]
     #[arg(long, value_name = "GROUP")]
     pub(crate) control_group: Option<PathBuf>,
-    /// Whether other workers and callers must connect with TLS [default: if --cert is a certificate to serve with, as
-    /// `certificate worker` makes them]
+    /// Whether other workers and callers must connect with TLS [default: if --cert is a server
+    /// certificate, such as one from `certificate worker`]
     #[arg(long, value_name = "true|false")]
     pub(crate) secure_links: Option<bool>,
     /// Limits, such as memory_bytes_max=1GiB; all are listed below
     #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
     pub(crate) limits: Vec<(String, String)>,
-    /// Have the components of the sample network
+    /// Include the components of the sample network
     #[arg(long, hide = true)]
     pub(crate) sample: bool,
-    /// Have the components of the word count benchmark
+    /// Include the components of the word count benchmark
     #[arg(long, hide = true)]
     pub(crate) bench: bool,
-    /// Stop when standard input ends: for a parent process whose end must be ours
+    /// Stop when standard input closes, so that this process exits with its parent
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
     /// What is logged
@@ -129,8 +130,8 @@ pub(crate) struct WorkerRegister {
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7400",
         value_parser = values::endpoint)]
     pub(crate) address: String,
-    /// How long to wait for the name while another session has it, such as that of a worker that was killed; 0: not
-    /// at all [default: 1.5 times the TTL]
+    /// How long to wait while another session holds the name, such as that of a killed worker; 0
+    /// does not wait [default: 1.5 times the TTL]
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     pub(crate) wait: Option<Duration>,
 }
@@ -155,7 +156,8 @@ The file of --components names a command, a source or a sink for each component:
   [orders]
   source = { follow = \"orders.log\" }
 
-On Ctrl-C it finishes what it has begun, and its partitions go to others.
+On Ctrl-C it shuts down gracefully: it finishes the messages in flight, and its partitions move to
+other workers.
 
 Examples:
   quorate worker run --name w1 --components components.toml
@@ -165,7 +167,7 @@ const REGISTER_EXAMPLES: &str = "\
 The worker does not run any processes: it prints the partitions that it is granted, and releases
 a partition as soon as it is asked to. This is useful for trying things out and for testing.
 
-On Ctrl-C it leaves, and its partitions are granted to others at once. If it is killed, that
+On Ctrl-C it leaves, and its partitions are granted to others immediately. If it is killed, that
 happens after the TTL. If it loses its session, the command ends with an error. JSON output also
 has lines that say until when it may act for its partitions, in milliseconds of the machine's
 boot clock.
@@ -193,7 +195,7 @@ Examples:
   quorate worker undrain w1";
 
 const EVICT_EXAMPLES: &str = "\
-Its partitions move when it releases them or its TTL has run out, so they never have two owners.
+Its partitions move when it releases them or its TTL expires, so they never have two owners.
 The worker can register again, unless you revoke its access.
 
 Examples:
@@ -207,7 +209,7 @@ Examples:
   quorate worker what-if-lost w1 --output json";
 
 const LEAVE_EXAMPLES: &str = "\
-Rejected while the worker is alive: stop the worker instead, and it leaves by itself.
+Rejected while the worker is alive: stop the worker instead, and it leaves automatically.
 
 Examples:
   quorate worker leave w1";

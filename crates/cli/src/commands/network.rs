@@ -88,7 +88,7 @@ async fn move_partitions(context: &Context, ids: Vec<PartitionId>, to: Option<Na
     let row = MovedRow { changed: moved.value, revision: moved.revision().get() };
     let to = to.map_or("another worker".to_owned(), |to| format!("worker {to}"));
     let line = match row.changed {
-        0 => format!("nothing to move: {to} has or gets them already"),
+        0 => format!("nothing to move: they are already on {to} or moving there"),
         changed => {
             let moving = text::count(changed.into(), "partition");
             format!("moving {moving} to {to}, started at revision {}", row.revision)

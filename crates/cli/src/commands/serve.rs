@@ -51,7 +51,7 @@ pub(super) async fn run(args: Serve) -> Result<()> {
                 .hint(format!("its data directory is {dir}"))
         })?,
         why = stop.requested() => {
-            tracing::info!(why, "stopped before it was part of a cluster");
+            tracing::info!(why, "stopped before it joined a cluster");
             return Ok(());
         }
     };
@@ -59,7 +59,7 @@ pub(super) async fn run(args: Serve) -> Result<()> {
         fatal = node.failed() => Some(fatal),
         never = renew_on_hangup(&node), if is_secured => never?,
         why = stop.requested() => {
-            tracing::info!(why, "asked to stop");
+            tracing::info!(why, "shutdown requested");
             None
         }
     };
@@ -90,7 +90,7 @@ async fn renew_on_hangup(node: &Node) -> Result<Option<Fatal>> {
 fn use_small_pages() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::debug!(%error, "huge pages stay in use");
+        tracing::debug!(%error, "cannot disable transparent huge pages");
     }
 }
 

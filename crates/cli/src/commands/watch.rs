@@ -69,7 +69,7 @@ fn end(context: &Context, error: &Error, is_of_all_kinds: bool) -> Result<()> {
     let failure = explain(error, &context.global.endpoints);
     Err(match error.reason() {
         Some(Reason::PermissionDenied) if is_of_all_kinds => {
-            failure.hint("a prefix is one of keys, networks, workers and others: --kind entry follows keys alone")
+            failure.hint("a prefix also matches networks, workers and other kinds: --kind entry follows only keys")
         }
         _ => failure,
     }

@@ -84,7 +84,7 @@ impl Queue {
             let dropped = mem::take(&mut waiting.dropped);
             drop(waiting);
             if dropped > 0 {
-                let note = format!("{dropped} log lines were dropped: nobody read them in time\n");
+                let note = format!("{dropped} log lines were dropped: the reader was too slow\n");
                 bytes.extend_from_slice(note.as_bytes());
             }
             // There is nobody to tell of a log that cannot be written.
@@ -150,7 +150,7 @@ mod tests {
         (0..2).for_each(|_| allow.send(()).unwrap());
         log.flush();
         let text = String::from_utf8(read.lock().unwrap().clone()).unwrap();
-        assert!(text.contains(" log lines were dropped: nobody read them in time\n"));
+        assert!(text.contains(" log lines were dropped: the reader was too slow\n"));
     }
 
     #[test]

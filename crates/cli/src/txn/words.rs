@@ -85,7 +85,7 @@ fn escape(chars: &mut Peekable<Chars<'_>>) -> Result<u8, String> {
                 .filter(|_| digits.len() == 2 && digits.bytes().all(|b| b.is_ascii_hexdigit()))
                 .ok_or_else(|| format!("\\x takes two hex digits, not `{digits}`"))
         }
-        Some(c) => Err(format!("\\{c} is no escape: use \\\" \\\\ \\n \\t or \\xHH")),
+        Some(c) => Err(format!("\\{c} is not a valid escape: use \\\" \\\\ \\n \\t or \\xHH")),
         None => Err("a double quote is not closed".to_owned()),
     }
 }

@@ -14,14 +14,15 @@ fn certificates_are_made_and_renewed_beside_their_authority() {
         |args: &[&str]| run(NOWHERE, &[&["certificate"], args, &["--dir", &place]].concat(), b"");
     certificate(&["client", "alice"]).fails(2, &["ca.pem", "quorate certificate init"]);
     assert!(certificate(&["init", "--days", "30"]).text(0).contains("valid for 30 days"));
-    certificate(&["init"]).fails(1, &["has an authority already"]);
+    certificate(&["init"]).fails(1, &["already has a CA"]);
     certificate(&["member", "node1", "--address", "127.0.0.1,node1.example.org"]).text(0);
     certificate(&["client", "alice"]).text(0);
     certificate(&["client", "alice"]).fails(1, &["quorate certificate renew alice"]);
     for name in ["a b", "../alice", "ca", ".hidden"] {
-        certificate(&["client", name]).fails(2, &["is no name for a certificate"]);
+        certificate(&["client", name]).fails(2, &["is not a valid"]);
     }
-    certificate(&["member", "node2", "--address", "a/b"]).fails(2, &["\"a/b\" is no name"]);
+    certificate(&["member", "node2", "--address", "a/b"])
+        .fails(2, &["\"a/b\" is not a valid certificate name"]);
 
     let read = |name: &str| fs::read_to_string(format!("{place}/{name}")).unwrap();
     let before = ["node1.pem", "node1.key", "alice.pem", "alice.key"].map(read);

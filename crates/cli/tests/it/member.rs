@@ -30,7 +30,7 @@ fn refusals(cluster: &Cluster) {
     let addresses = ["--peer", "127.0.0.1:2", "--client", "127.0.0.1:3"];
     cluster
         .run(&[&["member", "add", "1"], &addresses[..]].concat())
-        .fails(1, &["ALREADY_EXISTS", "other addresses"]);
+        .fails(1, &["ALREADY_EXISTS", "different addresses"]);
     cluster.run(&[&["member", "replace", "9"], &addresses[..]].concat()).fails(3, &["no member 9"]);
     let config = cluster.dir().join("node3.toml");
     let rejoin = ["member", "rejoin", "--config", config.to_str().unwrap()];
@@ -156,7 +156,7 @@ fn come_back(cluster: &Cluster) {
     let file = OpenOptions::new().write(true).open(data.join(&log)).unwrap();
     file.set_len(file.metadata().unwrap().len() / 2).unwrap();
     run(NOWHERE, &["serve", "--config", config.to_str().unwrap()], b"")
-        .fails(1, &["data directory is damaged", "quorate member rejoin"]);
+        .fails(1, &["data directory is corrupt", "quorate member rejoin"]);
 
     let mut serving = rejoin(cluster, &config, "member 3 is back as member 6, a voter");
     let aside = fs::read_dir(cluster.dir()).unwrap().find_map(|entry| {

@@ -128,7 +128,7 @@ fn explained(cluster: &Cluster, goes_to: &BTreeMap<String, String>) {
     assert_eq!(explained["others"][0]["worker"], "small");
     assert_eq!(explained["others"][0]["blocked"]["rule"], "capacity");
     let text = cluster.run(&["partition", "explain", id, "--not-on", "small"]);
-    assert!(text.text(0).contains("the worker has 1000 cpu_millis too little"), "{text:?}");
+    assert!(text.text(0).contains("the worker is short of 1000 cpu_millis"), "{text:?}");
     let text = cluster.run(&["partition", "explain", id, "--not-on", "large"]);
     assert_eq!(text.text(0), format!("Partition {id} is on worker large.\n"));
     cluster.run(&["partition", "explain", "net/9"]).fails(3, &["there is no partition net/9"]);
@@ -150,7 +150,7 @@ fn lost(cluster: &Cluster) {
     assert_eq!(plan["rejected"].as_array().unwrap().len(), 2, "{plan}");
     assert_eq!(plan["rejected"][0]["because"]["rule"], "capacity");
     let text = cluster.run(&["worker", "what-if-lost", "small"]);
-    assert!(text.text(0).contains("the worker has 500 cpu_millis too little"), "{text:?}");
+    assert!(text.text(0).contains("the worker is short of 500 cpu_millis"), "{text:?}");
     cluster.run(&["worker", "what-if-lost", "nobody"]).fails(3, &["no worker nobody"]);
     assert!(owners(cluster).is_some(), "nothing moved");
 }
@@ -170,10 +170,7 @@ fn supposed(cluster: &Cluster, dir: &tempfile::TempDir, net: &str) {
     fs::write(&file, "[[workers]]\nname = \"x\"\ncapacity = { cpu_millis = 2000 }\n").unwrap();
     let planned = &cluster.json(&plan)[0]["placement"];
     assert_eq!(goes(planned).values().collect::<Vec<_>>(), ["x", "x"]);
-    assert_eq!(
-        planned["rejected"][0]["because"]["text"],
-        "the worker has 1000 cpu_millis too little"
-    );
+    assert_eq!(planned["rejected"][0]["because"]["text"], "the worker is short of 1000 cpu_millis");
     fs::write(&file, "[[workers]]\nname = \"x y\"\n").unwrap();
     cluster.run(&plan).fails(1, &["workers.toml", "name"]);
     fs::remove_file(&file).unwrap();

@@ -40,7 +40,7 @@ fn bad_configurations_are_usage_errors_that_name_the_field() {
     let file = config(dir.path(), &CONFIG.replace("[listen]", "[listen]\ncolour = 1"));
     serve(&file).fails(2, &["colour", "node.toml"]);
     let file = config(dir.path(), &CONFIG.replace("127.0.0.1:2", "127.0.0.1:1"));
-    serve(&file).fails(2, &["initial_members", "repeated address"]);
+    serve(&file).fails(2, &["initial_members", "duplicate addresses"]);
     let file = config(dir.path(), CONFIG);
     run(NOWHERE, &["serve", "--config", &file, "--log", "quorate=shout"], b"")
         .fails(2, &["log filter"]);

@@ -56,7 +56,7 @@ fn a_lost_majority_is_shown_by_everything() {
     });
     assert!(roles(&rows).contains(&(leader, "candidate")), "{rows:?}");
     assert_eq!(rows.iter().filter(|row| row["leader_id"] != Value::Null).count(), 0, "{rows:?}");
-    assert!(said.contains("1 of 3 voters answer, and 2 are needed"), "{said}");
+    assert!(said.contains("1 of 3 voters are reachable, and 2 are needed"), "{said}");
     for first in [leader, others[0]] {
         let mut endpoints: Vec<String> = (1..=3).map(|id| member(&cluster, id).1).collect();
         endpoints.sort_by_key(|endpoint| *endpoint != member(&cluster, first).1);

@@ -54,7 +54,7 @@ pub(super) async fn find(
                 }
                 Err(error) => {
                     let pause = pool.failed(index).max(error.retry_after().unwrap_or_default());
-                    tracing::debug!(%error, "does not answer");
+                    tracing::debug!(%error, "endpoint is unreachable");
                     failure = Some(error);
                     asked.push(ask(index, pause));
                 }

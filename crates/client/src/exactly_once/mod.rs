@@ -87,7 +87,7 @@ impl Writes {
         via: Option<&Endpoint>,
         deadline: Instant,
     ) -> Result<Arc<Line>, Error> {
-        let late = |_| Error::no_time("no session was opened in time");
+        let late = |_| Error::no_time("timed out opening a session");
         let _opening = timeout_at(deadline, self.opening.lock()).await.map_err(late)?;
         if let Some(line) = self.current() {
             return Ok(line);
@@ -116,7 +116,7 @@ impl Writes {
         line.lease.end(SessionLoss::Closed);
         client.keeper().forget(line.lease.id());
         if let Err(error) = close(client, line.lease.id()).await {
-            tracing::debug!(%error, "the session of a client could not be closed");
+            tracing::debug!(%error, "cannot close the client's session");
         }
     }
 
@@ -141,7 +141,7 @@ impl Line {
             if let Some(serial) = line.serials.lock().begin() {
                 return Ok(Some(Ticket { line: line.clone(), serial }));
             }
-            let full = |_| Error::no_time("this client has too many unfinished writes");
+            let full = |_| Error::no_time("this client has too many writes in flight");
             tokio::select! {
                 biased;
                 room = timeout_at(deadline, room) => room.map_err(full)?,

@@ -38,7 +38,7 @@ pub enum LockLoss {
 #[non_exhaustive]
 pub enum LockError {
     /// Somebody else had it all the time.
-    #[error("another client held it until the time limit")]
+    #[error("timed out: another client holds it")]
     Timeout,
     /// The session was lost, or the place in the queue was removed.
     #[error("the place in the queue was lost: {0:?}")]

@@ -64,7 +64,7 @@ pub(super) async fn list(client: &Client, name: &str) -> Result<QueueListing, Er
         places.extend(records.filter(|(key, _)| is_place(key, &prefix)));
     }
     places.sort_by_key(|(_, record)| record.created);
-    let header = first.ok_or_else(|| Error::no_time("no answer"))?;
+    let header = first.ok_or_else(|| Error::no_time("no response"))?;
     Ok(QueueListing { revision: header.revision, restore: header.restore_epoch, places })
 }
 
@@ -207,7 +207,7 @@ async fn removed(client: &Client, key: &Key, after: Revision) {
             // Another cluster, or one before a restore: what was held is not there.
             Err(error) if error.kind() == ErrorKind::Rejected => return,
             Err(error) => {
-                tracing::debug!(%error, ?watched, "cannot see whether a place is still held");
+                tracing::debug!(%error, ?watched, "cannot check whether the queue position is still held");
                 tokio::time::sleep(RETRY).await;
             }
         }

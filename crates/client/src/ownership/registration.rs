@@ -60,7 +60,7 @@ impl Registration {
                     return Err(error);
                 } else if is_taken && Instant::now() < give_up {
                     if !std::mem::replace(&mut told, true) {
-                        tracing::info!(%worker, "waits for the end of its lost session");
+                        tracing::info!(%worker, "waiting for the lost session to expire");
                     }
                     sleep(RETRY_AFTER).await;
                 } else if !is_in_doubt(&error) {

@@ -128,7 +128,7 @@ pub(crate) fn close_in_background(link: &Arc<Link>, id: SessionId) {
         let request = v1::CloseSessionRequest { session: Some(id.into()), context };
         let closed = timeout(link.config.attempt_timeout, service.close(request)).await;
         if !matches!(closed, Ok(Ok(_))) {
-            tracing::debug!(session = %id, "could not be closed, its time runs out");
+            tracing::debug!(session = %id, "cannot close the session; it will expire");
         }
     });
 }

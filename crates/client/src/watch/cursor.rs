@@ -110,7 +110,7 @@ impl Cursor {
             }
             (WatchEvent::Changes { revision, .. }, Phase::Following) => {
                 if self.has(*revision) {
-                    tracing::warn!(%revision, "a change that was delivered before is left out");
+                    tracing::warn!(%revision, "skipping a change that was already delivered");
                     return Ok(());
                 }
                 self.stand_at(identity, *revision);
@@ -123,10 +123,16 @@ impl Cursor {
             }
             (WatchEvent::Progress { .. }, Phase::Snapshot { .. }) => return Ok(()),
             (WatchEvent::Snapshot { .. } | WatchEvent::SnapshotEnd { .. }, Phase::Following) => {
-                return Err(ConvertError::new("events", "a snapshot where changes should follow"));
+                return Err(ConvertError::new(
+                    "events",
+                    "received a snapshot where changes were expected",
+                ));
             }
             (WatchEvent::Changes { .. }, Phase::Snapshot { .. }) => {
-                return Err(ConvertError::new("events", "changes before the snapshot's end"));
+                return Err(ConvertError::new(
+                    "events",
+                    "received changes before the end of the snapshot",
+                ));
             }
         }
         steps.push(Step { event, token: self.token });

@@ -48,17 +48,18 @@ pub struct Level(u8);
 
 /// What each level brought, lowest first.
 pub const LEVELS: &[(Level, &str)] = &[
-    (Level::RELEASED, "everything that the release of commit 380bb4d knows"),
+    (Level::RELEASED, "the features of the release at commit 380bb4d"),
     (
         Level(6),
-        "the level can be raised; a clock that is ahead can be set back; partitions go to workers that have their components, \
-         and list what their owners must still stop; a connection that is reported up has failed no more",
+        "feature level upgrades; correction of a clock that is ahead; placement by component; \
+         partitions list the processes that their owners must still stop; a connection that is \
+         reported up is no longer failed",
     ),
     (
         Level(7),
-        "roles and accounts; who made a change stands with it; how full the windows of connections are, and what went through \
-         processes; how many partitions were asked for where the leader has split some; grants follow what their partitions \
-         need",
+        "roles and accounts; the author of each change; connection backlog and process \
+         throughput; the requested partition count after automatic splits; grants that follow \
+         their partitions' requirements",
     ),
     (
         Level(8),

@@ -133,9 +133,9 @@ impl fmt::Display for MoveReason {
             Self::AntiAffinity { group } => {
                 write!(f, "its worker has another partition of anti-affinity group {group}")
             }
-            Self::Overload { resource } => write!(f, "its worker has too little {resource}"),
+            Self::Overload { resource } => write!(f, "its worker has insufficient {resource}"),
             Self::Balance => f.write_str("its worker is above its fair share"),
-            Self::Traffic => f.write_str("its traffic is shorter there"),
+            Self::Traffic => f.write_str("the move reduces cross-worker traffic"),
         }
     }
 }
@@ -224,7 +224,7 @@ impl fmt::Display for Obstacle {
                 write!(f, "the worker has the maximum of {partitions_max} partitions")
             }
             Self::Capacity { resource, missing } => {
-                write!(f, "the worker has {missing} {resource} too little")
+                write!(f, "the worker is short of {missing} {resource}")
             }
         }
     }

@@ -481,9 +481,9 @@ fn what_is_not_a_whole_value_is_refused() {
         let why = format!("format version {version}, this build reads version 5");
         refused(&[version, 0], &why);
     }
-    refused(&[bytes.as_slice(), &[0]].concat(), "bytes left over");
+    refused(&[bytes.as_slice(), &[0]].concat(), "trailing bytes");
     for len in 1..bytes.len() {
-        refused(&bytes[..len], "damaged");
+        refused(&bytes[..len], "corrupt");
     }
 }
 

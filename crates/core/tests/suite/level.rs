@@ -79,5 +79,5 @@ proptest! {
 fn bytes_of_an_unknown_level_are_refused_by_name() {
     let next = Level::new(Level::NEWEST.get() + 1);
     let error = codec::decode::<u64>(&codec::encode_at(next, &7_u64)).unwrap_err().to_string();
-    assert!(error.contains(&format!("written at level {next}")), "{error}");
+    assert!(error.contains(&format!("written at feature level {next}")), "{error}");
 }

@@ -159,7 +159,10 @@ fn single(name: &str, kind: &Kind, json: &Value) -> Result<Field, ConvertError> 
         Kind::String => json.as_str().map(|text| Field::String(text.to_owned())).ok_or("text"),
         Kind::Bytes => {
             let text = json.as_str().map(|text| Field::Bytes(text.to_owned().into()));
-            text.ok_or("text; write JSON as text too, and bytes as base64 in the field with _base64 at its end")
+            text.ok_or(
+                "a string; encode JSON as a string too, and bytes as base64 in the field \
+                        with the suffix _base64",
+            )
         }
         Kind::Enum(descriptor) => return word(descriptor, json),
         Kind::Message(descriptor) => return message(descriptor, json).map(Field::Message),

@@ -53,7 +53,7 @@ impl Panics {
     /// A panic was caught.
     pub(crate) fn caught(&self, place: PanicPlace, message: impl Display) {
         self.0[place as usize].fetch_add(1, Ordering::Relaxed);
-        tracing::error!(place = place.as_str(), %message, "a panic ended this alone: please report it");
+        tracing::error!(place = place.as_str(), %message, "caught a panic and kept running: please report this bug");
     }
 }
 

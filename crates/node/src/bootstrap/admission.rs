@@ -70,7 +70,7 @@ impl Entrance {
         let me = self.introduction.me();
         let mut said = tokio::time::Instant::now();
         loop {
-            let mut why = "nobody answers".to_owned();
+            let mut why = "no member is reachable".to_owned();
             for (address, door) in &self.doors {
                 match self.ask(door.as_ref(), cluster).await {
                     Ok(Answer::Admission(admission)) if enough(&admission) => return Ok(admission),
@@ -79,13 +79,13 @@ impl Entrance {
                         refused(me, address, &refusal)?;
                         why = format!("{address}: {}", refusal.message);
                     }
-                    Err(error) => tracing::debug!(address, error, "no answer"),
+                    Err(error) => tracing::debug!(address, error, "no response"),
                 }
             }
             self.introduction.wait_for(format!("the cluster that it joins: {why}"));
             if said.elapsed() >= SAY_AGAIN {
                 said = tokio::time::Instant::now();
-                tracing::info!(member = %me, why, "waiting to be let into the cluster");
+                tracing::info!(member = %me, why, "waiting to be admitted to the cluster");
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }
@@ -100,9 +100,9 @@ impl Entrance {
             level: Some(self.introduction.level()),
         };
         match tokio::time::timeout(self.patience, door.join(request)).await {
-            Ok(Ok(answer)) => answer.result.ok_or_else(|| "an empty answer".to_owned()),
+            Ok(Ok(answer)) => answer.result.ok_or_else(|| "empty response".to_owned()),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("no answer in time".to_owned()),
+            Err(_) => Err("no response in time".to_owned()),
         }
     }
 }

@@ -267,8 +267,9 @@ impl Introduction {
         }
         if self.formed() {
             let id = self.storage.identity().map_or(0, |identity| identity.cluster_id.get());
-            let message = "its cluster is formed already, so the data of the member that asks was \
-                           lost or replaced by an old copy: run `quorate member rejoin --config FILE`";
+            let message = "its cluster is already formed, so the requesting member's data was \
+                           lost or replaced by an old copy: run `quorate member rejoin --config \
+                           FILE`";
             return Ok(refused(message.to_owned(), id));
         }
         let found =
@@ -277,7 +278,7 @@ impl Introduction {
                 PeerError::new(PeerErrorKind::NotReady, message)
             })?;
         if found.cluster_id.get() != request.cluster_id {
-            let message = format!("it belongs to cluster {} already", found.cluster_id);
+            let message = format!("it already belongs to cluster {}", found.cluster_id);
             return Ok(refused(message, found.cluster_id.get()));
         }
         tracing::info!(cluster = %found.cluster_id, from = request.from, "recorded the cluster");

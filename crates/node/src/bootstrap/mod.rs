@@ -57,8 +57,8 @@ pub enum BootstrapError {
     /// It joined before, and its data was lost or wiped since.
     #[error(
         "member {me} has an empty data directory, but {message}: its data was lost or wiped. It \
-         must not take part under this id again. Run `quorate member rejoin --config FILE` to bring it back as a \
-         new member"
+         must not participate under this id again. Run `quorate member rejoin --config FILE` to \
+         bring it back as a new member"
     )]
     Lost {
         /// This member.
@@ -68,9 +68,10 @@ pub enum BootstrapError {
     },
     /// It holds less than it had confirmed.
     #[error(
-        "member {me} has lost data: {message}. Its data directory was put back from an older copy, or its disk \
-         lost writes. Acknowledged writes could be lost if it took part again under this id. Run `quorate \
-         member rejoin --config FILE` to bring it back as a new member"
+        "member {me} has lost data: {message}. Its data directory was restored from an older \
+         copy, or its disk lost writes. Acknowledged writes could be lost if it participated \
+         again under this id. Run `quorate member rejoin --config FILE` to bring it back as a new \
+         member"
     )]
     OlderCopy {
         /// This member.
@@ -80,8 +81,8 @@ pub enum BootstrapError {
     },
     /// It was removed from the cluster.
     #[error(
-        "member {me} was removed from its cluster and must not take part again: {message}. To use \
-         this machine again, run `quorate member rejoin --config FILE`"
+        "member {me} was removed from its cluster and must not participate again: {message}. To \
+         use this machine again, run `quorate member rejoin --config FILE`"
     )]
     Removed {
         /// This member.
@@ -210,7 +211,7 @@ impl<'a> Peers<'a> {
     fn judge(&self, peer: MemberId, answer: &v1::IdentifyResponse) -> Result<(), BootstrapError> {
         let me = self.introduction.me();
         if answer.removed_sender {
-            let message = format!("member {peer} says so");
+            let message = format!("member {peer} reported it");
             return Err(BootstrapError::Removed { me, message });
         }
         self.introduction

@@ -171,7 +171,7 @@ impl Config {
     fn alone(read: ServerConfig) -> Result<Self, ConfigError> {
         let mut check = validate::Check::default();
         if let Some(mode) = read.security.mode {
-            let rule = "plain for a program that knows no security: it should read a ServerConfig";
+            let rule = "plain in a program without TLS support: it should read a ServerConfig";
             check.require(
                 mode == SecurityMode::Plain,
                 "security.mode",
@@ -180,7 +180,8 @@ impl Config {
             );
         }
         if let Some(silence_ms) = read.silence_ms_max {
-            let rule = "raft.election_ms_min for a program that knows no other: it should read a ServerConfig";
+            let rule = "raft.election_ms_min in a program that supports no other value: it should \
+                        read a ServerConfig";
             check.require(
                 silence_ms == read.config.raft.election_ms_min,
                 "raft.silence_ms_max",

@@ -118,7 +118,7 @@ impl Security {
         let files = [("ca", &self.ca), ("certificate", &self.certificate), ("key", &self.key)];
         for (field, path) in files {
             let given = !path.as_os_str().is_empty();
-            let rule = "a file in PEM, unless security.mode is plain";
+            let rule = "a PEM file, unless security.mode is plain";
             check.require(given, format!("security.{field}"), rule, "\"\"");
         }
         let rule =

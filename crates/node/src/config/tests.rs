@@ -205,11 +205,11 @@ fn broken_rules_name_field_value_and_rule() {
         ),
         (
             problems(|c| c.cluster.initial_members[1].id = MemberId(1)),
-            "cluster.initial_members = 1, 1: must be a list without a repeated id",
+            "cluster.initial_members = 1, 1: must be a list without duplicate ids",
         ),
         (
             problems(|c| c.cluster.initial_members[1].peer = "127.0.0.1:7101".into()),
-            "cluster.initial_members = 1, 2: must be a list without a repeated address",
+            "cluster.initial_members = 1, 2: must be a list without duplicate addresses",
         ),
         (
             problems(|c| c.cluster.initial_members[0].peer = "nowhere".into()),

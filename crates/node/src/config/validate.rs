@@ -128,11 +128,11 @@ fn members(config: &Config, check: &mut Check) {
     let ids: BTreeSet<_> = members.iter().map(|member| member.id).collect();
     let shown =
         || members.iter().map(|member| member.id.to_string()).collect::<Vec<_>>().join(", ");
-    check.require(ids.len() == members.len(), field, "a list without a repeated id", shown());
+    check.require(ids.len() == members.len(), field, "a list without duplicate ids", shown());
     let addresses: BTreeSet<_> =
         members.iter().flat_map(|member| [&member.peer, &member.client]).collect();
     let distinct = addresses.len() == 2 * members.len();
-    check.require(distinct, field, "a list without a repeated address", shown());
+    check.require(distinct, field, "a list without duplicate addresses", shown());
 }
 
 fn raft(config: &Config, check: &mut Check) {

@@ -103,7 +103,7 @@ impl AppendGuard {
             return Some(PeerError::new(PeerErrorKind::Invalid, message));
         }
         (self.waiting.load(Ordering::Relaxed) > 0).then(|| {
-            let message = "the stream ended without an answer";
+            let message = "the stream ended without a response";
             PeerError::new(PeerErrorKind::Unreachable, message)
         })
     }
@@ -129,7 +129,7 @@ async fn next_in_time(
             },
             Err(_) if !waited_before => waited_before = true,
             Err(_) => {
-                let message = format!("no answer to an append for {idle_max:?}");
+                let message = format!("no response to an append for {idle_max:?}");
                 return Some(Err(PeerError::new(PeerErrorKind::Timeout, message)));
             }
         }

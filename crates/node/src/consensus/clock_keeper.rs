@@ -113,7 +113,11 @@ impl ClockKeeper {
         self.clock.start(now_ms);
         let wall_ms = self.clock.wall_ms();
         if wall_ms.abs_diff(now_ms) > DIFFERENCE_MS_MAX {
-            tracing::warn!(wall_ms, now_ms, "the wall clock here is not that of most coordinators");
+            tracing::warn!(
+                wall_ms,
+                now_ms,
+                "the local wall clock differs from that of most coordinators"
+            );
         }
     }
 

@@ -103,7 +103,8 @@ impl Confirmed {
         }
         let last = holds.map_or(0, |holds| holds.index);
         let message = format!(
-            "its log ends at entry {last}, and member {from} knows that it had confirmed entry {}",
+            "its log ends at entry {last}, but member {from} recorded that it had acknowledged \
+             entry {}",
             confirmed.index
         );
         self.lost.send_if_modified(|lost| lost.replace(message.clone()).is_none());
@@ -139,7 +140,9 @@ impl Confirmed {
         match self.storage.save_confirmations(known.clone()).await {
             Ok(()) => *saved = known,
             // A disk that fails ends this coordinator by what it acknowledges.
-            Err(error) => tracing::debug!(%error, "what members confirmed was not written"),
+            Err(error) => {
+                tracing::debug!(%error, "cannot persist the log positions that members acknowledged")
+            }
         }
     }
 

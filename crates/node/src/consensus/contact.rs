@@ -230,8 +230,8 @@ async fn look(
         }
         if had_contact && !there {
             tracing::warn!(
-                "no leader with a majority: this coordinator answers no writes and no linearizable \
-                 reads until enough coordinators are back; `quorate status` shows which answer"
+                "no leader with a quorum: this coordinator serves no writes or linearizable reads \
+                 until enough coordinators are back; `quorate status` shows which are reachable"
             );
         }
         had_contact = there;

@@ -18,10 +18,10 @@ pub(crate) async fn watch_failures(
     let ended = async {
         loop {
             if let Err(error) = &metrics.borrow_and_update().running_state {
-                return Fatal(format!("consensus ended: {error}"));
+                return Fatal(format!("consensus stopped: {error}"));
             }
             if metrics.changed().await.is_err() {
-                return Fatal("consensus ended".into());
+                return Fatal("consensus stopped".into());
             }
         }
     };

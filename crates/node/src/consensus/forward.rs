@@ -149,7 +149,7 @@ impl LinkTask {
                 self.pump(replies, &requests, &mut waiting, &stop).await;
             }
             Ok(Err(error)) => tracing::debug!(leader = %self.leader, %error, "no link"),
-            _ => tracing::debug!(leader = %self.leader, "no link in time"),
+            _ => tracing::debug!(leader = %self.leader, "timed out connecting"),
         }
         waiting.close();
         while let Ok(batch) = waiting.try_recv() {
@@ -191,7 +191,7 @@ impl LinkTask {
                 reply = replies.next() => match reply {
                     Some(Ok(reply)) => reply.replies.into_iter().for_each(|one| self.answer(one)),
                     Some(Err(error)) => {
-                        tracing::debug!(leader = %self.leader, %error, "the link broke");
+                        tracing::debug!(leader = %self.leader, %error, "the link was lost");
                         break;
                     }
                     None => break,
@@ -246,7 +246,7 @@ impl LinkTask {
         Unanswered::Unavailable {
             fate: Fate::Unknown,
             leader: Some(self.leader),
-            message: format!("the leader's answer cannot be read: {message}"),
+            message: format!("invalid response from the leader: {message}"),
         }
     }
 
@@ -254,7 +254,7 @@ impl LinkTask {
         Unanswered::Unavailable {
             fate: Fate::Unknown,
             leader: Some(self.leader),
-            message: format!("the connection to the leader, member {}, broke", self.leader),
+            message: format!("the connection to the leader, member {}, was lost", self.leader),
         }
     }
 }

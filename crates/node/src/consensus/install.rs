@@ -55,7 +55,7 @@ pub(super) async fn send(
         });
     let answer = while_it_moves(peer.install(chunks.boxed()), &taken, idle_max).await;
     if let Some(error) = failed.lock().unwrap_or_else(PoisonError::into_inner).take() {
-        tracing::error!(%error, "a checkpoint that was to be sent cannot be read");
+        tracing::error!(%error, "cannot read the checkpoint to send");
         return Err(PeerError::new(PeerErrorKind::Invalid, format!("sending: {error}")));
     }
     answer
@@ -76,8 +76,8 @@ async fn while_it_moves<T>(
         }
         let so_far = taken.load(Ordering::Relaxed);
         if motion.stands_still(began.elapsed(), so_far) {
-            tracing::warn!(chunks = so_far, "a checkpoint that is sent stands still: giving up");
-            let message = format!("the transfer stands still after {so_far} chunks");
+            tracing::warn!(chunks = so_far, "a checkpoint transfer has stalled; aborting it");
+            let message = format!("the transfer stalled after {so_far} chunks");
             return Err(PeerError::new(PeerErrorKind::Timeout, message));
         }
     }
@@ -148,7 +148,7 @@ pub(super) async fn receive_header(
 ) -> Result<v1::InstallHeader, PeerError> {
     match next(chunks, idle_max).await? {
         Chunk::Header(header) => Ok(header),
-        Chunk::Block(_) | Chunk::End(_) => Err(invalid("a transfer begins with its header")),
+        Chunk::Block(_) | Chunk::End(_) => Err(invalid("a transfer must begin with its header")),
     }
 }
 
@@ -170,7 +170,7 @@ pub(super) async fn receive_blocks(
         let mut came = Some(next(&mut chunks, idle_max).await?);
         while let Some(chunk) = came.take() {
             match chunk {
-                Chunk::Header(_) => return Err(invalid("a transfer has one header")),
+                Chunk::Header(_) => return Err(invalid("a transfer must have only one header")),
                 Chunk::Block(block) => {
                     bytes += block.len();
                     blocks.push(block);
@@ -185,7 +185,7 @@ pub(super) async fn receive_blocks(
         writer.push_all(blocks).await.map_err(|error| invalid(&error.to_string()))?;
     }
     if let Some(sent) = end.filter(|sent| *sent != received) {
-        return Err(invalid(&format!("{received} blocks came of {sent} that were sent")));
+        return Err(invalid(&format!("received {received} of {sent} blocks")));
     }
     let snapshot = writer.finish().await.map_err(|error| invalid(&error.to_string()))?;
     if snapshot.meta.last_log_id != header.last.map(wire::log_id)
@@ -204,8 +204,8 @@ async fn next(
     match timeout(idle_max, chunks.next()).await {
         Ok(Some(v1::InstallChunk { chunk: Some(chunk) })) => Ok(chunk),
         Ok(Some(_)) => Err(invalid("an empty chunk")),
-        Ok(None) => Err(invalid("the transfer broke off")),
-        Err(_) => Err(PeerError::new(PeerErrorKind::Timeout, "the transfer stands still")),
+        Ok(None) => Err(invalid("the transfer was interrupted")),
+        Err(_) => Err(PeerError::new(PeerErrorKind::Timeout, "the transfer stalled")),
     }
 }
 

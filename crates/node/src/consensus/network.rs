@@ -215,7 +215,7 @@ async fn within<T>(
     match tokio::time::timeout(limit, call).await {
         Ok(answer) => answer.map_err(rpc_error),
         Err(_) => {
-            let message = format!("no answer within {limit:?}");
+            let message = format!("no response within {limit:?}");
             Err(rpc_error(PeerError::new(PeerErrorKind::Timeout, message)))
         }
     }

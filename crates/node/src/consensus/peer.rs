@@ -120,7 +120,7 @@ impl PeerService {
     /// Begins to answer everything. Once.
     pub(crate) fn serve(&self, serving: Serving) {
         if self.serving.set(serving).is_err() {
-            tracing::error!("a coordinator was started twice; the first start stands");
+            tracing::error!("a coordinator was started twice; ignoring the second start");
         }
     }
 

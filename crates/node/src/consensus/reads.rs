@@ -143,7 +143,7 @@ impl Rounds {
         };
         match tokio::time::timeout(limit, round).await {
             Ok(index) => index,
-            Err(_) => Err(no_quorum(None, format!("no quorum answered within {limit:?}"))),
+            Err(_) => Err(no_quorum(None, format!("no quorum responded within {limit:?}"))),
         }
     }
 
@@ -169,7 +169,7 @@ impl Rounds {
         match answer.result {
             Some(Wire::Index(index)) => Ok(LogIndex(index)),
             Some(Wire::Error(error)) => Err(forward::from_wire(error)),
-            None => Err(no_quorum(Some(leader), "an empty answer".into())),
+            None => Err(no_quorum(Some(leader), "empty response".into())),
         }
     }
 }

@@ -39,7 +39,7 @@ impl Removal {
         let mut peers: BTreeMap<(MemberId, String), Arc<dyn Peer>> = BTreeMap::new();
         loop {
             if members::standing(&self.published.load(), self.me) == Some(Standing::Removed) {
-                return "its own log says so".to_owned();
+                return "its own log records it".to_owned();
             }
             if *self.contact.subscribe().borrow() {
                 tokio::select! {
@@ -53,7 +53,7 @@ impl Removal {
             let asked = peers.iter().map(|((id, _), peer)| self.says_so(*id, peer.as_ref()));
             let answers = futures::future::join_all(asked).await;
             if let Some(id) = answers.into_iter().flatten().next() {
-                return format!("member {id} says so");
+                return format!("member {id} reported it");
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }

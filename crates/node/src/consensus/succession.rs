@@ -83,7 +83,7 @@ impl Succession {
     /// Ends with consensus.
     async fn keep(&self) {
         while let Some(lost) = self.lost().await {
-            tracing::info!(leader = %lost.id, "the leader is gone: asking for votes");
+            tracing::info!(leader = %lost.id, "the leader is gone; starting an election");
             if self.replace(&lost).await.is_none() {
                 return;
             }

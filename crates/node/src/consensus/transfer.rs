@@ -69,10 +69,10 @@ async fn ask(
         Ok(Ok(answer)) => match answer.result {
             Some(Wire::LeaderId(id)) => Ok(MemberId(id)),
             Some(Wire::Error(error)) => Err(forward::from_wire(error)),
-            None => Err(unknown("the leader's answer is empty".into())),
+            None => Err(unknown("the leader's response is empty".into())),
         },
         Ok(Err(error)) => Err(unknown(error.to_string())),
-        Err(_) => Err(unknown(format!("the leader, member {leader}, did not answer in time"))),
+        Err(_) => Err(unknown(format!("the leader, member {leader}, did not respond in time"))),
     }
 }
 
@@ -131,7 +131,10 @@ async fn catch_up(raft: &Raft, target: MemberId, deadline: Instant) -> Result<()
             if !in_contact(&metrics, target.get(), heard_max)
                 && !never_heard(&metrics, target.get())
             {
-                return Err(refused(raft, format!("member {target} does not answer the leader")));
+                return Err(refused(
+                    raft,
+                    format!("member {target} is unreachable from the leader"),
+                ));
             }
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&target.get()));
             (matched.copied().flatten().map(|at| at.index), metrics.last_log_index)

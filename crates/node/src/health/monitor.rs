@@ -192,7 +192,7 @@ impl Monitor {
         let mut findings = match found {
             Ok(findings) => findings,
             Err(error) => {
-                tracing::warn!(check = %name, error, "a health check did not answer");
+                tracing::warn!(check = %name, error, "a health check timed out");
                 activity.checked(&name, None, took);
                 return Verdict::default();
             }
@@ -244,7 +244,7 @@ impl Monitor {
             return false;
         }
         self.recovered = Some(now);
-        tracing::info!(%id, ?recovery, message, "acting on what a health check found");
+        tracing::info!(%id, ?recovery, message, "running the recovery action of a health check");
         match recovery {
             Recovery::None => {}
             Recovery::DrainWorker(name) => {
@@ -263,7 +263,7 @@ impl Monitor {
                         let panics = self.coordinator.panics();
                         panics.caught(PanicPlace::Check, panic_message(&*panic));
                     }
-                    Err(_) => tracing::warn!(%id, "the recovery action took too long"),
+                    Err(_) => tracing::warn!(%id, "the recovery action timed out"),
                 }
             }
         }

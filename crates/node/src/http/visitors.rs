@@ -34,8 +34,8 @@ impl Rules {
         let is_known = !visitor.gate.is_open || visitor.account().is_some();
         if !is_known && !self.is_local && !self.is_open {
             return Err(refused(
-                "this address serves only metrics and probes: secure the cluster (docs/security.md), or set \
-                 listen.http_data = true if only trusted machines reach it",
+                "this address serves only metrics and probes: enable TLS (docs/security.md), or \
+                 set listen.http_data = true if only trusted machines reach it",
             ));
         }
         // HTTP/2 has the host in the URI, and no Host header.

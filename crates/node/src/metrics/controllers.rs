@@ -19,7 +19,7 @@ fn planning(activity: &Activity) -> MetricFamily {
     let planned = ControllerName::ALL.map(|it| activity.counts(it).planned);
     times(
         "quorate_controller_planning_seconds_total",
-        "Time that controllers of this coordinator looked at the state and planned.",
+        "Time that controllers on this coordinator spent in reconcile passes.",
         labels.iter().map(|it| &it[..]).zip(planned),
     )
 }
@@ -33,7 +33,7 @@ fn of_controller(controller: ControllerName, counts: &ControllerCounts) -> Vec<M
     let mut families = vec![
         counter(
             &format!("quorate_{name}_looks_total"),
-            &format!("Number of times the {controller} of this coordinator looked for work."),
+            &format!("Reconcile passes of the {controller} on this coordinator."),
             counts.looks,
         ),
         counter(
@@ -45,7 +45,7 @@ fn of_controller(controller: ControllerName, counts: &ControllerCounts) -> Vec<M
         ),
         gauges(
             &format!("quorate_{name}_held"),
-            &format!("1 for the reason that kept the {controller} from acting last."),
+            &format!("1 for the reason that most recently kept the {controller} from acting."),
             held.collect(),
         ),
     ];
@@ -84,10 +84,10 @@ fn actions(controller: ControllerName, name: &str, counts: &ControllerCounts) ->
         ControllerName::ConnectionManager => (
             "changes",
             "state",
-            "Connections that this coordinator changed, by new state: connecting (retried), broken (not reported \
-             in time) or failed (retries used up).",
+            "Connections that this coordinator changed, by new state: connecting (retried), \
+             broken (not reported in time) or failed (retries exhausted).",
         ),
-        _ => ("actions", "action", "Changes that this controller of this coordinator made."),
+        _ => ("actions", "action", "Changes made by this controller on this coordinator."),
     };
     let labels: Vec<_> = controller.actions().iter().map(|action| [(label, *action)]).collect();
     let done = controller.actions().iter().zip(&labels);

@@ -122,7 +122,7 @@ impl RpcMetrics {
             HistogramVec::new(
                 HistogramOpts::new(
                     "quorate_rpc_seconds",
-                    "Time from a call to its answer, in seconds.",
+                    "Latency from a call to its response, in seconds.",
                 )
                 .buckets(BUCKETS.to_vec()),
                 &["method"],

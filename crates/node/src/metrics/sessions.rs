@@ -27,11 +27,11 @@ impl SessionMetrics {
             ),
             requests: counter(
                 "quorate_session_keep_alive_requests_total",
-                "Keep-alive requests that were answered; each can renew many sessions.",
+                "Keep-alive requests served; each can renew many sessions.",
             ),
             keep_alives: counter(
                 "quorate_session_keep_alives_total",
-                "Sessions in answered keep-alive requests.",
+                "Sessions in the keep-alive requests served.",
             ),
             ended: counter(
                 "quorate_session_streams_ended_total",

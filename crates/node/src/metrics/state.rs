@@ -78,12 +78,13 @@ impl Collector for StateCollector {
         families.extend(quotas::families(&view.state));
         families.push(counter(
             "quorate_sessions_expired_total",
-            "Sessions that this coordinator ended as the leader because their keep-alives stopped.",
+            "Sessions that this coordinator expired as the leader because their keep-alives \
+             stopped.",
             self.coordinator.sessions_expired(),
         ));
         families.push(counter(
             "quorate_session_keep_alive_batches_total",
-            "Batches of keep-alives that this coordinator answered as the leader.",
+            "Batches of keep-alives that this coordinator served as the leader.",
             self.coordinator.keep_alive_batches(),
         ));
         families.extend(controllers::families(self.coordinator.activity()));
@@ -117,7 +118,7 @@ fn panics(panics: &Panics) -> MetricFamily {
     let counts = PanicPlace::ALL.map(|place| panics.count(place));
     counters(
         "quorate_panics_total",
-        "Panics that ended one call, connection, plan or health check, and nothing else.",
+        "Panics that were contained to one call, connection, plan or health check.",
         labels.iter().map(<[_; 1]>::as_slice).zip(counts),
     )
 }
@@ -362,8 +363,8 @@ impl Tally {
         let sample = |(what, count)| gauge_sample(&[("what", what)], float(count));
         gauges(
             "quorate_metrics_left_out",
-            "Networks and pools that are added up as (others), and resources that are not shown, because of \
-             the limits in the section [metrics] of the configuration.",
+            "Networks and pools that are aggregated as (others), and resources that are not \
+             shown, because of the limits in the section [metrics] of the configuration.",
             left_out.map(sample).to_vec(),
         )
     }

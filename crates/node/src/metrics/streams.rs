@@ -44,7 +44,7 @@ impl StreamMetrics {
             ),
             resyncs: counter(
                 "quorate_watch_resyncs_total",
-                "Watches that fell behind the history and started over with a snapshot.",
+                "Watches that fell behind the history and restarted from a snapshot.",
             ),
             compacted: counter(
                 "quorate_watch_compacted_total",

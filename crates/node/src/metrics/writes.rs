@@ -35,7 +35,7 @@ impl WriteMetrics {
         Self {
             pending: register(
                 registry,
-                IntGauge::new("quorate_proposals_pending", "Writes that wait for their outcome."),
+                IntGauge::new("quorate_proposals_pending", "Writes in flight."),
             ),
             failed,
         }

@@ -52,7 +52,7 @@ pub enum ApplyError<E> {
     #[error(transparent)]
     NoPlan(#[from] NoPlan),
     /// No answer to a read or a proposal; that error says what became of it.
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     Unanswered(E),
 }
 
@@ -134,8 +134,8 @@ where
             }
             Ok(None) => {
                 let reply = &committed.outcome.result;
-                tracing::error!(?reply, "the state answered another kind of command");
-                let message = "the state answered another kind of command";
+                tracing::error!(?reply, "the state machine replied to a different kind of command");
+                let message = "the state machine replied to a different kind of command";
                 let rejection = Rejection::new(Reason::PreconditionFailed, message);
                 return Err(ApplyError::Rejected(rejection));
             }

@@ -62,7 +62,7 @@ pub(crate) fn dry_run_with(
         Planned::Change(command, mut numbers) => {
             let applied = apply(&mut then, Stamp::at(state.time_ms()), &command);
             let Reply::ApplyNetwork { outcome, generation } = applied.outcome.result? else {
-                let message = "the state answered another kind of command";
+                let message = "the state machine replied to a different kind of command";
                 return Err(Rejection::new(Reason::PreconditionFailed, message));
             };
             numbers.generation = generation;

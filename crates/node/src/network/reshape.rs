@@ -227,11 +227,12 @@ fn refused(id: &PartitionId, error: PlanError) -> Rejection {
             format!("at most the number of processes of {id}, {processes}"),
         ),
         PlanError::Together { units: 1, .. } => {
-            let rule = format!("more than one affinity group; all processes of {id} are of one");
+            let rule =
+                format!("more than one affinity group; all processes of {id} are in the same one");
             Rejection::invalid("partition", rule)
         }
         PlanError::Together { units, .. } => {
-            let rule = format!("at most {units}: so many of {id} may be apart by affinity");
+            let rule = format!("at most {units}: affinity allows no more parts of {id}");
             Rejection::invalid("into", rule)
         }
         PlanError::NoPlace { .. } => Rejection::invalid("into", error.to_string()),
@@ -288,7 +289,7 @@ fn merge(state: &State, ids: &[PartitionId]) -> Result<ApplyNetwork, Rejection> 
         if id.network != *name {
             return Err(Rejection::invalid(
                 field(),
-                format!("of the network {name}, as the first"),
+                format!("must be in network {name}, like the first"),
             ));
         }
         now.has(id).map_err(|rejection| Rejection { field: field(), ..rejection })?;

@@ -26,6 +26,6 @@ impl Node {
                 true
             }
         };
-        assert!(ended, "{fault:?} needs a coordinator that is well");
+        assert!(ended, "{fault:?} needs a healthy coordinator");
     }
 }

@@ -37,7 +37,7 @@ async fn announce_to(
     loop {
         if let Ok(there) = context.client.probe(seed, &context.state.request()).await {
             if there.removed_sender {
-                return format!("member {} says so", there.member_id);
+                return format!("member {} reported it", there.member_id);
             }
             if there.process == me.process && !is_seed.swap(true, Ordering::Relaxed) {
                 context.locate(Some(seed));

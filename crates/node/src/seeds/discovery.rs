@@ -139,7 +139,7 @@ impl Discovery {
     async fn restart(&self, identity: NodeIdentity) -> Result<SeededMember, BootstrapError> {
         let responses = self.probe_seeds().await;
         if let Some(other) = responses.values().flatten().find(|it| it.removed_sender) {
-            let message = format!("member {} says so", other.member_id);
+            let message = format!("member {} reported it", other.member_id);
             return Err(BootstrapError::Removed { me: identity.member_id, message });
         }
         Ok(SeededMember { identity, founders: None, context: self.context.clone() })

@@ -81,7 +81,8 @@ impl OtherSide {
         if !self.is_refused {
             return Ok(());
         }
-        let message = "this coordinator accepts only connections with TLS: give the certificate of its authority (--ca)";
+        let message =
+            "this coordinator accepts only connections with TLS: provide its CA certificate (--ca)";
         Err(ErrorDetails::new(Reason::Unauthenticated, message).into())
     }
 }
@@ -106,7 +107,7 @@ impl Place {
     fn take(places: &Arc<Semaphore>, metrics: &ConnectionMetrics, panics: &Panics) -> Option<Self> {
         let Ok(permit) = places.clone().try_acquire_owned() else {
             metrics.refused.inc();
-            tracing::debug!("a connection was refused: limits.connections_max are open");
+            tracing::debug!("a connection was refused: limits.connections_max is reached");
             return None;
         };
         metrics.open.inc();
@@ -119,7 +120,7 @@ impl Drop for Place {
         self.metrics.open.dec();
         // The task that serves it is unwound, and takes the connection along.
         if std::thread::panicking() {
-            self.panics.caught(PanicPlace::Connection, "a client has to connect again");
+            self.panics.caught(PanicPlace::Connection, "a client must reconnect");
         }
     }
 }

@@ -107,7 +107,7 @@ impl LoadReports {
             .take(batch)
             .collect();
             if let Err(error) = propose(coordinator, &batch).await {
-                tracing::debug!(%error, "loads were not written; they are with the next batch");
+                tracing::debug!(%error, "cannot write loads; retrying with the next batch");
                 return self.put_back(batch.into_iter().chain(due));
             }
         }

@@ -196,6 +196,6 @@ async fn ask(store: &Store, asked: Option<Asked>, caller: Caller) -> Result<Answ
         Some(Asked::Transaction(it)) => {
             store.serve_transaction(it, caller).boxed().await.map(Answer::Transaction)
         }
-        None => Err(Status::unimplemented("a call that this coordinator does not know")),
+        None => Err(Status::unimplemented("this coordinator does not support the call")),
     }
 }

@@ -89,6 +89,6 @@ fn cluster(state: &State) -> Result<ClusterView, Status> {
 }
 
 fn contradiction(error: &ClusterError) -> Status {
-    tracing::error!(%error, "the state contradicts itself");
+    tracing::error!(%error, "the state is inconsistent");
     Status::internal(error.to_string())
 }

@@ -264,7 +264,7 @@ impl http_body::Body for Metered {
 
 /// The error for a request that does not arrive in time.
 pub(crate) fn too_slow() -> Status {
-    let message = "the request took too long to arrive";
+    let message = "timed out receiving the request";
     ErrorDetails::new(Reason::LimitExceeded, message).with_code(Code::DeadlineExceeded).into()
 }
 

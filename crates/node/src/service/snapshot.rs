@@ -69,7 +69,7 @@ impl Snapshots {
         self.places.clone().try_acquire_owned().map_err(|_| {
             let max = self.limits.snapshots_max;
             let message =
-                format!("this coordinator is already making the maximum of {max} backups");
+                format!("this coordinator is already creating the maximum of {max} backups");
             ErrorDetails::new(Reason::LimitExceeded, message)
                 .with_code(Code::ResourceExhausted)
                 .with_field("", format!("limits.snapshots_max = {max}"))
@@ -107,7 +107,7 @@ impl Snapshots {
             }
             // Why there is no more; nothing when the last one was sent.
             let ended = made.take()?.await;
-            let why = ended.unwrap_or_else(|_| Err(Status::internal("making the backup failed")));
+            let why = ended.unwrap_or_else(|_| Err(Status::internal("creating the backup failed")));
             why.err().map(|status| (Err(status), (receiver, None)))
         });
         stream::iter([Ok(first)]).chain(rest).boxed()
@@ -129,7 +129,7 @@ impl SnapshotService for Snapshots {
         let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
         let permit = self.admit()?;
         let account = caller.identity.account().map_or("", |account| account.as_str());
-        tracing::info!(account, revision = %header.revision, "a backup is made");
+        tracing::info!(account, revision = %header.revision, "creating a backup");
         Ok(Response::new(self.start(&view, header, permit)))
     }
 }

@@ -225,8 +225,8 @@ pub(super) fn not_attributed(origin: &Origin) -> Result<(), ConvertError> {
 
 /// A reply of another kind than the command's: a fault of this build.
 pub(super) fn wrong_reply(reply: &Reply) -> Status {
-    tracing::error!(?reply, "the state answered another kind of command");
-    Status::internal("the state answered another kind of command")
+    tracing::error!(?reply, "the state machine replied to a different kind of command");
+    Status::internal("the state machine replied to a different kind of command")
 }
 
 /// Counts a write while it waits, even if its caller goes away.

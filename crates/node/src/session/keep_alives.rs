@@ -172,7 +172,7 @@ impl Batches {
         match answer.result {
             Some(Wire::Kept(kept)) => Ok(kept.into()),
             Some(Wire::Error(error)) => Err(forward::from_wire(error)),
-            None => Err(unavailable(Some(leader), "an empty answer".into())),
+            None => Err(unavailable(Some(leader), "empty response".into())),
         }
     }
 }

@@ -195,7 +195,7 @@ impl Keeper {
         let view = parts.published.load();
         let term = leading_term(&parts.raft).filter(|term| view.term == *term);
         if deadlines.lead(term) {
-            tracing::debug!(term = term.map_or(0, Term::get), "counting the time of sessions");
+            tracing::debug!(term = term.map_or(0, Term::get), "tracking session expiry");
         }
         view
     }

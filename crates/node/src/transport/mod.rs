@@ -160,7 +160,7 @@ impl fmt::Display for PeerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match self.kind {
             PeerErrorKind::Unreachable => "unreachable",
-            PeerErrorKind::Timeout => "no answer in time",
+            PeerErrorKind::Timeout => "no response in time",
             PeerErrorKind::NotReady => "not ready",
             PeerErrorKind::WrongCluster => "wrong cluster",
             PeerErrorKind::Invalid => "invalid message",

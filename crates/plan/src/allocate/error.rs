@@ -9,13 +9,13 @@ use super::input::{GrantId, RequestId};
 #[non_exhaustive]
 pub enum AllocationError {
     /// Two tenants have one name.
-    #[error("pool.tenants: {tenant} is there twice; a name is unique")]
+    #[error("pool.tenants: duplicate tenant {tenant}")]
     DuplicateTenant {
         /// The name.
         tenant: Name,
     },
     /// A tenant counts for nothing.
-    #[error("pool.tenants.{tenant}.weight: is 0; it is at least 1")]
+    #[error("pool.tenants.{tenant}.weight: must be at least 1, is 0")]
     ZeroWeight {
         /// The tenant.
         tenant: Name,
@@ -48,13 +48,13 @@ pub enum AllocationError {
         capacity: u64,
     },
     /// Two grants have one number.
-    #[error("grants: {} is there twice; an id is unique", grant.0)]
+    #[error("grants: duplicate id {}", grant.0)]
     DuplicateGrant {
         /// The number.
         grant: GrantId,
     },
     /// A grant of somebody who does not share the pool.
-    #[error("grants.{}.tenant: {tenant} is no tenant of the pool", grant.0)]
+    #[error("grants.{}.tenant: {tenant} is not a tenant of the pool", grant.0)]
     UnknownGrantTenant {
         /// The grant.
         grant: GrantId,
@@ -72,13 +72,13 @@ pub enum AllocationError {
         capacity: u64,
     },
     /// Two requests have one number.
-    #[error("requests: {} is there twice; an id is unique", request.0)]
+    #[error("requests: duplicate id {}", request.0)]
     DuplicateRequest {
         /// The number.
         request: RequestId,
     },
     /// A request of somebody who does not share the pool.
-    #[error("requests.{}.tenant: {tenant} is no tenant of the pool", request.0)]
+    #[error("requests.{}.tenant: {tenant} is not a tenant of the pool", request.0)]
     UnknownRequestTenant {
         /// The request.
         request: RequestId,

@@ -112,7 +112,7 @@ pub enum ClusterError {
         missing: PartitionId,
     },
     /// More than numbers can count.
-    #[error("{what} are more than {max}", max = u32::MAX)]
+    #[error("{what} exceed the maximum of {max}", max = u32::MAX)]
     TooMany {
         /// What there is too much of.
         what: &'static str,

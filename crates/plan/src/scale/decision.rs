@@ -159,7 +159,10 @@ impl fmt::Display for ScaleDecision {
         write!(out, "{}", self.finding)?;
         if let Some(MeasuredRates { offered, of_instance }) = self.rates {
             let (offered, each) = (PerSecond(offered), PerSecond(of_instance));
-            write!(out, ", as {offered} messages a second come and an instance handles {each}")?;
+            write!(
+                out,
+                ", because {offered} messages per second arrive and an instance handles {each}"
+            )?;
         }
         if let Some(fallback) = &self.fallback {
             write!(out, " (by load: {fallback})")?;

@@ -349,8 +349,8 @@ fn what_a_session_held_is_free_when_it_ends_and_idle_grants_are_reclaimed() {
 #[test]
 fn input_that_contradicts_itself_is_told_by_field_and_rule() {
     let told = |text: &str, error: &str| assert_eq!(run(text), format!("error: {error}\n"));
-    told("tenant A weight:0", "pool.tenants.A.weight: is 0; it is at least 1");
-    told("tenant A\ntenant A", "pool.tenants: A is there twice; a name is unique");
+    told("tenant A weight:0", "pool.tenants.A.weight: must be at least 1, is 0");
+    told("tenant A\ntenant A", "pool.tenants: duplicate tenant A");
     told(
         "pool cpu=9\ntenant A guarantee:cpu=3 limit:cpu=2",
         "pool.tenants.A.guarantee.cpu: 3 is above the limit of 2",
@@ -359,8 +359,11 @@ fn input_that_contradicts_itself_is_told_by_field_and_rule() {
         "pool cpu=9\ntenant A guarantee:cpu=5\ntenant B guarantee:cpu=5",
         "pool.tenants: the guarantees of cpu add up to 10, above the capacity of 9",
     );
-    told("pool cpu=9\ntenant A\nrequest B cpu=1", "requests.1.tenant: B is no tenant of the pool");
-    told("pool cpu=9\ntenant A\ngrant B cpu=1", "grants.1.tenant: B is no tenant of the pool");
+    told(
+        "pool cpu=9\ntenant A\nrequest B cpu=1",
+        "requests.1.tenant: B is not a tenant of the pool",
+    );
+    told("pool cpu=9\ntenant A\ngrant B cpu=1", "grants.1.tenant: B is not a tenant of the pool");
     told(
         "pool cpu=9\ntenant A\ngrant A cpu=5 x2",
         "grants: cpu adds up to 10, above the capacity of 9",

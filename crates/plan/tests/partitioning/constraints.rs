@@ -268,7 +268,7 @@ fn what_cannot_be_kept_is_said() {
     let careless = |changes: &[(usize, &str, &str)]| with(changes, 2, &Careless);
     assert_eq!(
         careless(&[(1, "apart", "g"), (2, "apart", "g")]),
-        "strategy careless broke a constraint: \"p000-001\" and \"p000-002\" are of anti-affinity \
+        "strategy careless violated a constraint: \"p000-001\" and \"p000-002\" are of anti-affinity \
          group \"g\": they are in different partitions"
     );
     assert_eq!(

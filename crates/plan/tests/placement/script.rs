@@ -115,7 +115,7 @@ fn a_worker_that_is_lost_or_drained_is_left_by_all() {
 0: p/1 c -> a: its worker is down
 0: p/2 gone -> a: its worker is down
 0: p/0 b -> a: its worker is being drained
-no place for p/4: the worker has 60 cpu too little
+no place for p/4: the worker is short of 60 cpu
 a=4/70% traffic=0
 "
     );
@@ -253,7 +253,7 @@ fn what_exchanges_much_is_brought_together_where_loads_allow_it() {
         2 3 100
         0 1 1";
     let text_after = "\
-0: p/2 a -> b: its traffic is shorter there, gain 100
+0: p/2 a -> b: the move reduces cross-worker traffic, gain 100
 a=2/20% b=4/22% traffic=0
 ";
     assert_eq!(run(text), text_after);
@@ -291,7 +291,7 @@ fn more_than_a_worker_gives_goes_elsewhere() {
     assert_eq!(
         run(text),
         "\
-0: p/0 a -> b: its worker has too little cpu
+0: p/0 a -> b: its worker has insufficient cpu
 a=1/66% b=2/90% traffic=0
 "
     );
@@ -309,8 +309,8 @@ fn what_finds_its_label_while_an_overloaded_worker_is_relieved_is_moved_once() {
     assert_eq!(
         run(text),
         "\
-0: p/1 a -> c: its worker has too little cpu
-1: p/0 b -> a: its worker has too little cpu, after p/1
+0: p/1 a -> c: its worker has insufficient cpu
+1: p/0 b -> a: its worker has insufficient cpu, after p/1
 a=1/80% b=0/0% c=1/12% traffic=0
 "
     );
@@ -500,7 +500,7 @@ fn what_speaks_against_a_worker_is_said() {
         }
     };
     assert_eq!(why(0, "b"), "the worker lacks label zone=x");
-    assert_eq!(why(1, "c"), "the worker has 10 cpu too little");
+    assert_eq!(why(1, "c"), "the worker is short of 10 cpu");
     assert_eq!(why(1, "d"), "the worker accepts no partitions");
     assert_eq!(why(1, "a"), "there");
     // 90 of 220 are needed: a fair share of 40.9%, and 5% above it at most.

@@ -32,9 +32,9 @@ fn what_is_behind_a_saturated_process_is_scaled_in_the_same_round() {
     assert_eq!(
         lines(&scaled(&spec, Cycles::Condense, &observed)),
         "\
-a 1 -> 15: its whole input is a load of 1000% for the target 70%, as 1000 messages a second come and an instance handles 100
-b 1 -> 8: its whole input is a load of 500% for the target 70%, as 1000 messages a second come and an instance handles 200
-c 2 -> 9: its whole input is a load of 300% for the target 70%, as 2000 messages a second come and an instance handles 333
+a 1 -> 15: its whole input is a load of 1000% for the target 70%, because 1000 messages per second arrive and an instance handles 100
+b 1 -> 8: its whole input is a load of 500% for the target 70%, because 1000 messages per second arrive and an instance handles 200
+c 2 -> 9: its whole input is a load of 300% for the target 70%, because 2000 messages per second arrive and an instance handles 333
 "
     );
     let by_load = ScalePolicy::rule_only();
@@ -61,7 +61,7 @@ fn too_many_instances_go_at_once() {
     let idle = [flowing(0, 40, 1_000, 7_000, 1_000, &[])];
     assert_eq!(
         lines(&scaled(&spec, Cycles::Condense, &idle)),
-        "a 40 -> 1: its whole input is a load of 1.75% for the target 70%, as 100 messages a second come and an instance handles 142\n"
+        "a 40 -> 1: its whole input is a load of 1.75% for the target 70%, because 100 messages per second arrive and an instance handles 142\n"
     );
     let unused = [flowing(0, 40, 0, 0, 0, &[])];
     assert_eq!(
@@ -82,15 +82,15 @@ fn tolerance_is_about_the_load_that_would_be() {
     };
     assert_eq!(
         decide(7_700),
-        "a stays at 10: load 77% is within tolerance of the target 70%, as 770 messages a second come and an instance handles 100\n"
+        "a stays at 10: load 77% is within tolerance of the target 70%, because 770 messages per second arrive and an instance handles 100\n"
     );
     assert_eq!(
         decide(7_710),
-        "a 10 -> 12: its whole input is a load of 77.1% for the target 70%, as 771 messages a second come and an instance handles 100\n"
+        "a 10 -> 12: its whole input is a load of 77.1% for the target 70%, because 771 messages per second arrive and an instance handles 100\n"
     );
     assert_eq!(
         decide(6_200),
-        "a 10 -> 9: its whole input is a load of 62% for the target 70%, as 620 messages a second come and an instance handles 100\n"
+        "a 10 -> 9: its whole input is a load of 62% for the target 70%, because 620 messages per second arrive and an instance handles 100\n"
     );
 }
 
@@ -124,9 +124,9 @@ fn or_falls_back_to_load_and_what_it_feeds_follows_what_it_sends() {
     assert_eq!(
         lines(&scaled(&spec, Cycles::FallBack, &observed)),
         "\
-in 1 -> 10: its whole input is a load of 700% for the target 70%, as 1000 messages a second come and an instance handles 142
+in 1 -> 10: its whole input is a load of 700% for the target 70%, because 1000 messages per second arrive and an instance handles 142
 loop stays at 2: load 42% is between half of the target and the target 70% (by load: it is part of a cycle)
-out stays at 1: its whole input is a load of 63% for the target 70%, as 90 messages a second come and an instance handles 142
+out stays at 1: its whole input is a load of 63% for the target 70%, because 90 messages per second arrive and an instance handles 142
 retry stays at 1: load 21% is below half of the target 70% (by load: it is part of a cycle)
 "
     );
@@ -172,7 +172,7 @@ fn what_depends_on_unknown_rates_is_scaled_by_load() {
     assert_eq!(
         lines(&scaling),
         "\
-a 1 -> 2: its whole input is a load of 140% for the target 70%, as 200 messages a second come and an instance handles 142
+a 1 -> 2: its whole input is a load of 140% for the target 70%, because 200 messages per second arrive and an instance handles 142
 b 1 -> 2: load 100% is above the target 70% (by load: the rates of b are not known)
 c 1 -> 2: load 80% is above the target 70% (by load: the rates of b are not known)
 d stays at 3: no load was reported

@@ -159,7 +159,7 @@ pub(super) fn read_status(
     Ok(ConnectionStatus {
         from,
         to,
-        state: state.ok_or_else(|| ConvertError::new("state", "a status is not pending"))?,
+        state: state.ok_or_else(|| ConvertError::new("state", "must not be pending"))?,
         attempts: message.attempts,
         since_ms: message.since_ms,
         retry_at_ms: message.retry_at_ms,
@@ -168,13 +168,13 @@ pub(super) fn read_status(
 }
 
 fn fits(key: &Key, (network, from, to): (&str, u32, u32)) -> Result<(), ConvertError> {
-    let id = key
-        .as_connection()
-        .ok_or_else(|| ConvertError::new("", "the key is no connection id such as net/0->net/1"))?;
+    let id = key.as_connection().ok_or_else(|| {
+        ConvertError::new("", "the key is not a connection id such as net/0->net/1")
+    })?;
     if (network, from, to) == (id.network.as_str(), id.from, id.to) {
         return Ok(());
     }
-    Err(ConvertError::new("network", format!("not that of the key {id}")))
+    Err(ConvertError::new("network", format!("does not match the key {id}")))
 }
 
 impl From<&ConnectionReport> for v1::ConnectionReport {
@@ -200,7 +200,9 @@ impl TryFrom<v1::ConnectionReport> for ConnectionReport {
         use v1::connection_report::Seen as S;
         let seen = match report.seen {
             Some(S::Up(true)) => ConnectionObservation::Up,
-            Some(S::Up(false)) => return Err(ConvertError::new("up", "true, or broken")),
+            Some(S::Up(false)) => {
+                return Err(ConvertError::new("up", "must be true; use broken for the opposite"));
+            }
             Some(S::Broken(error)) => ConnectionObservation::Broken(error),
             None => return Err(ConvertError::new("", "one of up and broken must be set")),
         };

@@ -91,7 +91,7 @@ impl TryFrom<v1::ReadOptions> for Consistency {
         match consistency {
             v1::Consistency::AtLeast => Ok(Self::AtLeast(Revision(read.min_revision))),
             _ if read.min_revision != 0 => {
-                Err(ConvertError::new("min_revision", "only with CONSISTENCY_AT_LEAST"))
+                Err(ConvertError::new("min_revision", "requires CONSISTENCY_AT_LEAST"))
             }
             v1::Consistency::Linearizable => Ok(Self::Linearizable),
             v1::Consistency::Local => Ok(Self::Local),

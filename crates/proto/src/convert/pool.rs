@@ -145,10 +145,10 @@ pub(super) fn read_allocation(
 ) -> Result<Allocation, ConvertError> {
     let id = key
         .as_allocation()
-        .ok_or_else(|| ConvertError::new("", "the key is no allocation id such as pool/17"))?;
+        .ok_or_else(|| ConvertError::new("", "the key is not an allocation id such as pool/17"))?;
     let named = (message.pool.as_str(), message.number, message.part);
     if named != (id.pool.as_str(), id.number, id.part) {
-        return Err(ConvertError::new("pool", format!("not that of the key {id}")));
+        return Err(ConvertError::new("pool", format!("does not match the key {id}")));
     }
     let grant = match (message.epoch, message.grant_session) {
         (Some(epoch), Some(session)) => Some(AllocationGrant {
@@ -158,7 +158,7 @@ pub(super) fn read_allocation(
         }),
         (None, None) if message.granted_at_ms == 0 => None,
         _ => {
-            let rule = "set exactly when epoch and granted_at_ms are";
+            let rule = "must be set if and only if epoch and granted_at_ms are";
             return Err(ConvertError::new("grant_session", rule));
         }
     };
@@ -194,7 +194,7 @@ fn read_state(
         (Ok(S::Unspecified) | Err(_), ..) => {
             Err(ConvertError::new("state", format!("unknown value {state}")))
         }
-        _ => Err(ConvertError::new("state", "not as epoch and revocation say")),
+        _ => Err(ConvertError::new("state", "inconsistent with epoch and revocation")),
     }
 }
 

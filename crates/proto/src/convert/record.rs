@@ -193,7 +193,7 @@ fn read_value(
     if record.kind() == key.kind {
         Ok(record)
     } else {
-        let rule = format!("a {} where the key says {}", record.kind(), key.kind);
+        let rule = format!("found a {}, but the key is of kind {}", record.kind(), key.kind);
         Err(ConvertError::new("value", rule))
     }
 }
@@ -294,15 +294,15 @@ fn partition_message(id: &PartitionId, partition: &Partition) -> v1::Partition {
 fn read_partition(key: &Key, message: v1::Partition) -> Result<Partition, ConvertError> {
     let id = key
         .as_partition()
-        .ok_or_else(|| ConvertError::new("", "the key is no partition id such as net/0"))?;
+        .ok_or_else(|| ConvertError::new("", "the key is not a partition id such as net/0"))?;
     if (message.network.as_str(), message.index) != (id.network.as_str(), id.index) {
-        return Err(ConvertError::new("network", format!("not that of the key {id}")));
+        return Err(ConvertError::new("network", format!("does not match the key {id}")));
     }
     let state = known(message.state, PartitionState::from_number).within("state")?;
     let owner = match (optional_name(&message.owner, "owner")?, message.owner_session) {
         (Some(worker), Some(session)) => Some(Owner { worker, session: session.into() }),
         (None, None) => None,
-        _ => return Err(ConvertError::new("owner_session", "set exactly when owner is")),
+        _ => return Err(ConvertError::new("owner_session", "must be set if and only if owner is")),
     };
     let placed = |process: v1::PlacedProcess| {
         let id = name(&process.id, "id")?;

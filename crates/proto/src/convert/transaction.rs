@@ -89,7 +89,7 @@ fn put(
 ) -> Result<Operation, ConvertError> {
     let key = required_key(key)?;
     if session.is_some() && key.kind != Kind::Entry {
-        return Err(ConvertError::new("session", "only an entry is bound to a session"));
+        return Err(ConvertError::new("session", "only an entry can be bound to a session"));
     }
     let record = match key.kind {
         Kind::Entry => Record::Entry(Entry { value, session: session.map(Into::into) }),

@@ -148,7 +148,7 @@ impl TryFrom<v1::WatchFilter> for Filter {
     fn try_from(filter: v1::WatchFilter) -> Result<Self, ConvertError> {
         let kind = |number| {
             key::kind(number)?
-                .ok_or_else(|| ConvertError::new("", "KIND_UNSPECIFIED names no kind"))
+                .ok_or_else(|| ConvertError::new("", "KIND_UNSPECIFIED is not a valid kind"))
         };
         let kinds = super::each(filter.kinds, "kinds", kind)?;
         let optional = |text: &str, field| match text {

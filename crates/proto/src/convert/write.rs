@@ -45,8 +45,10 @@ pub fn write_context(
     let call = match session {
         None if serial != 0 => return rule("session", "required with a serial"),
         None => None,
-        Some(_) if serial == 0 => return rule("serial", "from 1 on, with a session"),
-        Some(_) if acknowledged >= serial => return rule("acknowledged", "below serial"),
+        Some(_) if serial == 0 => {
+            return rule("serial", "must be at least 1 when a session is given");
+        }
+        Some(_) if acknowledged >= serial => return rule("acknowledged", "must be below serial"),
         Some(session) => Some(Call {
             session: session.into(),
             serial: Serial(serial),
@@ -64,7 +66,7 @@ pub fn write_context(
 pub fn origin(context: Option<v1::WriteContext>) -> Result<Origin, ConvertError> {
     match context {
         Some(v1::WriteContext { session: Some(_), .. }) => {
-            Err(ConvertError::new("context.session", "none: a repeat does no harm"))
+            Err(ConvertError::new("context.session", "must not be set: this call is idempotent"))
         }
         context => write_context(context, || 0).map(|(_, origin)| origin),
     }

@@ -34,7 +34,7 @@ def options(endpoints: str | Iterable[str] | None, label: str | None, **files: P
         endpoints = os.environ.get("QUORATE_ENDPOINTS") or profile.get("endpoints") or DEFAULT_ENDPOINTS
     certificate, key = said["cert"], said["key"]
     if (certificate is None) != (key is None):
-        raise ValueError("a certificate needs its key, and a key its certificate")
+        raise ValueError("a certificate and its key must be given together")
     return {
         "endpoints": endpoints.split(",") if isinstance(endpoints, str) else list(endpoints),
         "ca": said["ca"] or profile.get("ca"),

@@ -17,7 +17,7 @@ class Scope:
         """The work begins."""
         task = asyncio.current_task()
         if task is None:
-            raise RuntimeError("a lock is taken in a task")
+            raise RuntimeError("a lock must be acquired inside a task")
         self._task, self._cancelling = task, task.cancelling()
         self._looking = asyncio.create_task(self._look())
 

@@ -14,7 +14,7 @@ _running: set[asyncio.Task[None]] = set()
 def check_job(job: Callable[..., Any]) -> None:
     """Refuses what cannot be a job of this API."""
     if not callable(job) or inspect.isasyncgenfunction(job):
-        raise TypeError("a job is an `async def` function that takes a context")
+        raise TypeError("a job must be an `async def` function that takes a context")
 
 
 class Task:

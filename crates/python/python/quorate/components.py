@@ -97,7 +97,7 @@ def process(
     """
 
     if state and batch is not None:
-        raise ValueError("a process that handles batches keeps no state")
+        raise ValueError("a batch process cannot keep state")
     if not isinstance(concurrency, int) or not 1 <= concurrency <= _CONCURRENCY_MAX:
         raise ValueError(f"concurrency must be an integer from 1 to {_CONCURRENCY_MAX}, and is {concurrency!r}")
 
@@ -145,7 +145,7 @@ def component_of(function: Callable[..., Any]) -> Component:
     # Other decorators and subclasses take over the mark of what they change.
     if not isinstance(component, Component) or component.function is not function:
         raise TypeError(
-            f"{function!r} is no component: write @quorate.process or @quorate.source above it, and above its other decorators"
+            f"{function!r} is not a component: make @quorate.process or @quorate.source its outermost decorator"
         )
     return component
 

@@ -112,8 +112,8 @@ def toml_value(value: object) -> str:
     if isinstance(value, (list, tuple)):
         return "[" + ", ".join(map(toml_value, value)) + "]"
     if value is None or not isinstance(value, (str, int, float, bool)):
-        raise TypeError(f"a network cannot say {value!r}: only text, numbers, true and false, lists and mappings")
+        raise TypeError(f"a network cannot contain {value!r}: only text, numbers, true and false, lists and mappings")
     if isinstance(value, float) and not math.isfinite(value):
-        raise ValueError(f"a network cannot say {value}")
+        raise ValueError(f"a network cannot contain {value}")
     # JSON writes these as TOML does, but for one character.
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -47,7 +47,7 @@ class Session:
     def native(self) -> _native.Session:
         """What the native client knows it by."""
         if self._session is None:
-            raise RuntimeError("a session is opened by `with`")
+            raise RuntimeError("open the session with `with` first")
         return self._session
 
     @property
@@ -122,7 +122,7 @@ class _Turn:
     def native(self) -> _native.HeldLock:
         """What the native client knows it by."""
         if self._held is None:
-            raise RuntimeError("it is taken by `with`")
+            raise RuntimeError("acquire it with `with` first")
         return self._held
 
     @property

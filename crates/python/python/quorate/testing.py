@@ -105,7 +105,7 @@ class Cluster:
                 if row.get("role") == "leader" and row.get("endpoint") in self.endpoints:
                     return self.endpoints.index(row["endpoint"]) + 1
             time.sleep(0.05)
-        raise TimeoutError(f"nobody leads after {_READY_WITHIN_S} s")
+        raise TimeoutError(f"no leader after {_READY_WITHIN_S} s")
 
     def wait(self) -> None:
         """Waits until the cluster answers."""
@@ -118,7 +118,7 @@ class Cluster:
                 ended = [member for member, process in self._running.items() if process.poll() is not None]
                 if ended or time.monotonic() > until:
                     logs = "\n".join(self._log(member).read_text()[-2_000:] for member in ended or self.members[:1])
-                    raise RuntimeError(f"the cluster does not answer: {error}\n{logs}") from error
+                    raise RuntimeError(f"the cluster is unreachable: {error}\n{logs}") from error
 
     def stop(self) -> None:
         """Ends all."""

@@ -70,7 +70,7 @@ struct End {
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// It does not begin like one.
-    #[error("this is not a backup of Quorate")]
+    #[error("this is not a Quorate backup")]
     Foreign,
     /// It was written by a version that this build does not read.
     #[error(
@@ -84,10 +84,10 @@ pub enum BackupError {
         wanted: String,
     },
     /// It ends too early.
-    #[error("the backup is cut off after {0} bytes")]
+    #[error("the backup is truncated after {0} bytes")]
     CutOff(u64),
     /// It is not what was written.
-    #[error("the backup is damaged: {0}")]
+    #[error("the backup is corrupt: {0}")]
     Damaged(String),
     /// It cannot be read.
     #[error("cannot read the backup: {0}")]

@@ -38,7 +38,7 @@ pub fn read(input: impl Read) -> Result<Backup, BackupError> {
     let header: Header = single(&first, Kind::BackupHeader)?;
     let follows = header.next_revision() == Some(header.summary.oldest);
     if !follows || header.summary.events > 0 {
-        return Err(BackupError::Damaged("its header tells of a history".into()));
+        return Err(BackupError::Damaged("its header declares a history".into()));
     }
     let mut builder = Builder::new(header.summary).at_level(level);
     loop {
@@ -49,12 +49,12 @@ pub fn read(input: impl Read) -> Result<Backup, BackupError> {
             Some(Kind::BackupEnd) => {
                 let end: End = single(&block, Kind::BackupEnd)?;
                 if end != expected {
-                    let message = format!("{expected:?} was read where {end:?} was written");
+                    let message = format!("read {expected:?}, but its trailer records {end:?}");
                     return Err(BackupError::Damaged(message));
                 }
                 break;
             }
-            _ => return Err(BackupError::Damaged("a block of another kind".into())),
+            _ => return Err(BackupError::Damaged("unexpected block kind".into())),
         }
     }
     let bytes = blocks.finish()?;
@@ -80,7 +80,7 @@ fn single<T: serde::de::DeserializeOwned>(block: &Bytes, kind: Kind) -> Result<T
     block::decode(block, kind, take).map_err(damaged)?;
     match (items.pop(), items.is_empty()) {
         (Some(item), true) => Ok(item),
-        _ => Err(BackupError::Damaged(format!("a block of kind {kind:?} holds one item"))),
+        _ => Err(BackupError::Damaged(format!("a block of kind {kind:?} must hold one item"))),
     }
 }
 
@@ -155,7 +155,7 @@ impl<R: Read> Blocks<R> {
         self.blocks += 1;
         let block = Bytes::from(block);
         if block::level(&block, Level::NEWEST).map_err(damaged)? != level {
-            return Err(BackupError::Damaged(format!("a block of another level than {level}")));
+            return Err(BackupError::Damaged(format!("a block's feature level is not {level}")));
         }
         Ok((block::kind(&block), block))
     }
@@ -163,7 +163,7 @@ impl<R: Read> Blocks<R> {
     /// Nothing may follow. Gives the size of the whole.
     fn finish(mut self) -> Result<u64, BackupError> {
         if fill(&mut self.input, &mut [0])? > 0 {
-            return Err(BackupError::Damaged(format!("bytes follow its end at {}", self.bytes)));
+            return Err(BackupError::Damaged(format!("trailing bytes at {}", self.bytes)));
         }
         Ok(self.bytes)
     }

@@ -118,7 +118,7 @@ pub(crate) fn open(block: &Bytes, kind: Kind) -> Result<(Bytes, u32), Checkpoint
     let mut rest = block.clone();
     let sum = rest.get_u32_le();
     if crc32fast::hash(&rest) != sum {
-        return Err(damaged("the checksum of a block is wrong".into()));
+        return Err(damaged("block checksum mismatch".into()));
     }
     let (version, code, format) = (rest.get_u8(), rest.get_u8(), rest.get_u8());
     if version != VERSION {
@@ -127,7 +127,7 @@ pub(crate) fn open(block: &Bytes, kind: Kind) -> Result<(Bytes, u32), Checkpoint
     }
     check_format(format, Level::NEWEST)?;
     if code != kind.code() {
-        return Err(damaged(format!("a block of kind {code} where one of {kind:?} belongs")));
+        return Err(damaged(format!("found a block of kind {code}, expected {kind:?}")));
     }
     let count = rest.get_u32_le();
     Ok((rest, count))
@@ -158,7 +158,7 @@ pub(crate) fn decode<T: DeserializeOwned>(
         rest.advance(used);
         take(item)?;
     }
-    if rest.is_empty() { Ok(count) } else { Err(damaged("bytes left over in a block".into())) }
+    if rest.is_empty() { Ok(count) } else { Err(damaged("trailing bytes in a block".into())) }
 }
 
 /// Decodes a block of records.

@@ -164,7 +164,7 @@ impl Generations {
         {
             database.close();
             directory.remove(&[STATE.to_owned()])?;
-            tracing::info!("checkpoints are in files now: removed the state database");
+            tracing::info!("migrated checkpoints to files and removed the state database");
         }
         Ok(())
     }

@@ -215,7 +215,8 @@ mod tests {
             let encoded = Manifest { level, ..manifest() }.encode();
             let error = Manifest::decode(&encoded, known).unwrap_err();
             assert!(matches!(&error, CheckpointError::Newer(_)), "{error}");
-            let wanted = format!("written at level {level}, known is level {known}");
+            let wanted =
+                format!("written at feature level {level}, but this release supports only {known}");
             assert!(error.to_string().contains(&wanted), "{error}");
         }
     }

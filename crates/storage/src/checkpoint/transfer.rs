@@ -146,7 +146,7 @@ impl CheckpointWriter {
         };
         if manifest.blocks.len() != self.received {
             let (is, should) = (self.received, manifest.blocks.len());
-            return Err(damaged(format!("{is} of {should} blocks came")));
+            return Err(damaged(format!("received {is} of {should} blocks")));
         }
         let builder = self.builder.take().ok_or_else(interrupted)?;
         self.begin_write().await?;
@@ -160,5 +160,5 @@ impl CheckpointWriter {
 }
 
 fn interrupted() -> CheckpointError {
-    damaged("earlier blocks were not taken in".into())
+    damaged("earlier blocks were not accepted".into())
 }

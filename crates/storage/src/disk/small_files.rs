@@ -83,7 +83,7 @@ fn put_aside(path: &Path, name: &str) -> io::Result<()> {
     fs::rename(path.join(name), &aside)?;
     tracing::warn!(
         file = %path.join(name).display(), kept_as = %aside.display(),
-        "a file of the database is damaged; it is made anew from the others"
+        "a database file is corrupt; rebuilding it from the others"
     );
     sync_dir(path)
 }

@@ -76,7 +76,7 @@ fn journals() {
         assert!(blocks <= bytes.len(), "no more than there is");
         Ok(())
     });
-    assert!(tried.refused_past("damaged at byte") > 50 && tried.accepted() > 10, "{tried:?}");
+    assert!(tried.refused_past("corrupt at byte") > 50 && tried.accepted() > 10, "{tried:?}");
 }
 
 #[test]

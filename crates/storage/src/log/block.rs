@@ -134,7 +134,7 @@ pub(crate) fn decode(mut bytes: Bytes) -> Result<Decoded, FormatError> {
         return Err(FormatError(format!("log block of format version {version}")));
     }
     if crc32fast::hash(&bytes) != sum {
-        return Err(FormatError("the checksum of a log block is wrong".into()));
+        return Err(FormatError("log block checksum mismatch".into()));
     }
     let (first, chain_before, count) = (bytes.get_u64_le(), bytes.get_u64_le(), bytes.get_u32_le());
     let Some(end) = first.checked_add(u64::from(count)) else {
@@ -149,13 +149,13 @@ pub(crate) fn decode(mut bytes: Bytes) -> Result<Decoded, FormatError> {
         entries.push((entry, chain));
     }
     if !bytes.is_empty() || entries.is_empty() {
-        return Err(FormatError("a log block does not hold what its header says".into()));
+        return Err(FormatError("a log block does not match its header".into()));
     }
     Ok(Decoded { first, chain_before, entries })
 }
 
 fn decode_entry(index: u64, bytes: &mut Bytes) -> Result<Entry, FormatError> {
-    let short = || FormatError(format!("entry {index} is cut off"));
+    let short = || FormatError(format!("entry {index} is truncated"));
     if bytes.len() < ENTRY_BYTES {
         return Err(short());
     }

@@ -135,7 +135,7 @@ impl Flusher {
         if !self.failed
             && let Err(error) = self.save_committed(true).and_then(|()| self.settle())
         {
-            tracing::warn!(%error, "settling the log at its end; the journal has it");
+            tracing::warn!(%error, "cannot flush the log at shutdown; the journal (write-ahead log) has its entries");
         }
         self.join_remover();
     }

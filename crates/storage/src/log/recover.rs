@@ -254,7 +254,7 @@ impl<'a> Log<'a> {
 
     fn take(&mut self, found: Found) -> Result<(), OpenError> {
         let Some(first) = found.key.get(1..).and_then(|key| key.try_into().ok()) else {
-            return Err(damaged("a log block has a key that is none".into()));
+            return Err(damaged("a log block has an invalid key".into()));
         };
         let first = u64::from_be_bytes(first);
         if first >= self.end {

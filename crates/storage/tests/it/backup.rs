@@ -108,7 +108,7 @@ fn every_cut_and_every_flipped_bit_is_refused() {
 #[test]
 fn foreign_and_newer_files_are_refused_in_words() {
     let foreign = backup::read(&b"PK\x03\x04 something else altogether"[..]).unwrap_err();
-    assert_eq!(foreign.to_string(), "this is not a backup of Quorate");
+    assert_eq!(foreign.to_string(), "this is not a Quorate backup");
     let mut newer = bytes(&state(1));
     newer[8] = 2;
     let newer = backup::read(&newer[..]).unwrap_err().to_string();
@@ -157,7 +157,7 @@ fn a_block_of_another_level_is_refused() {
         let place = block.start + 6;
         let other = replaced(whole.clone(), block.clone(), place, whole[place] + 1);
         let refused = backup::read(&other[..]).unwrap_err().to_string();
-        assert!(refused.contains("a block of another level"), "{refused}");
+        assert!(refused.contains("a block's feature level is not"), "{refused}");
         if block.end < whole.len() {
             block = block_at(&whole, block.end);
         }

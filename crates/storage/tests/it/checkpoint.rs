@@ -302,7 +302,7 @@ async fn a_missing_or_short_file_refuses_the_start_which_keeps_leftovers() {
     let refused = || {
         let before = files(&disk);
         let error = Store::open(Arc::new(disk.clone())).err().unwrap().to_string();
-        assert!(error.contains("damaged") && error.contains("checkpoint generation"), "{error}");
+        assert!(error.contains("corrupt") && error.contains("checkpoint generation"), "{error}");
         assert_eq!(files(&disk), before);
     };
     for path in names.iter().map(|name| format!("checkpoints/{name}")) {

@@ -30,7 +30,7 @@ async fn fails_after(fault: Fault) {
     let node = node(&dir).await;
     node.plant(fault).await;
     let failed = timeout(PATIENCE, node.failed()).await.expect("it notices");
-    assert!(failed.to_string().contains("consensus ended"), "{failed}");
+    assert!(failed.to_string().contains("consensus stopped"), "{failed}");
     let (client, peer) = (node.client_address(), node.peer_address());
     timeout(PATIENCE, node.shutdown()).await.expect("it stops");
     for address in [client, peer] {

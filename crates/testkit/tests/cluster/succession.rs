@@ -195,7 +195,7 @@ async fn leadership_is_not_handed_to_who_cannot_take_it() {
     cluster.network().partition(&[leader], &[target]);
     sleep(5 * SECOND).await;
     let gone = hand_over().await.unwrap_err();
-    assert!(gone.contains("does not answer the leader"), "{gone}");
+    assert!(gone.contains("is unreachable from the leader"), "{gone}");
     cluster.network().heal();
     cluster.converge(10 * SECOND).await.unwrap();
 

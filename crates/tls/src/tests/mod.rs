@@ -116,8 +116,8 @@ async fn two_sides_of_one_authority_know_each_other_by_name() {
     assert_eq!(accepted.unwrap().certificate.unwrap().holder(), Some("node1"));
     connected.unwrap();
     let (accepted, connected) = meet(&members, &nobody, "127.0.0.1").await;
-    assert_eq!(accepted.unwrap_err().to_string(), "the other side presented no certificate");
-    assert!(connected.unwrap_err().contains("requires a certificate"));
+    assert_eq!(accepted.unwrap_err().to_string(), "the peer presented no certificate");
+    assert!(connected.unwrap_err().contains("requires a client certificate"));
     let (accepted, connected) =
         meet(&members, &connector(&user, &Expected::Host), "127.0.0.1").await;
     assert!(connected.unwrap_err().contains("none of its names is in security.members"));
@@ -220,7 +220,7 @@ fn files_that_are_not_what_they_should_be_are_named() {
     let why = |files: &Files| Certificates::open(files.clone()).unwrap_err().to_string();
     let exchanged = Files { own: Some((key.clone(), certificate.clone())), ..good.clone() };
     assert!(
-        why(&exchanged).contains("node.key: it has no certificate in PEM"),
+        why(&exchanged).contains("node.key: it contains no PEM certificate"),
         "{}",
         why(&exchanged)
     );
@@ -231,7 +231,7 @@ fn files_that_are_not_what_they_should_be_are_named() {
     assert!(why(&old).contains("its certificate expired at 20"), "{}", why(&old));
     for name in ["", "a b", "x\n", "ä"] {
         let refused = ca.sign(Purpose::Client, name, &[], DAY).err().unwrap().to_string();
-        assert!(refused.contains("is no name for a certificate"), "{refused}");
+        assert!(refused.contains("is not a valid certificate name"), "{refused}");
     }
 }
 

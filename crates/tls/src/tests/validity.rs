@@ -79,7 +79,7 @@ async fn a_connection_ends_when_a_certificate_of_either_chain_expires() {
         assert!(started.elapsed().unwrap() + Duration::from_secs(1) >= lifetime, "not earlier");
         closed(&mut by_ca).await;
         let why = closed(&mut by_server).await;
-        assert!(why.contains("the other side's certificate expired at"), "{why}");
+        assert!(why.contains("the peer's certificate expired at"), "{why}");
         echo(&mut valid).await.unwrap();
         return;
     }

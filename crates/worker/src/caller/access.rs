@@ -46,7 +46,7 @@ pub(super) async fn monitor(
         denial.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
         let failing = links.failing().pop_first().filter(|_| now.is_none());
         if let Some((peer, why)) = failing.as_ref().filter(|_| failing != logged) {
-            tracing::warn!(%network, worker = %peer.worker, why, "messages wait: the link keeps failing");
+            tracing::warn!(%network, worker = %peer.worker, why, "messages are waiting: the link keeps failing");
         }
         logged = failing;
     }

@@ -86,13 +86,13 @@ pub enum RequestError {
     #[error("failed: {0}")]
     Failed(Cause),
     /// Everything that came of it is finished, and nobody has answered.
-    #[error("finished without an answer")]
+    #[error("finished without a response")]
     Unanswered,
     /// The time is over. Whether it will be handled is unknown.
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     TimedOut(Duration),
     /// The message is larger than the limit.
-    #[error("the message has {bytes} bytes, and {max} are allowed")]
+    #[error("the message has {bytes} bytes; the maximum is {max}")]
     TooLarge {
         /// What it has.
         bytes: usize,
@@ -116,7 +116,7 @@ pub struct Caller {
 
 /// A message that was handed in.
 #[derive(Debug)]
-#[must_use = "what came of the message is told here"]
+#[must_use = "this future reports the result of the message"]
 pub struct Sending {
     answered: oneshot::Receiver<Bytes>,
     finished: oneshot::Receiver<Option<RequestError>>,
@@ -131,7 +131,7 @@ impl Sending {
         match self.finished.await {
             Ok(None) => Ok(()),
             Ok(Some(error)) => Err(error),
-            Err(_) => Err(RequestError::Failed("the caller has ended".into())),
+            Err(_) => Err(RequestError::Failed("the caller is closed".into())),
         }
     }
 
@@ -144,7 +144,7 @@ impl Sending {
         match (&mut self.finished).await {
             Ok(None) => Ok(self.answered.try_recv().ok()),
             Ok(Some(error)) => Err(error),
-            Err(_) => Err(RequestError::Failed("the caller has ended".into())),
+            Err(_) => Err(RequestError::Failed("the caller is closed".into())),
         }
     }
 

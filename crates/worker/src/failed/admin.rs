@@ -51,7 +51,7 @@ impl DeadLetter {
             let (Some((process, id)), Ok(StoredLetter { body, order, excerpt })) =
                 (names, serde_json::from_slice(&entry.value))
             else {
-                tracing::warn!(%network, key = ?suffix, "skipping an entry that is no failed message");
+                tracing::warn!(%network, key = ?suffix, "skipping an entry that is not a failed message");
                 continue;
             };
             let (message, is_whole) = match body {

@@ -87,7 +87,8 @@ pub(super) fn decode_detail<T: DeserializeOwned>(detail: &[u8]) -> Option<T> {
 
 pub(super) fn parse_offset(text: &[u8]) -> io::Result<u64> {
     let text = String::from_utf8_lossy(text);
-    text.parse().map_err(|_| io::Error::other(format!("the stored offset {text:?} is no number")))
+    text.parse()
+        .map_err(|_| io::Error::other(format!("the stored offset {text:?} is not a number")))
 }
 
 /// `source = { file = PATH }`

@@ -142,7 +142,7 @@ impl Splitter {
         let (mut data, is_valid) = encoding.decode(take(&mut self.raw), start == 0);
         let bytes_max = self.options.bytes_max;
         let defect = if is_cut || data.len() > bytes_max {
-            Some(format!("has {length} bytes, and {bytes_max} are allowed"))
+            Some(format!("has {length} bytes; the maximum is {bytes_max}"))
         } else if hole > 0 && data.is_empty() {
             Some(format!("consists of {hole} NUL bytes"))
         } else {

@@ -86,7 +86,7 @@ pub fn serve_if_guard() -> Option<ExitCode> {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // There is nobody else to tell.
-            let _ = writeln!(io::stderr(), "the guard of a command failed: {error}");
+            let _ = writeln!(io::stderr(), "the supervisor process of a command failed: {error}");
             ExitCode::FAILURE
         }
     })

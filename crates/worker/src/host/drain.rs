@@ -63,7 +63,7 @@ pub(super) fn drain(
             let overrun = pause(&mut processes).await;
             if overrun < LATE {
                 tracing::info!(
-                    "a partition moves before everything is finished; some of it is repeated"
+                    "a partition is moving with messages in flight; some will be redelivered"
                 );
                 break;
             }

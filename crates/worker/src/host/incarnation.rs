@@ -123,7 +123,7 @@ impl Incarnation {
         let server = LinkServer { flow: flow.clone(), identity: identity.clone(), authorizer };
         let server = tokio::spawn(async move {
             if let Err(error) = server.serve(incoming, std::future::pending()).await {
-                tracing::error!(%error, "cannot be reached any more");
+                tracing::error!(%error, "the worker is no longer reachable");
             }
         });
         let problems = Problems::default();
@@ -187,14 +187,14 @@ impl Incarnation {
             tokio::select! {
                 event = ownership.next() => match event {
                     Ok(OwnershipEvent::SessionLost(why)) => {
-                        tracing::warn!(?why, "the session is lost: everything stops");
+                        tracing::warn!(?why, "the session is lost; stopping all processes");
                         self.stop_all(tell).await;
                         return Ok(false);
                     }
                     Ok(event) => self.owns(event, ownership, tell).await,
                     Err(error) => {
                         if !is_denial(&error) {
-                            tracing::warn!(%error, "the cluster does not answer");
+                            tracing::warn!(%error, "the cluster is unreachable");
                         } else if denials.record() {
                             tracing::warn!(%error, "access is denied: the worker stops unless it is restored");
                         } else if denials.have_lasted(DENIED_MAX) {

@@ -46,7 +46,7 @@ macro_rules! define_limits {
                     })+
                     _ => {
                         let known: Vec<_> = Self::ALL.iter().map(|(name, ..)| *name).collect();
-                        return Err(format!("no such limit; there are {}", known.join(", ")));
+                        return Err(format!("unknown limit; expected one of: {}", known.join(", ")));
                     }
                 }
                 Ok(())
@@ -56,19 +56,19 @@ macro_rules! define_limits {
 }
 
 define_limits! {
-    /// Maximum memory of unfinished messages; then sources and callers wait.
+    /// Maximum memory of in-flight messages; then sources and callers wait (backpressure).
     memory_bytes_max: u64 = 256 << 20, "256MiB", Bytes, 1048576..=1099511627776, as_is;
-    /// The largest message. At the default, sources and processes may still emit up to 16MiB.
+    /// Maximum message size. At the default, sources and processes may still emit up to 16MiB.
     message_bytes_max: usize = 1 << 20, "1MiB", Bytes, 1024..=1073741824, to_usize;
-    /// Over how many edges a message and what came of it may go; only cycles are that long.
+    /// Maximum number of hops of a message and its downstream messages; this bounds cycles.
     hops_max: u32 = 1_000, "1000", Number, 1..=1000000000, to_u32;
-    /// Messages that one caller may leave unfinished.
+    /// Maximum number of in-flight messages of one caller.
     caller_messages_max: u64 = 1_000, "1000", Number, 1..=1000000000, as_is;
     /// Number of attempts for a message that makes its process crash.
     attempts_max: u32 = 3, "3", Number, 1..=1000, to_u32;
-    /// How many failed messages of a process are kept.
+    /// Capacity of each process's dead-letter queue, in messages.
     failed_messages_max: u64 = 1_000, "1000", Number, 0..=1000000000, as_is;
-    /// How long a partition that moves may take to finish what it has begun; then calls in progress are cancelled.
+    /// Time that a moving partition gets to finish its in-flight messages; then calls in progress are cancelled.
     move_max: Duration = Duration::from_secs(5), "5s", Duration, 0..=3600000, Duration::from_millis;
     /// How often loads are reported.
     load_interval: Duration = Duration::from_secs(2), "2s", Duration, 100..=3600000, Duration::from_millis;
@@ -152,7 +152,7 @@ mod tests {
     fn what_cannot_be_is_refused() {
         let mut limits = WorkerLimits::default();
         for (name, value, why) in [
-            ("hops", "1", "no such limit; there are memory_bytes_max, "),
+            ("hops", "1", "unknown limit; expected one of: memory_bytes_max, "),
             ("hops_max", "0", "must be from 1 to 1000000000, is 0"),
             ("hops_max", "many", "must be a whole number, is \"many\""),
             ("message_bytes_max", "1", "must be from 1024 to 1073741824 bytes, is 1"),

@@ -56,7 +56,7 @@ impl Loads {
             let report = self.client.report_loads(self.own.session, loads);
             tokio::spawn(async move {
                 if let Err(error) = report.await {
-                    tracing::debug!(%error, "loads are not reported");
+                    tracing::debug!(%error, "cannot report loads");
                 }
             });
         }
@@ -84,7 +84,7 @@ impl Loads {
             let report = self.client.report_throughput(self.own.session, next.collect());
             tokio::spawn(async move {
                 if let Err(error) = report.await {
-                    tracing::debug!(%error, "what went through processes is not reported");
+                    tracing::debug!(%error, "cannot report the throughput of processes");
                 }
             });
         }

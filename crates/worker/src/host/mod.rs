@@ -167,7 +167,7 @@ pub enum WorkerError {
     #[error(transparent)]
     Security(#[from] TlsError),
     /// Its links are to be secured, and it has nothing to do that with.
-    #[error("links with TLS need a certificate to serve with")]
+    #[error("links with TLS require a server certificate")]
     NoCertificate,
     /// The cluster refuses it.
     #[error(transparent)]

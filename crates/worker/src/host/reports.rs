@@ -75,7 +75,7 @@ impl Reports {
         let (is_busy, done) = (self.is_busy.clone(), self.done.clone());
         tokio::spawn(async move {
             if let Err(error) = report.await {
-                tracing::debug!(%error, "connections are not reported");
+                tracing::debug!(%error, "cannot report connections");
             }
             sleep(PAUSE).await;
             is_busy.store(false, Ordering::Release);

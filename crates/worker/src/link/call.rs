@@ -35,9 +35,9 @@ pub(crate) enum CallError {
     Connect(String),
     #[error("refused: {0}")]
     Refused(String),
-    #[error("the connection broke: {0}")]
+    #[error("the connection was lost: {0}")]
     Broken(String),
-    #[error("the other side does not keep to the rules: {0}")]
+    #[error("protocol violation by the peer: {0}")]
     Rules(String),
 }
 
@@ -70,7 +70,7 @@ impl CalledLink {
                         return CallError::Rules(why);
                     }
                 }
-                Ok(None) => return CallError::Broken("the other side has ended it".into()),
+                Ok(None) => return CallError::Broken("the peer closed the link".into()),
                 Err(status) => return CallError::of_status(&status, CallError::Broken),
             }
         }
@@ -128,12 +128,14 @@ pub(crate) async fn call(
     };
     let incoming = match timeout(GREETING_TIMEOUT, answered).await {
         Ok(Ok((incoming, Some(v1::LinkFrame { greeting: Some(_), .. })))) => incoming,
-        Ok(Ok(_)) => return Err(CallError::Refused("it does not say who it is".into())),
+        Ok(Ok(_)) => return Err(CallError::Refused("it did not identify itself".into())),
         Ok(Err(status)) if status.source().is_some() && lacks_certificate(identity, address) => {
             return Err(CallError::Denied(CLOSED_WITHOUT_CERTIFICATE.into()));
         }
         Ok(Err(status)) => return Err(CallError::of_status(&status, CallError::Refused)),
-        Err(_) => return Err(CallError::Refused(format!("no answer within {GREETING_TIMEOUT:?}"))),
+        Err(_) => {
+            return Err(CallError::Refused(format!("no response within {GREETING_TIMEOUT:?}")));
+        }
     };
     let link = Arc::new(OpenLink::new(flow, Some(peer)));
     // Whoever sends frames has waited for it.

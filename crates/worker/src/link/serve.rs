@@ -87,7 +87,7 @@ impl LinkServer {
         let is_same_worker =
             greeting.to_worker == expected.worker && greeting.to_session == expected.session;
         if greeting.cluster_id != expected.cluster_id {
-            return Err(Status::failed_precondition("this worker is of another cluster"));
+            return Err(Status::failed_precondition("this worker belongs to another cluster"));
         } else if !is_same_worker {
             let message = format!("this is worker {}, under another session", expected.worker);
             return Err(Status::failed_precondition(message));

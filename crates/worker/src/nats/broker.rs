@@ -49,9 +49,9 @@ impl Broker {
                         broker.credentials_file and credentials in the URL"
                 .into());
         } else if username.is_some() != password.is_some() {
-            return Err("broker.username and broker.password need each other".into());
+            return Err("broker.username and broker.password must be set together".into());
         } else if broker.options.certificate.is_some() != broker.options.key.is_some() {
-            return Err("broker.certificate and broker.key need each other".into());
+            return Err("broker.certificate and broker.key must be set together".into());
         } else if broker.options.domain.as_deref().is_some_and(|it| !is_name(it)) {
             return Err(format!("broker.domain: {NAME_RULE}"));
         }
@@ -167,8 +167,8 @@ mod tests {
             ("localhost,", "", "must be nats://"),
             ("secret@localhost:1,other@localhost:2", "", "the same credentials"),
             ("secret@localhost", "token = 'secret'", "only one of"),
-            ("localhost", "password = 'secret'", "need each other"),
-            ("localhost", "key = 'k.pem'", "need each other"),
+            ("localhost", "password = 'secret'", "must be set together"),
+            ("localhost", "key = 'k.pem'", "must be set together"),
             ("localhost", "domain = 'a.b'", "broker.domain: must be"),
             ("localhost", "token.env = 'QUORATE_UNSET'", "broker.token: environment variable"),
             ("localhost", "ca_file = 'absent.pem'", "absent.pem: No such file"),

@@ -39,7 +39,7 @@ impl Cursor {
         };
         let (position, detail) =
             (String::from_utf8_lossy(position), String::from_utf8_lossy(&resume.detail));
-        let invalid = |_| format!("the stored offset {position:?} is no sequence number");
+        let invalid = |_| format!("the stored offset {position:?} is not a sequence number");
         let sequence = position.parse::<u64>().map_err(invalid)?.min(u64::MAX - 1);
         let time = match detail.split(' ').collect::<Vec<_>>()[..] {
             // Otherwise an operator has set the offset.

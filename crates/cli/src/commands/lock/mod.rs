@@ -50,7 +50,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     let result = under_lock(context, &session, &args, &mut stop).await;
     // It ends by itself if this fails.
     if let Err(error) = session.close().await {
-        tracing::debug!(%error, "the session could not be closed");
+        tracing::debug!(%error, "cannot close the session");
     }
     result
 }
@@ -67,12 +67,13 @@ async fn under_lock(
             return Err(Failure::rejected(format!("stopped by {signal} while waiting for the lock")).into());
         }
     };
-    let guard = start(args, &lock).context("cannot start a guard for the command")?;
+    let guard =
+        start(args, &lock).context("cannot start the supervisor process for the command")?;
     let terminal = Terminal::open()?;
     let ended = LockedCommand { args, guard, lock: &lock, terminal }.run(stop).await?;
     if let Err(error) = lock.release().await {
         // The session is closed next, and the lock goes with it.
-        tracing::debug!(%error, "the lock could not be released");
+        tracing::debug!(%error, "cannot release the lock");
     }
     Ok(ended.how.exit_code())
 }
@@ -94,7 +95,7 @@ fn not_taken(context: &Context, args: &Args, error: &LockError) -> anyhow::Error
             let message = format!("lock {} is held by another client", args.name);
             let key = format!("{PREFIX}{}/", args.name);
             Failure::rejected(message)
-                .hint(format!("`quorate kv list {key}` shows its holder and who waits"))
+                .hint(format!("`quorate kv list {key}` shows its holder and its waiters"))
                 .into()
         }
         LockError::Call(error) => context.explain(error),
@@ -193,7 +194,7 @@ impl LockedCommand<'_> {
                 lost(name.as_str(), LockLoss::Session(SessionLoss::Unheard))
             }
             (None, None) => {
-                let message = "the guard process was killed, so the command was killed, too";
+                let message = "the supervisor process was killed, so the command was killed, too";
                 Failure::rejected(message)
             }
         };
@@ -204,7 +205,7 @@ impl LockedCommand<'_> {
 fn lost(name: &str, gone: LockLoss) -> Failure {
     let why = match gone {
         LockLoss::Session(SessionLoss::Unheard) => "the cluster was unreachable for too long",
-        LockLoss::Removed => "somebody deleted its key",
+        LockLoss::Removed => "its key was deleted",
         _ => "its session has ended",
     };
     let message = format!("the command was stopped because lock {name} was lost: {why}");

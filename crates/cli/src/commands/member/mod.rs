@@ -55,7 +55,7 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<()>
                      with `quorate member promote {0}`",
                     member.id
                 ),
-                state => format!("member {} exists already: {}", member.id, state.as_str()),
+                state => format!("member {} already exists: {}", member.id, state.as_str()),
             };
             context.output.one(&line, &ChangedRow::from(member))
         }

@@ -189,7 +189,7 @@ async fn is_stopped(context: &Context, member: &Member) -> Result<()> {
     let Some(endpoint) = alone.endpoints().first() else { return Ok(()) };
     let answer = alone.status(endpoint).timeout(LIVES_MAX).await;
     if answer.is_ok_and(|status| status.header.member_id == member.id) {
-        let line = format!("member {} is running: it answers at {address}", member.id);
+        let line = format!("member {} is running: it responds at {address}", member.id);
         return Err(Failure::rejected(line).hint("stop the coordinator first").into());
     }
     Ok(())

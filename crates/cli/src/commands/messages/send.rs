@@ -104,7 +104,8 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
 
 fn denied(why: &str, row: &SentRow) -> anyhow::Error {
     let finished = text::count(row.done + row.failed, "message");
-    let hint = format!("{finished} finished before; those in flight may have been handled");
+    let hint =
+        format!("{finished} finished before the error; those in flight may have been processed");
     Failure::rejected(why).hint(hint).into()
 }
 
@@ -114,7 +115,9 @@ fn split_line(line: Bytes, is_keyed: bool, number: u64) -> Result<(Bytes, Bytes)
         return Ok((Bytes::new(), line));
     }
     let Some(tab) = line.iter().position(|byte| *byte == b'\t') else {
-        let message = format!("line {number} has no tab: with --keyed, a key comes before it");
+        let message = format!(
+            "line {number} has no tab: with --keyed, each line needs a key, a tab and the message"
+        );
         return Err(Failure::usage(message).into());
     };
     Ok((line.slice(..tab), line.slice(tab + 1..)))

@@ -160,7 +160,8 @@ async fn plan(job: &Job<'_>, args: &NetworkRename, journal: Option<&Journal>) ->
             .contains_key("state")
     {
         let message = format!(
-            "keys are shared among {old} and {other} in the order of their ids, and would leave their state"
+            "keys are distributed between {old} and {other} in the order of their ids, and would \
+             be separated from their state"
         );
         return Err(Failure::rejected(message).hint("choose an id that keeps this order").into());
     }

@@ -54,7 +54,7 @@ pub(super) async fn run(context: &Context, args: WorkerRegister) -> Result<()> {
             say(context, &WorkerEvent::Left { boot_ms: now_ms() })?;
         } else if let Err(error) = session.close().await {
             // It ends by itself.
-            tracing::debug!(%error, "the session could not be closed");
+            tracing::debug!(%error, "cannot close the session");
         }
     }
     result
@@ -87,7 +87,7 @@ impl NameWait {
         }
         let until = *self.until.get_or_insert_with(|| {
             let (why, max) = (error.message(), self.max);
-            output::note(&format!("{why}; waiting up to {max:?} for its end"));
+            output::note(&format!("{why}; waiting up to {max:?} for it to expire"));
             Instant::now() + max
         });
         Instant::now() < until

@@ -41,7 +41,7 @@ pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
         components = components.with_file(text).map_err(|error| named(&error))?;
     }
     if components.names().next().is_none() {
-        let failure = Failure::usage("a worker needs something to run: --components FILE");
+        let failure = Failure::usage("a worker needs components to run: --components FILE");
         return Err(failure
             .hint("`quorate worker register --name NAME` owns partitions and runs nothing")
             .into());

@@ -26,7 +26,7 @@ impl Members {
         }
         let theirs = ClusterId(request.cluster_id);
         (request.cluster_id != 0 && theirs != cluster)
-            .then(|| format!("it is cluster {cluster}, your data is of cluster {theirs}"))
+            .then(|| format!("it is cluster {cluster}, but your data belongs to cluster {theirs}"))
     }
 
     async fn open(&self, request: v1::JoinRequest) -> Answer {
@@ -37,7 +37,7 @@ impl Members {
                 match asked {
                     Ok(Ok(answer)) => answer,
                     Ok(Err(error)) => unavailable(error.to_string()),
-                    Err(_) => unavailable("no quorum answered in time".into()),
+                    Err(_) => unavailable("no quorum responded in time".into()),
                 }
             }
             Some((leader, address)) if !request.passed_on => {
@@ -46,7 +46,7 @@ impl Members {
                 match peer.join(passed_on).await {
                     Ok(answer) => answer
                         .result
-                        .unwrap_or_else(|| unavailable("the leader's answer is empty".into())),
+                        .unwrap_or_else(|| unavailable("the leader's response is empty".into())),
                     Err(error) => unavailable(format!("the leader, member {leader}: {error}")),
                 }
             }
@@ -57,7 +57,7 @@ impl Members {
     async fn open_here(&self, request: &v1::JoinRequest) -> Result<Answer, Unanswered> {
         let id = MemberId(request.member_id);
         let has_record = request.cluster_id != 0;
-        let busy = |_| self.unavailable("another change of the members is in progress");
+        let busy = |_| self.unavailable("another membership change is in progress");
         let _turn = self.turn.acquire().await.map_err(busy)?;
         loop {
             let Some(now) = self.look().await? else { continue };
@@ -78,7 +78,7 @@ impl Members {
                     return Ok(refuse(JoinRefusalReason::Removed, message));
                 }
                 Standing::Voter | Standing::Learner if !has_record => {
-                    let message = format!("cluster {} has it as a member already", self.cluster);
+                    let message = format!("it is already a member of cluster {}", self.cluster);
                     return Ok(refuse(JoinRefusalReason::Lost, message));
                 }
                 Standing::Joining if has_record => {
@@ -100,8 +100,8 @@ fn too_old(request: &v1::JoinRequest, in_force: Level) -> Option<String> {
     let known = Level::told(request.level);
     (known < in_force).then(|| {
         format!(
-            "the cluster is at level {in_force}, and member {} knows level {known} at most: start it \
-             with the release that the other members run",
+            "the cluster is at feature level {in_force}, but member {} supports only {known}: \
+             start it with the release that the other members run",
             request.member_id
         )
     })

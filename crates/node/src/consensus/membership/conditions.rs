@@ -56,7 +56,7 @@ pub(super) fn promotable(
         Err(Objection { rejection, hasty })
     };
     if !in_contact(metrics, id.get(), limit) {
-        return refused(format!("member {id} does not answer the leader"));
+        return refused(format!("member {id} is unreachable from the leader"));
     }
     let matched = metrics.replication.as_ref().and_then(|all| all.get(&id.get()).copied());
     let matched = matched.flatten().map_or(0, |at| at.index);
@@ -91,13 +91,13 @@ pub(super) fn removable(
         Reason::PreconditionFailed,
         format!(
             "without member {id}, a quorum needs {needed} of the {} remaining voters, but only {} \
-             answer; bring member {} back first, or use force",
+             are reachable; bring member {} back first, or use force",
             left.len(),
             alive.len(),
             lost.join(", ")
         ),
     );
     rejection.field = "id".into();
-    rejection.rule = "the remaining voters that answer must be a quorum".into();
+    rejection.rule = "the remaining reachable voters must form a quorum".into();
     Err(Objection { rejection, hasty })
 }

@@ -27,7 +27,7 @@ impl Members {
         &self,
         request: v1::EnrollRequest,
     ) -> Result<v1::EnrollResponse, Unanswered> {
-        let busy = |_| self.unavailable("another change of the members is in progress");
+        let busy = |_| self.unavailable("another membership change is in progress");
         let _turn = self.turn.acquire().await.map_err(busy)?;
         loop {
             let Some(now) = self.look().await? else { continue };

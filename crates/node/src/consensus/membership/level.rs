@@ -69,7 +69,7 @@ impl LevelKeeper {
             let least = known.values().copied().flatten().min().unwrap_or_default();
             self.members.raise(&known, least).await;
         } else if held_back != self.held_back {
-            tracing::info!(level = in_force.get(), held_back, "the level of the cluster stays");
+            tracing::info!(level = in_force.get(), held_back, "the feature level was not raised");
         }
         self.held_back = held_back;
     }
@@ -111,13 +111,13 @@ impl Members {
         if !addresses(now.members.membership()).keys().eq(known.keys()) {
             return;
         }
-        let origin = Origin::new("leader", "all members know the level");
+        let origin = Origin::new("leader", "all members support the feature level");
         let request = Request { origin, ..Command::RaiseLevel { to }.into() };
         let request = EncodedRequest::new(&request);
         let submitted = self.proposer.submit_unchecked(request, proposer::Origin::Forwarded);
         let Ok(waiting) = submitted else { return };
         if let Ok(Ok(_)) = waiting.await {
-            tracing::info!(level = to.get(), "the level of the cluster was raised");
+            tracing::info!(level = to.get(), "the cluster's feature level was raised");
         }
     }
 }
@@ -131,8 +131,8 @@ fn addresses(members: &Membership) -> BTreeMap<MemberId, String> {
 fn held_back(known: &Known, in_force: Level) -> String {
     let said = known.iter().filter_map(|(id, level)| match level {
         Some(level) if *level > in_force => None,
-        Some(level) => Some(format!("member {id} knows level {level}")),
-        None => Some(format!("member {id} does not answer")),
+        Some(level) => Some(format!("member {id} supports feature level {level}")),
+        None => Some(format!("member {id} is unreachable")),
     });
     said.collect::<Vec<_>>().join(", ")
 }
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(held_back(&known([Some(new); 3]), old), "");
         assert_eq!(
             held_back(&known([Some(new), Some(old), None]), old),
-            "member 2 knows level 5, member 3 does not answer"
+            "member 2 supports feature level 5, member 3 is unreachable"
         );
     }
 }

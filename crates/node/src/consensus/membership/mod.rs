@@ -132,10 +132,10 @@ impl Members {
                 Err(_) => Err(Unanswered::Stopped { fate: Fate::Unknown }),
             },
             () = tokio::time::sleep_until(deadline) => {
-                unknown("the change was not finished in time; it may still be made")
+                unknown("the change timed out; it may still be applied")
             }
             () = self.contact.lost() => {
-                unknown("contact with a quorum was lost; the change may still be made")
+                unknown("contact with a quorum was lost; the change may still be applied")
             }
         }
     }
@@ -168,12 +168,12 @@ impl Members {
                 Some(WireAnswer::Error(error)) => Err(forward::from_wire(error)),
                 Some(WireAnswer::Rejection(bytes)) => match codec::decode(&bytes) {
                     Ok(rejection) => Ok(Err(rejection)),
-                    Err(error) => unknown(format!("the leader's answer cannot be read: {error}")),
+                    Err(error) => unknown(format!("invalid response from the leader: {error}")),
                 },
-                None => unknown("the leader's answer is empty".into()),
+                None => unknown("the leader's response is empty".into()),
             },
             Ok(Err(error)) => unknown(error.to_string()),
-            Err(_) => unknown(format!("the leader, member {leader}, did not answer in time")),
+            Err(_) => unknown(format!("the leader, member {leader}, did not respond in time")),
         }
     }
 

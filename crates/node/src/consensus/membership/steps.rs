@@ -61,7 +61,7 @@ impl Members {
         origin: &Origin,
         deadline: Instant,
     ) -> Changed {
-        let in_the_way = || self.unavailable("another change of the members is in progress");
+        let in_the_way = || self.unavailable("another membership change is in progress");
         let turn = tokio::time::timeout_at(deadline, self.turn.acquire()).await;
         let Ok(Ok(_turn)) = turn else { return Err(in_the_way()) };
         // By then a leader has heard everybody who can be heard.
@@ -141,7 +141,7 @@ impl Members {
             return Ok(refuse(objection, heard_by).await);
         }
         let Origin { label, reason } = origin;
-        tracing::info!(member = %id, %label, %reason, "making a learner a voter");
+        tracing::info!(member = %id, %label, %reason, "promoting a learner to voter");
         let voters = BTreeSet::from([id.get()]);
         self.submit(ChangeMembers::AddVoterIds(voters), &now.members).await?;
         Ok(Step::Again)
@@ -235,10 +235,10 @@ impl Members {
             )) => Err(Unanswered::Unavailable {
                 fate: Fate::Unknown,
                 leader: to.leader_id.map(MemberId),
-                message: "leadership was lost while the members were changed".into(),
+                message: "leadership was lost during the membership change".into(),
             }),
             Err(RaftError::APIError(error)) => {
-                tracing::debug!(%error, "the members change already");
+                tracing::debug!(%error, "another membership change is in progress");
                 tokio::time::sleep(LOOK_AGAIN).await;
                 Ok(false)
             }
@@ -271,7 +271,7 @@ fn add(now: &Now, wanted: Option<MemberId>, peer: &str, client: &str) -> Step {
             return Step::Done(found.clone());
         } else {
             let MemberInfo { peer, client, .. } = found;
-            format!("member {id} exists already, with other addresses: {peer} and {client}")
+            format!("member {id} already exists with different addresses: {peer} and {client}")
         };
         return Step::Refused(exists("id", "must be an id that was never used", message));
     }

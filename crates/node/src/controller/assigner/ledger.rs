@@ -97,7 +97,7 @@ impl Ledger {
         let view = match self.view.take().map_or_else(|| ClusterView::of_owners(state), Ok) {
             Ok(view) => self.view.insert(view),
             Err(error) => {
-                tracing::error!(%error, "the state contradicts itself");
+                tracing::error!(%error, "the state is inconsistent");
                 return Vec::new();
             }
         };

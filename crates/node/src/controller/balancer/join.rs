@@ -62,7 +62,7 @@ impl Controller for JoinBalancer {
 
     fn plan(&mut self, state: &State, _: &Strategies, _: Now) -> Plan {
         let moves = share_with(state, &self.joiners).unwrap_or_else(|error| {
-            tracing::error!(%error, "the state contradicts itself");
+            tracing::error!(%error, "the state is inconsistent");
             Vec::new()
         });
         self.is_settled = moves.is_empty();

@@ -95,7 +95,7 @@ pub(super) fn plan(
     let ledger = match Ledger::follow(known.take(), state) {
         Ok(ledger) => known.insert(ledger),
         Err(error) => {
-            tracing::error!(%error, "the state contradicts itself");
+            tracing::error!(%error, "the state is inconsistent");
             return Ok(MovePlan::default());
         }
     };

@@ -90,7 +90,7 @@ impl Controller for Distributor {
                     acts.extend(grants.map(|ids| grant(&pool, ids, &grounds)));
                     acts.extend(revocations.chunks(batch).map(|some| revoke(&pool, some)));
                 }
-                Err(error) => tracing::error!(%error, %pool, "the state contradicts itself"),
+                Err(error) => tracing::error!(%error, %pool, "the state is inconsistent"),
             }
         }
         Ok(acts)

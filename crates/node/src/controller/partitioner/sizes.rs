@@ -82,7 +82,7 @@ pub(super) fn sizes(state: &State, is_wanted: impl Fn(&Name) -> bool) -> BTreeMa
         let needed = match is_measured.then(|| needed(state, &name, &network.spec)).transpose() {
             Ok(needed) => needed.unwrap_or_default(),
             Err(error) => {
-                tracing::error!(network = %name, %error, "its needs cannot be told");
+                tracing::error!(network = %name, %error, "its requirements cannot be determined");
                 continue;
             }
         };

@@ -133,7 +133,7 @@ fn rates_say_at_once_how_much_is_needed() {
     report_rates(&mut state, 0, 1, 3_500);
     let said = look(&mut scaler, &mut state, 1);
     let why = "its whole input is a load of 350% for the target 70%, \
-               as 350 messages a second come and an instance handles 100";
+               because 350 messages per second arrive and an instance handles 100";
     assert_eq!(said, [format!("a 1 -> 5: {why}")]);
     assert_eq!(runs(&state), [5, 1], "the other one is as busy as before");
     // What was measured with one instance does not count for five.

@@ -26,7 +26,7 @@ pub(super) fn unheard(context: &HealthContext, _: &mut Ages) -> Findings {
                 _ => (Severity::Warning, "learner"),
             };
             let message =
-                format!("{what} {} at {} does not answer the leader", member.id, member.peer);
+                format!("{what} {} at {} is unreachable from the leader", member.id, member.peer);
             (member.id.to_string(), Finding::new(severity, message))
         })
         .collect()
@@ -54,7 +54,8 @@ impl HealthCheck for StandsStill {
         };
         let found = now.1.iter().filter(stands_still).map(|(id, at)| {
             let message = format!(
-                "voter {id} confirms nothing after log entry {at}, and entry {} is committed: see its log",
+                "voter {id} has acknowledged nothing after log entry {at}, but entry {} is \
+                 committed: see its log",
                 now.0
             );
             let behind = now.0.get().saturating_sub(at.get());

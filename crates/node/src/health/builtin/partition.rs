@@ -59,6 +59,6 @@ fn why(state: &State, key: &Key, partition: &Partition) -> Cow<'static, str> {
         }
     }
     let id = key.text();
-    format!("no worker has room for it; `quorate partition explain {id}` shows what is missing")
+    format!("no worker has capacity for it; `quorate partition explain {id}` shows what is missing")
         .into()
 }

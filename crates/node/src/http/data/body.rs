@@ -72,8 +72,7 @@ impl Bodies {
     }
 
     fn too_large(&self) -> Status {
-        let message =
-            format!("the request has more than {} bytes, or was broken off", self.bytes_max);
+        let message = format!("the request exceeds {} bytes, or was interrupted", self.bytes_max);
         ErrorDetails::new(Reason::LimitExceeded, message).into()
     }
 }

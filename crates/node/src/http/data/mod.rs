@@ -185,7 +185,7 @@ fn not_allowed(method: &Method) -> Response {
 }
 
 fn unreadable(error: ConvertError) -> Status {
-    Status::internal(format!("the answer cannot be written as JSON: {error}"))
+    Status::internal(format!("cannot encode the response as JSON: {error}"))
 }
 
 const JSON: (header::HeaderName, &str) = (header::CONTENT_TYPE, "application/json");

@@ -11,7 +11,7 @@ from quorate import _native
 def check_job(job: Callable[..., Any]) -> None:
     """Refuses what cannot be a job of this API."""
     if not callable(job) or inspect.iscoroutinefunction(job) or inspect.isgeneratorfunction(job):
-        raise TypeError("a job is a plain function that takes a context; an `async def` needs quorate.Client")
+        raise TypeError("a job must be a plain function that takes a context; an `async def` needs quorate.Client")
 
 
 class Task:

@@ -82,7 +82,7 @@ class Route:
 
     def __enter__(self) -> Self:
         if self.shard is not None:
-            raise RuntimeError("a route is entered once: ask the router again")
+            raise RuntimeError("a route can be entered only once: ask the router again")
         shard, self.address = self._router.try_route(self._key) or self._router.route(self._key)
         self.shard = Shard(shard) if shard else None
         return self
@@ -130,7 +130,7 @@ class Shards:
 
     def __enter__(self) -> Self:
         if self._joined is not None:
-            raise RuntimeError("shards are entered once: ask the client again")
+            raise RuntimeError("shards can be entered only once: ask the client again")
         shards: _native.Shards = self._client.serve_shards(*self._options)
         self._joined = shards, Router(shards.router())
         return self
@@ -168,7 +168,7 @@ class Shards:
 
     def _get(self) -> tuple[_native.Shards, Router]:
         if self._joined is None:
-            raise RuntimeError("shards are served within a `with`")
+            raise RuntimeError("shards are served only inside `with`")
         return self._joined
 
     def _release(self) -> None:

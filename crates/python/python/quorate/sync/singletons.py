@@ -59,7 +59,7 @@ class Singleton:
 
     def __enter__(self) -> Self:
         if self._is_entered:
-            raise RuntimeError("a singleton is entered once: ask the client again")
+            raise RuntimeError("a singleton can be entered only once: ask the client again")
         self._is_entered = True
         self._native = self._client.singleton(self._name, self._ttl)
         self._serving = Task(self._serve)
@@ -68,7 +68,7 @@ class Singleton:
     def __exit__(self, *_: object) -> None:
         try:
             if self._native.interrupt() and not self._serving.join(self._ttl):
-                logging.getLogger("quorate").warning("the job of singleton %s does not end; resigning", self._name)
+                logging.getLogger("quorate").warning("the job of singleton %s did not stop; resigning", self._name)
         finally:
             self._native.stop()
 

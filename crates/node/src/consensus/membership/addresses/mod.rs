@@ -170,7 +170,7 @@ impl AddressKeeper {
             return;
         }
         if let Some(found) = self.search.first(id, &places).await {
-            tracing::info!(member = %id, address = found, instead_of = now, "found a member elsewhere");
+            tracing::info!(member = %id, address = found, instead_of = now, "found a member at a new address");
             self.parts.directory.found(id, &found);
         }
     }
@@ -198,9 +198,9 @@ impl AddressKeeper {
         if !missing.is_empty() {
             tracing::warn!(
                 missing = missing.join(", "),
-                "there is no leader, and some members do not answer: start them. If a machine has another \
-                 address now, write it into cluster.initial_members or cluster.seeds of this member's \
-                 configuration file and restart this member"
+                "there is no leader, and some members are unreachable: start them. If a machine's \
+                 address has changed, update cluster.initial_members or cluster.seeds in this \
+                 member's configuration file and restart this member"
             );
         }
     }
@@ -216,7 +216,7 @@ impl AddressKeeper {
         if self.told.as_ref() != Some(&own) {
             tracing::warn!(
                 member = %me, address = %own, recorded = %known,
-                "this member has another address than the cluster has recorded; the leader corrects that"
+                "this member's address differs from the recorded one; the leader will update it"
             );
             self.told = Some(own.clone());
         }

@@ -54,7 +54,7 @@ impl Search {
         let (there, before) =
             tokio::join!(self.process(id, &says.peer), self.process(id, &recorded.peer));
         let Some(there) = there else {
-            tracing::warn!(member = %id, address = %says, "a member does not answer where it says it is");
+            tracing::warn!(member = %id, address = %says, "a member is unreachable at its advertised address");
             return false;
         };
         let twice = before.is_some_and(|before| before != there);

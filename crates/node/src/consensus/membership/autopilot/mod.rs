@@ -51,7 +51,7 @@ impl Autopilot {
             loop {
                 self.members.ticker.every(RECONCILE_INTERVAL).await;
                 if let Err(error) = self.reconcile().await {
-                    tracing::warn!(%error, "an automatic change of the members failed; retrying");
+                    tracing::warn!(%error, "an automatic membership change failed; retrying");
                 }
             }
         };
