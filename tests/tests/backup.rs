@@ -118,7 +118,7 @@ async fn what_cannot_be_restored_is_refused_and_nothing_is_written() -> Result<(
     damaged[good.len() / 2] ^= 1;
     let cut = &good[..good.len() - 1];
     for (bytes, why) in
-        [(&damaged[..], "corrupt"), (cut, "cut off"), (b"something else", "not a Quorate backup")]
+        [(&damaged[..], "corrupt"), (cut, "truncated"), (b"something else", "not a Quorate backup")]
     {
         fs::write(&file, bytes)?;
         let inspected = quorate(&cluster, &["snapshot", "inspect", text(&file)?])?;
