@@ -495,6 +495,14 @@ impl Flow {
         self.outer_inlets(processes).into_iter().all(|place| self.inlets[place].is_confirmed())
     }
 
+    /// The same, without the callers that have no link.
+    pub(crate) fn is_confirmed_except_by_lost_callers(&self, processes: &[ProcessId]) -> bool {
+        self.outer_inlets(processes).into_iter().map(|place| &self.inlets[place]).all(|it| {
+            it.is_confirmed()
+                || it.route == ReturnRoute::Closed && matches!(it.from, Sender::Caller(_))
+        })
+    }
+
     /// The inlets of processes whose senders are not among them.
     fn outer_inlets(&self, processes: &[ProcessId]) -> Vec<usize> {
         let found = processes.iter().filter_map(|id| {

@@ -74,7 +74,11 @@ pub(super) fn drain(
             time = overrun.min(max) + REPORT_MAX;
         }
         // A sender that does not confirm redelivers what it has not heard of.
-        let _ = timeout_at(deadline.max(Instant::now() + REPORT_MAX), confirm(&flow, &ids)).await;
+        if timeout(REPORT_MAX, confirm(&flow, &ids, Flow::is_confirmed)).await.is_err() {
+            // A caller that has not reconnected by now has most likely ended.
+            let others = confirm(&flow, &ids, Flow::is_confirmed_except_by_lost_callers);
+            let _ = timeout_at(deadline, others).await;
+        }
     };
     // A worker that is stopping reads no ownership events, and its calls must not outlive its lease.
     let lost = async move {
@@ -124,11 +128,11 @@ async fn finish(
     flow.moving(|flow| flow.is_idle(ids)).await;
 }
 
-/// Waits until all senders have heard what is finished.
-async fn confirm(flow: &SharedFlow, ids: &[ProcessId]) {
+/// Asks the senders to confirm that they have heard what is finished, and waits until enough of them have.
+async fn confirm(flow: &SharedFlow, ids: &[ProcessId], is_enough: fn(&Flow, &[ProcessId]) -> bool) {
     let is_confirmed = |flow: &mut Flow| {
         flow.confirm(ids);
-        flow.is_confirmed(ids)
+        is_enough(flow, ids)
     };
     flow.moving(is_confirmed).await;
 }

@@ -63,8 +63,12 @@ impl Source for Lines {
 
 /// Runs a chain of processes on `w1`, with `w2` standing by. `more` is TOML for each process.
 async fn start(chain: &[&str], more: &str) -> (Cluster, Arc<Calls>) {
+    start_with(chain, more, MOVE_MAX).await
+}
+
+async fn start_with(chain: &[&str], more: &str, move_max: Duration) -> (Cluster, Arc<Calls>) {
     let (mut cluster, calls) = (Cluster::start().await, Arc::<Calls>::default());
-    (cluster.ttl, cluster.limits.move_max) = (Duration::from_secs(60), MOVE_MAX);
+    (cluster.ttl, cluster.limits.move_max) = (Duration::from_secs(60), move_max);
     let mut text = "[policy]\npartitions = 1\n".to_owned();
     for id in chain {
         let component = id.trim_end_matches(char::is_numeric);
@@ -152,4 +156,14 @@ async fn only_the_cancelled_call_is_repeated() {
         assert_eq!(calls.begun.lock().len(), 302, "{more}");
         cluster.end().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_does_not_wait_for_a_caller_that_has_ended() {
+    let (mut cluster, _) = start_with(&["step1"], "", Duration::from_secs(3_600)).await;
+    let caller = caller(&cluster).await;
+    caller.send("", "last").await.unwrap().finished().await.unwrap();
+    drop(caller);
+    timeout(Duration::from_secs(90), cluster.stop("w1")).await.unwrap();
+    cluster.end().await;
 }
