@@ -30,8 +30,9 @@ use crate::{
     view::{Published, View},
 };
 
-/// Maximum number of keys in an entry that readers wait for: a few milliseconds of work.
-const BRIEF_KEYS_MAX: usize = 512;
+/// Maximum number of keys in an entry that readers wait for: a few milliseconds of work. A transaction with the default maximum
+/// of operations is within it.
+const BRIEF_KEYS_MAX: usize = 1_024;
 /// Maximum size of an entry that is decoded and applied on the runtime's own thread.
 const INLINE_BYTES_MAX: usize = 256 << 10;
 

@@ -199,6 +199,9 @@ impl SavedState {
         let saves = || done.iter().filter_map(|it| Some((&it.work.message, it.save.as_ref()?)));
         let values: HashMap<_, _> =
             saves().filter_map(|(it, save)| Some((&it.key, save.value.as_ref()?))).collect();
+        // In key order, the store's lookups share their paths.
+        let mut values: Vec<_> = values.into_iter().collect();
+        values.sort_unstable_by_key(|(key, _)| *key);
         let prefix = store.key("state") + "/";
         let mut changes: Vec<(Bytes, Option<Bytes>)> = values
             .into_iter()
