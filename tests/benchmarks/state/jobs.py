@@ -34,6 +34,7 @@ class Job:
     python: str | None = None
     pipeline: int | None = None
     shards: int = 1
+    window: int | None = None
 
     @property
     def is_rust(self) -> bool:
@@ -104,9 +105,10 @@ def workers(cluster: Quorate, job: Job) -> Iterator[None]:
             raise
 
 
-def apply(cluster: Quorate, chain: Mapping[str, str], shards: int) -> None:
+def apply(cluster: Quorate, chain: Mapping[str, str], shards: int, window: int | None = None) -> None:
     """Applies a chain of processes, given with their components, in a partition each."""
     text = f"[policy]\npartitions = {len(chain)}\n"
+    text += f"[connection]\nmessages_in_flight_max = {window}\n" if window else ""
     for process, component in chain.items():
         text += f"[[processes]]\nid = '{process}'\ncomponent = '{component}'\n"
         text += f"shards = {shards}\n" if process == "count" and shards > 1 else ""
@@ -121,7 +123,7 @@ def in_quorate(build: type[Quorate], job: Job) -> Result:
     with build.fresh() as cluster, workers(cluster, job):
         expected = write_input(cluster.folder, job)
         logged = cluster.metrics(0)[LOGGED]
-        apply(cluster, {"lines": "lines", "split": job.split, "count": job.count}, job.shards)
+        apply(cluster, {"lines": "lines", "split": job.split, "count": job.count}, job.shards, job.window)
         began = time.monotonic()
         wait_until("the input is counted", lambda: finished_lines(cluster) * WORDS_PER_LINE == expected.total())
         seconds, logged = time.monotonic() - began, cluster.metrics(0)[LOGGED] - logged
