@@ -21,6 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     flow::{ConnectionStats, ProcessName, ProcessStats},
+    process::{StateHandle, StateStats},
     shared_flow::SharedFlow,
 };
 
@@ -45,8 +46,8 @@ struct Inner {
 struct Current {
     /// None: the worker has not registered yet.
     flow: Option<SharedFlow>,
-    /// How long each process was busy, in microseconds.
-    busy: BTreeMap<ProcessName, Arc<AtomicU64>>,
+    /// How long each process was busy, in microseconds, and its keyed state.
+    processes: BTreeMap<ProcessName, (Arc<AtomicU64>, Arc<StateHandle>)>,
 }
 
 impl Default for WorkerMetrics {
@@ -58,16 +59,16 @@ impl Default for WorkerMetrics {
 impl WorkerMetrics {
     /// The worker has this flow from now on, and nothing runs yet.
     pub(crate) fn begin(&self, flow: &SharedFlow) {
-        *self.0.current.lock() = Current { flow: Some(flow.clone()), busy: BTreeMap::new() };
+        *self.0.current.lock() = Current { flow: Some(flow.clone()), processes: BTreeMap::new() };
         self.set_time();
     }
 
-    pub(crate) fn add(&self, name: &ProcessName, busy_us: Arc<AtomicU64>) {
-        self.0.current.lock().busy.insert(name.clone(), busy_us);
+    pub(crate) fn add(&self, name: &ProcessName, busy_us: Arc<AtomicU64>, state: Arc<StateHandle>) {
+        self.0.current.lock().processes.insert(name.clone(), (busy_us, state));
     }
 
     pub(crate) fn remove(&self, name: &ProcessName) {
-        self.0.current.lock().busy.remove(name);
+        self.0.current.lock().processes.remove(name);
     }
 
     /// Tells the flow what time it is.
@@ -108,16 +109,20 @@ impl WorkerMetrics {
         text.family("quorate_worker_unfinished_bytes", "gauge", "Size of all unfinished messages.");
         text.sample("", bytes);
         let busy_us = |name: &ProcessName| {
-            current.busy.get(name).map_or(0, |busy| busy.load(Ordering::Relaxed))
+            current.processes.get(name).map_or(0, |(busy, _)| busy.load(Ordering::Relaxed))
+        };
+        let labels = |ProcessName { network, process }: &ProcessName| {
+            format!("network=\"{network}\",process=\"{process}\"")
         };
         let labelled = |it: &ProcessStats| {
-            let ProcessName { network, process } = &it.name;
-            let labels = format!("network=\"{network}\",process=\"{process}\"");
-            (labels, [it.handled, it.failed, busy_us(&it.name), it.waiting])
+            (labels(&it.name), [it.handled, it.failed, busy_us(&it.name), it.waiting])
         };
         let others = format!("network=\"{OTHERS}\",process=\"{OTHERS}\"");
         let add = |sum: [u64; 4], one: [u64; 4]| std::array::from_fn(|at| sum[at] + one[at]);
         text.processes(&bounded(processes.iter().map(labelled), &others, add));
+        let states = current.processes.iter();
+        let states = states.filter_map(|(name, (_, state))| Some((labels(name), state.stats()?)));
+        text.states(&bounded(states, &others, StateStats::merge));
         let others = format!("network=\"{OTHERS}\",from=\"{OTHERS}\",to=\"{OTHERS}\"");
         let labelled = connections.iter().map(|(name, stats)| {
             let (network, from, to) = (&name.network, name.from, name.to);
@@ -181,6 +186,16 @@ impl Exposition {
         for (labels, [.., waiting]) in all {
             self.sample(labels, waiting);
         }
+    }
+
+    fn states(&mut self, all: &[(String, StateStats)]) {
+        self.family("quorate_process_state_keys", "gauge", "Keys that have a saved value.");
+        all.iter().for_each(|(labels, it)| self.sample(labels, it.keys));
+        self.family("quorate_process_timers", "gauge", "Timers that are set and have not fired.");
+        all.iter().for_each(|(labels, it)| self.sample(labels, it.timers));
+        let help = "How long the earliest timer that is not queued yet has been due.";
+        self.family("quorate_process_timer_lag_seconds", "gauge", help);
+        all.iter().for_each(|(labels, it)| self.sample(labels, seconds(it.timer_lag_ms, 1_000)));
     }
 
     fn connections(&mut self, all: &[(String, ConnectionStats)]) {

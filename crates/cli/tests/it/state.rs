@@ -95,6 +95,9 @@ fn a_running_source_is_rewound_and_a_running_process_is_reset() {
     run(cluster, "network reset n --all").text(0);
     await_state(cluster, "tally", "abcd");
     run(cluster, "network reset n tallly").fails(3, &["has no process tallly"]);
+    run(cluster, "network reset nn tally").fails(3, &["no network nn"]);
+    run(cluster, "network reset n tally--shard-0-of-2").fails(3, &["the whole process, tally"]);
+    run(cluster, "network rename n tally t--shard-0-of-2 --dry-run").fails(2, &["reserved"]);
     run(cluster, "network rewind n tally").fails(1, &["never run as a source"]);
 
     assert!(row(cluster, "network delete n --with-state")["keys"].as_u64() >= Some(3));
@@ -194,4 +197,53 @@ fn counts_are_exact_after_a_reset_and_a_rename_with_messages_in_flight_on_two_wo
         run(cluster, line).text(0);
     }
     await_state(cluster, "sum", &lines.concat());
+}
+
+#[test]
+fn a_rename_waits_for_the_messages_of_timers_and_callers() {
+    const COMPONENTS: &str = r#"
+[alarm]
+state = true
+command = ["sh", "-c", '''
+while read -r line; do
+  id=$(printf %s "$line" | sed 's/.*"id":\([0-9]*\).*/\1/')
+  case "$line" in
+  *'"timer"'*) echo "{\"done\": $id, \"out\": [{\"data\": \"x\"}]}" ;;
+  *) echo "{\"done\": $id, \"timers\": [{\"name\": \"t\", \"after_ms\": 0}]}" ;;
+  esac
+done''']
+[gate]
+batch = {}
+command = ["sh", "-c", "until [ -e open ]; do sleep 0.1; done"]
+[copy]
+batch = {}
+command = ["cat"]
+[count]
+state = true
+command = ["sh", "-c", '''
+while read -r line; do
+  field() { printf %s "$line" | sed -n "s/.*\"$1\":\"*\([a-z0-9]*\).*/\1/p"; }
+  echo "{\"done\": $(field id), \"save\": \"$(field state)x\", \"out\": [{\"data\": \"x\"}]}"
+done''']
+"#;
+    let chain = Chain::start(&["alarm", "copy", "count", "gate"], COMPONENTS);
+    let (cluster, _worker) = (&chain.0, chain.worker());
+    cluster.run_with(&["network", "send", "n", "alarm"], b"set\n").text(0);
+    await_state(cluster, "count", "x");
+    // The firing is counted and not finished. Under another id, `copy` would send it again as a new message.
+    run(cluster, "network rename n copy relay").fails(1, &["still in flight"]);
+    chain.write("open", "");
+    run(cluster, "network rename n copy relay").text(0);
+    eventually("the firing is finished", || entries(cluster, "timers/").is_empty().then_some(()));
+    await_state(cluster, "count", "x");
+
+    fs::remove_file(cluster.dir().join("open")).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.run_with(&["network", "send", "n", "relay"], b"y\n").text(0).len());
+        await_state(cluster, "count", "xx");
+        let refused = run(cluster, "network rename n count sum");
+        chain.write("open", "");
+        refused.fails(1, &["still in flight"]);
+    });
+    await_state(cluster, "count", "xx");
 }

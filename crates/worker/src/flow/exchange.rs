@@ -274,7 +274,7 @@ impl Flow {
             return Some(*known);
         }
         let Sender::Caller(_) = from else { return None };
-        if self.kept_bytes >= self.limits.memory_bytes_max {
+        if self.kept_bytes >= self.limits.memory_bytes_max || self.processes[to].holds_callers {
             return None;
         }
         let mut inlet = Inlet::new(to, from.clone(), quorate_core::Epoch::default());

@@ -238,6 +238,11 @@ impl Inlet {
         free
     }
 
+    /// Whether a message that was begun is unfinished.
+    pub(super) fn has_begun(&self) -> bool {
+        self.begun > 0
+    }
+
     pub(super) fn begin(&mut self) {
         self.begun += 1;
     }

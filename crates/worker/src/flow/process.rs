@@ -57,6 +57,8 @@ pub(super) struct Process {
     pub(super) sender: Sender,
     /// Whether its partition is about to move.
     pub(super) is_moving: bool,
+    /// Whether it takes nothing from callers, because its network is being suspended.
+    pub(super) holds_callers: bool,
     pub(super) run: RunId,
     pub(super) epoch: Epoch,
     /// By receiver.
@@ -170,6 +172,7 @@ impl Process {
             name,
             sender,
             is_moving: false,
+            holds_callers: false,
             run,
             epoch: Epoch::default(),
             outlets: BTreeMap::new(),

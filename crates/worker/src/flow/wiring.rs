@@ -385,11 +385,22 @@ impl Flow {
     /// Processes are about to move together: they take nothing more from others, and finish what they have begun.
     pub fn prepare_move(&mut self, processes: &[ProcessId]) {
         self.set_moving(processes, true);
-        for place in self.outer_inlets(processes) {
-            let inlet = &mut self.inlets[place];
-            if !std::mem::replace(&mut inlet.is_taking, false) {
-                continue;
-            }
+        self.outer_inlets(processes).into_iter().for_each(|place| self.stop_taking(place));
+    }
+
+    /// A process takes nothing more from callers. Returns whether it has finished what it has begun for them.
+    pub(crate) fn hold_callers(&mut self, id: ProcessId) -> bool {
+        let Some(process) = super::process_mut(&mut self.processes, id) else { return true };
+        process.holds_callers = true;
+        let callers = process.inlets.iter().filter(|(from, _)| matches!(from, Sender::Caller(_)));
+        let callers: Vec<usize> = callers.map(|(_, place)| *place).collect();
+        callers.iter().for_each(|place| self.stop_taking(*place));
+        !callers.iter().any(|place| self.inlets[*place].has_begun())
+    }
+
+    fn stop_taking(&mut self, place: usize) {
+        let inlet = &mut self.inlets[place];
+        if std::mem::replace(&mut inlet.is_taking, false) {
             let waiting = self.processes[inlet.to].queue.take_all(|it| it.inlet == place);
             inlet.hold(waiting.into_values().map(|it| (it.number, it.message)));
         }

@@ -337,9 +337,9 @@ impl Incarnation {
             self.run_process(name, partition, tell);
         }
         let running = self.running.values().filter(|it| it.name.network == *network);
-        let draining = running.filter(|it| it.is_source && self.suspensions.drains(network));
-        let ended = draining.inspect(|it| it.stop_source()).map(|it| it.ended.clone()).collect();
-        self.suspensions.confirm(network, ended);
+        let draining = running.filter(|_| self.suspensions.drains(network));
+        let drained = draining.map(|it| it.quiesce(&self.surroundings.flow)).collect();
+        self.suspensions.confirm(network, drained);
         if wanted.is_empty() && !self.owned.keys().any(|id| id.network == *network) {
             self.suspensions.forget(network);
             self.forget(network);
@@ -427,7 +427,7 @@ impl Incarnation {
         let (setup, partition) = ((view.setup, known), partition.clone());
         let running =
             Running::start(&self.surroundings, id, name.clone(), setup, partition, placement);
-        self.metrics.add(name, running.busy_us());
+        self.metrics.add(name, running.busy_us(), running.state.clone());
         self.running.insert(name.clone(), running);
         tell(WorkerEvent::Started { network, process, component });
     }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use quorate_client::{Client, OwnedPartition};
 use quorate_core::{PartitionId, SessionId, internal::Shard};
 use tokio::{sync::watch, time::sleep};
@@ -22,7 +22,7 @@ use crate::{
     failed::DeadLetterQueue,
     flow::{ProcessId, ProcessName, ProcessStats},
     problems::{ProblemKind, Problems, ProcessProblems},
-    process::{InstanceOptions, Pause, ProcessContext, Watchdog, supervise},
+    process::{InstanceOptions, Pause, ProcessContext, StateHandle, Watchdog, supervise},
     shared_flow::SharedFlow,
     source::{self, SourceOptions},
     store::{Fence, ProcessStore},
@@ -101,6 +101,7 @@ impl Surroundings {
                 number: 0,
                 maker,
                 state: None,
+                state_handle: running.state.clone(),
                 state_ttl: running.setup.state_ttl,
                 workers_are_current: self.workers_are_current.clone(),
                 batches: Arc::default(),
@@ -162,6 +163,7 @@ pub(super) struct Running {
     pub(super) id: ProcessId,
     pub(super) name: ProcessName,
     pub(super) pause: Arc<Pause>,
+    pub(super) state: Arc<StateHandle>,
     pub(super) setup: Setup,
     pub(super) problems: ProcessProblems,
     /// Since when it has messages for a receiver to which no edge is open.
@@ -202,6 +204,7 @@ impl Running {
             id,
             name,
             pause: Arc::default(),
+            state: Arc::default(),
             setup,
             problems: context.problems.clone(),
             unreachable_since: None,
@@ -249,6 +252,24 @@ impl Running {
     /// A source is to hand in nothing more.
     pub(super) fn stop_source(&self) {
         self.stop.send_replace(true);
+    }
+
+    /// Stops what starts messages here: the source, or timers and callers. The future waits until their messages are finished.
+    pub(super) fn quiesce(&self, flow: &SharedFlow) -> BoxFuture<'static, ()> {
+        if self.is_source {
+            self.stop_source();
+            let mut ended = self.ended.clone();
+            return async move { while ended.changed().await.is_ok() {} }.boxed();
+        }
+        self.state.hold.cancel();
+        let (id, flow, state) = (self.id, flow.clone(), self.state.clone());
+        let quiet = async move {
+            while !flow.with(|flow| flow.hold_callers(id)) {
+                sleep(Duration::from_millis(10)).await;
+            }
+            state.quiet.cancelled().await;
+        };
+        quiet.boxed()
     }
 
     /// How long it was busy since this was asked last, in microseconds, summed over its instances.

@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use super::{
-    BatchLog, Failure, Hosting, Pause, ProcessContext, ProcessMaker, SavedState,
+    BatchLog, Failure, Hosting, Pause, ProcessContext, ProcessMaker, SavedState, StateHandle,
     batches::BatchInstance,
     handler::{Attempts, Handler},
     lanes::{self, Lane},
@@ -61,6 +61,7 @@ pub(crate) struct InstanceOptions {
     pub(crate) number: usize,
     pub(crate) maker: ProcessMaker,
     pub(crate) state: Option<Arc<SavedState>>,
+    pub(crate) state_handle: Arc<StateHandle>,
     /// How long a saved value lives.
     pub(crate) state_ttl: Option<Duration>,
     /// Whether the cluster is known to have no worker of release 0.1.

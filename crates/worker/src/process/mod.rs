@@ -28,7 +28,7 @@ pub(crate) use self::{
     batch_log::BatchLog,
     instance::{InstanceOptions, now_ms},
     pause::Pause,
-    state::SavedState,
+    state::{SavedState, StateHandle, StateStats},
     supervisor::supervise,
     watchdog::Watchdog,
 };

@@ -24,12 +24,16 @@ struct Supervised {
 /// Returns when the sender of the placement is dropped and no instance runs any more.
 pub(crate) async fn supervise(mut options: InstanceOptions) {
     let mut placement = options.placement.clone();
+    // Dropped at once without state, since there are no timers then.
+    let _quiet =
+        Some(options.state_handle.quiet.clone().drop_guard()).filter(|_| options.maker.keeps_state);
     tokio::select! {
         () = load(&mut options) => {}
         () = async { while placement.changed().await.is_ok() {} } => return,
     }
     let (mut tasks, mut instances) = (JoinSet::new(), BTreeMap::new());
     if let Some(state) = options.state.clone() {
+        options.state_handle.set(&state);
         tasks.spawn(timers::start(options.clone(), state));
     }
     let mut ticks = interval(Duration::from_secs(1));

@@ -2,13 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use futures::future::{BoxFuture, join_all};
 use quorate_client::{Client, Error, Start, WatchEvent, WatchOptions};
 use quorate_core::{Filter, Kind, Name, Revision};
-use tokio::{
-    sync::{mpsc, watch},
-    task,
-    time::sleep,
-};
+use tokio::{sync::mpsc, task, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{DRAIN, Journal, confirmations_prefix, journal_key, lock_key, prefix};
@@ -92,20 +89,20 @@ impl Suspensions {
         matches!(followed.order, Some(Order::Run | Order::Drain(_)))
     }
 
-    /// Whether the sources of a network must stop.
+    /// Whether the sources, timers and callers of a network must stop.
     pub(crate) fn drains(&self, network: &Name) -> bool {
         self.networks.get(network).is_some_and(|it| matches!(it.order, Some(Order::Drain(_))))
     }
 
-    /// The worker has obeyed the network's order, or will have once the senders of `sources` are dropped.
-    pub(crate) fn confirm(&mut self, network: &Name, sources: Vec<watch::Receiver<()>>) {
+    /// The worker has obeyed the network's order, or will have once all of `drained` have ended.
+    pub(crate) fn confirm(&mut self, network: &Name, drained: Vec<BoxFuture<'static, ()>>) {
         let followed = self.networks.get_mut(network);
         let Some(followed) = followed.filter(|it| it.response.is_none()) else { return };
         let response = match &followed.order {
             None | Some(Order::Run) => return,
             Some(Order::Drain(lock) | Order::Stop(lock)) => {
                 let (client, own) = (self.client.clone(), self.own.clone());
-                tokio::spawn(confirm(client, own, network.clone(), *lock, sources))
+                tokio::spawn(confirm(client, own, network.clone(), *lock, drained))
             }
             Some(Order::Interrupted(journal)) => {
                 let problems = self.problems.of_process(followed.process.clone());
@@ -178,11 +175,9 @@ async fn confirm(
     own: PeerId,
     network: Name,
     lock: Revision,
-    sources: Vec<watch::Receiver<()>>,
+    drained: Vec<BoxFuture<'static, ()>>,
 ) {
-    for mut source in sources {
-        while source.changed().await.is_ok() {}
-    }
+    join_all(drained).await;
     let key = format!("{}{}", confirmations_prefix(&network), own.worker);
     loop {
         let current = client.transaction().when_modified_at(lock_key(&network), lock);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   command                              each worker that owns a partition
-//!   lock = "drain"   ----------------->  stops its sources and lets their messages finish
+//!   lock = "drain"   ----------------->  holds sources, timers and callers, and lets their messages finish
 //!                    <-----------------  confirms
 //!   lock = "stop"    ----------------->  stops every process
 //!                    <-----------------  confirms
@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::follow::Suspensions;
 use crate::identity::is_current;
 
-/// The value of the lock while sources finish.
+/// The value of the lock while messages in flight finish.
 pub const DRAIN: &str = "drain";
 /// The value of the lock while nothing may run.
 pub const STOP: &str = "stop";

@@ -111,6 +111,12 @@ async fn a_timer_that_is_reset_or_cancelled_while_it_is_queued_does_not_fire() {
     tell(&rig.caller("alarm2").await, 1, "set last 0").await;
     until("only the reset one is left", async || count(&rig, "timers").await == 1).await;
     assert_eq!(fired(&rig), ["kept", "last"]);
+    let metrics = rig.cluster.describe().await;
+    for (name, value) in [("state_keys", 1), ("timers", 1), ("timer_lag_seconds", 0)] {
+        let line =
+            format!("quorate_process_{name}{{network=\"net\",process=\"alarm2\"}} {value}\n");
+        assert!(metrics.contains(&line), "{line}{metrics}");
+    }
     rig.cluster.end().await;
 }
 

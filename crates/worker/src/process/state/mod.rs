@@ -8,6 +8,7 @@
 
 mod backlog;
 mod committer;
+mod handle;
 mod record;
 
 use std::{
@@ -23,6 +24,7 @@ use quorate_core::mutation::{Mutation, planted};
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
+pub(crate) use self::handle::{StateHandle, StateStats};
 use self::record::{Fingerprint, Record};
 pub(super) use self::{
     backlog::Done,

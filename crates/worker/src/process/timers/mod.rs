@@ -104,6 +104,11 @@ impl Timers {
         self.firing(message).is_some()
     }
 
+    /// How many timers are set, and when the earliest is due that is not queued yet.
+    pub(super) fn pending(&self) -> (usize, Option<u64>) {
+        (self.table.len(), self.table.next_ms())
+    }
+
     pub(super) fn is_expired(&self, key: &Bytes, now_ms: impl FnOnce() -> u64) -> bool {
         self.expiry.as_ref().is_some_and(|it| it.is_expired(key, now_ms()))
     }

@@ -47,11 +47,17 @@ pub(in crate::process) fn start<T>(
 }
 
 async fn run(options: &InstanceOptions, state: &SavedState) {
-    let InstanceOptions { flow, process, store, .. } = options;
+    let InstanceOptions { flow, process, store, state_handle, .. } = options;
     let (earlier, mut swept) = (state.timers(|it| it.earlier.clone()), Instant::now());
     loop {
-        let now = now_ms();
-        let (due, next_ms) = state.timers(|it| (it.take_due(now), it.plan_wakeup()));
+        let (now, is_held) = (now_ms(), state_handle.hold.is_cancelled());
+        if is_held && state.timers(|it| it.flights.is_empty()) {
+            state_handle.quiet.cancel();
+        }
+        let (due, next_ms) = match is_held {
+            true => (Vec::new(), u64::MAX),
+            false => state.timers(|it| (it.take_due(now), it.plan_wakeup())),
+        };
         flow.with(|flow| due.into_iter().for_each(|it| flow.queue_own(*process, it)));
         let events = tokio::select! {
             biased;
@@ -60,6 +66,7 @@ async fn run(options: &InstanceOptions, state: &SavedState) {
                 None => return,
             },
             () = earlier.notified() => Vec::new(),
+            () = state_handle.hold.cancelled(), if !is_held => Vec::new(),
             () = sleep(Duration::from_millis(next_ms.saturating_sub(now)).min(TICK)) => Vec::new(),
         };
         // A failure is a dead letter already, and nobody waits for an answer.

@@ -61,6 +61,11 @@ impl Table {
         previous
     }
 
+    /// How many timers are armed or queued.
+    pub(super) fn len(&self) -> usize {
+        self.timers.len()
+    }
+
     /// When the next armed timer is due.
     pub(super) fn next_ms(&self) -> Option<u64> {
         self.armed.first().map(|(at_ms, _)| *at_ms)
