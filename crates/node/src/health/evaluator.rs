@@ -24,6 +24,8 @@ struct Count {
     acted: bool,
     /// What is still to be done about it.
     deferred: Option<Recovery>,
+    /// The last message, without its numbers.
+    cause: Option<String>,
 }
 
 /// What follows from a run of a check.
@@ -32,8 +34,8 @@ pub(super) struct Verdict {
     /// What to do first: a leader that fails before it raises the alert leaves none, so that the next
     /// leader acts again.
     pub(super) recover: Vec<(AlertId, Recovery, String)>,
-    /// Alerts to raise, or whose severity changed. Their message stays until then, so that a
-    /// measurement that varies writes nothing.
+    /// Alerts to raise, or whose severity or cause changed. Another number in a message is not another
+    /// cause, so that a measurement that varies writes nothing.
     pub(super) raise: Vec<(AlertId, AlertContent)>,
     /// Alerts to clear.
     pub(super) clear: Vec<AlertId>,
@@ -83,7 +85,10 @@ impl Evaluator {
             if let Some(recovery) = recovery.filter(|recovery| *recovery != Recovery::None) {
                 verdict.recover.push((id.clone(), recovery, message.clone()));
             }
-            if count.failures >= pace.failures && raised != Some(&severity) {
+            let cause = message.replace(|it: char| !it.is_alphabetic(), "");
+            let has_changed = count.cause.replace(cause.clone()).is_some_and(|it| it != cause);
+            let is_news = count.failures >= pace.failures && raised != Some(&severity);
+            if is_news || has_changed && raised == Some(&severity) {
                 let message = cut(message, AlertContent::MESSAGE_BYTES_MAX);
                 verdict.raise.push((id, AlertContent { severity, message, value }));
             }
@@ -181,6 +186,16 @@ mod tests {
         alerts.raise();
         assert_eq!(alerts.run(Some(Severity::Critical)), [0, 1, 0]);
         assert_eq!(alerts.standing[&id()], Severity::Critical);
+    }
+
+    #[test]
+    fn another_cause_replaces_the_message_and_another_number_does_not() {
+        let (mut evaluator, standing) = (Evaluator::default(), [(id(), Severity::Warning)].into());
+        let raised = ["9.5 s late", "10 s late", "no such file", "no such file"].map(|message| {
+            let findings = [("w".to_owned(), Finding::new(Severity::Warning, message))].into();
+            evaluator.evaluate(&id().check, findings, &standing, PACE).raise.len()
+        });
+        assert_eq!(raised, [0, 0, 1, 0]);
     }
 
     #[test]
