@@ -1,4 +1,4 @@
-//! What the `quorate` crate needs to embed a client. Not part of the released API.
+//! What our other crates need of a client. Not part of the released API.
 
 use std::{any::Any, fmt, sync::Arc};
 
@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tonic::body::Body;
 
+pub use crate::left_behind::state_warnings;
 use crate::{client::Client, config::ClientConfig, error::Error, security::Security};
 
 /// Serves gRPC calls without a connection.

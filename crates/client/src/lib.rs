@@ -33,6 +33,7 @@ pub mod evictions;
 mod exactly_once;
 #[doc(hidden)]
 pub mod internal;
+mod left_behind;
 pub mod locks;
 pub mod network;
 pub mod network_file;

@@ -48,7 +48,7 @@ impl Watermark {
         let Identity { cluster_id, restore_epoch } = answered;
         Err(format!(
             "the response is from cluster {cluster_id} (restore epoch {restore_epoch}), but this \
-             client uses cluster {} (restore epoch {})",
+             client uses cluster {} (restore epoch {}); after a restore, restart the client or worker",
             known.cluster_id, known.restore_epoch
         ))
     }

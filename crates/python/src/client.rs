@@ -6,6 +6,7 @@ use pyo3::{exceptions::PyValueError, prelude::*};
 use quorate::internal::{from_raw, with_probe};
 use quorate_client::{
     ClientConfig, SessionOptions, Start, entries,
+    internal::state_warnings,
     security::{Files, Security},
 };
 
@@ -223,7 +224,14 @@ impl Client {
         let read = read.map_err(|trouble| trouble.into_exception(py))?;
         let (client, of, definition) = (self.client.clone(), name(of)?, read);
         self.face.run(py, async move {
-            let applied = client.apply_definition(&of, definition).or_in_steps().await?;
+            // Only for warnings: there may be none yet, and the apply reports any other error.
+            let before = client.get_definition(&of).or_in_steps().await;
+            let applied = client.apply_definition(&of, definition.clone()).or_in_steps().await?;
+            if let Ok(before) = before {
+                for text in state_warnings(&client, &of, &before.value, &definition).await {
+                    tracing::warn!("{text}");
+                }
+            }
             Ok(AppliedNetwork::new(&applied))
         })
     }

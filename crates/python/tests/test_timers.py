@@ -20,7 +20,7 @@ def test_a_handler_can_be_tested_without_a_cluster():
     message.set_timer("gone", after=1)
     message.cancel_timer("gone")
     assert message.timer_changes == {"date": 7, "time": 8.5, "gone": None}
-    message.set_timer("past", after=-5)
+    message.set_timer("past", after=datetime.timedelta(seconds=-5))
     assert message.timer_changes["past"] <= time.time() + 0.001
 
 
@@ -55,3 +55,11 @@ def test_concurrent_calls_get_their_keys_firings(client):
             client.send("sessions", "session", number, key=str(number))
         eventually("all have ended", lambda: saved(client, "sessions", "total") == {"end": "10"})
         assert saved(client, "sessions", "session") == {}
+
+
+def test_applying_a_network_warns_of_state_that_it_leaves_behind(client, caplog):
+    old, new = (quorate.process(name=name)(lambda message: None) for name in ("old", "new"))
+    client.apply_network(quorate.Network("orphans").connect(old))
+    client.put("networks/orphans/state/old/k", "1")
+    client.apply_network(quorate.Network("orphans").connect(new))
+    eventually("it is logged", lambda: "process old was removed, and its state stays" in caplog.text)

@@ -18,7 +18,6 @@ mod follow;
 mod health;
 mod history;
 mod kv;
-mod left_behind;
 mod lock;
 mod member;
 mod messages;

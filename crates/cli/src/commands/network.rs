@@ -7,6 +7,7 @@ use quorate_client::{
     NetworkNumbers, SupposedWorker,
     definition::{NetworkDefinition, NetworkOptions, options_key},
     flow_options::NotApplied,
+    internal::state_warnings,
     network_file::{self, FileError},
 };
 use quorate_core::{
@@ -17,7 +18,7 @@ use quorate_json::values::{PartitionRow, ProcessRow, network_value};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Context, follow, left_behind, messages, plan, reshape, scale, state, top, unlimited};
+use super::{Context, follow, messages, plan, reshape, scale, state, top, unlimited};
 use crate::{
     args::{Follow, NetworkCommand, NetworkFile, PartitionCommand},
     compat,
@@ -145,8 +146,13 @@ async fn apply(context: &Context, args: NetworkFile) -> Result<()> {
             "warning: the cluster is below feature level 8, so the options were written separately",
         );
     }
-    if let Ok(before) = before {
-        left_behind::warn(&client, &name, &before.value, &definition).await;
+    // Advice about state that is half moved would mislead.
+    if !state::warn_if_suspended(&client, &name).await
+        && let Ok(before) = before
+    {
+        for text in state_warnings(&client, &name, &before.value, &definition).await {
+            output::note(&format!("warning: {text}"));
+        }
     }
     unlimited::warn_of_cluster(context, &definition.spec).await;
     let options_changed = applied.value.options_changed;

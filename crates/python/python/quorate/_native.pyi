@@ -2,7 +2,7 @@
 exact in the classes above them."""
 
 from collections.abc import Callable
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, Literal
 
 from quorate._options import Path
@@ -141,8 +141,8 @@ class Message:
         """Saves a value for the message's key."""
     def forget(self) -> None:
         """Deletes the value of the message's key. Its timers stay."""
-    def set_timer(self, name: str, after: float | None = None, *, at: float | datetime | None = None) -> None:
-        """Sets or resets a timer of the message's key: `after` seconds from now, or `at` a `time.time()` or a `datetime`."""
+    def set_timer(self, name: str, after: float | timedelta | None = None, *, at: float | datetime | None = None) -> None:
+        """Sets or resets a timer of the message's key: `after` seconds or a `timedelta`, or `at` a `time.time()` or a `datetime`."""
     def cancel_timer(self, name: str) -> None:
         """Cancels a timer of the message's key, if it is set."""
     def answer(self, data: object) -> None:

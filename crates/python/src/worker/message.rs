@@ -147,16 +147,19 @@ impl Message {
         self.outcome.lock().saved = Some(None);
     }
 
-    /// Sets or resets a timer of the message's key: `after` seconds from now, or `at` a `time.time()` or a `datetime`.
+    /// Sets or resets a timer of the message's key: `after` seconds or a `timedelta`, or `at` a `time.time()` or a `datetime`.
     #[pyo3(signature = (name, after = None, *, at = None))]
     fn set_timer(
         &self,
         name: String,
-        after: Option<f64>,
+        after: Option<Bound<'_, PyAny>>,
         at: Option<Bound<'_, PyAny>>,
     ) -> PyResult<()> {
         let (from, seconds) = match (after, at) {
-            (Some(after), None) => (SystemTime::now(), after),
+            (Some(after), None) if after.hasattr("total_seconds")? => {
+                (SystemTime::now(), after.call_method0("total_seconds")?.extract::<f64>()?)
+            }
+            (Some(after), None) => (SystemTime::now(), after.extract()?),
             (None, Some(at)) if at.hasattr("timestamp")? => {
                 (UNIX_EPOCH, at.call_method0("timestamp")?.extract()?)
             }

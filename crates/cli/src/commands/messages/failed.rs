@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use futures::future::try_join_all;
+use quorate_core::internal::logical_name;
 use quorate_worker::{
     FailedMessage,
     internal::{DeadLetter, Overflow},
@@ -58,6 +59,8 @@ struct DoneRow {
 /// Shows them, sends them again or forgets them.
 pub(in crate::commands) async fn failed(context: &Context, args: NetworkFailed) -> Result<()> {
     let NetworkFailed { network, process, retry, to, drop } = args;
+    // The shards of a process share its queue.
+    let process = process.as_ref().map(logical_name);
     let (client, explain) = (context.client()?, |error| context.explain(&error));
     client.get_network(&network).await.map_err(explain)?;
     let letters = DeadLetter::list(&client, &network, process.as_ref()).await.map_err(explain)?;

@@ -10,7 +10,7 @@ mod suspend;
 
 use anyhow::Result;
 use quorate_client::{Client, Error, ErrorKind, definition::NetworkDefinition};
-use quorate_core::Name;
+use quorate_core::{Name, internal::logical_id};
 
 use self::{keys::Stored, suspend::Job};
 pub(super) use self::{
@@ -18,7 +18,11 @@ pub(super) use self::{
     reset::{reset, rewind},
 };
 use super::{Context, network::DeletedRow};
-use crate::{compat, failure::Failure, output::text};
+use crate::{
+    compat,
+    failure::Failure,
+    output::{self, text},
+};
 
 /// Deletes a network and everything below its prefix, or what a deleted network has left there.
 pub(super) async fn delete_with_state(context: &Context, network: &Name) -> Result<()> {
@@ -29,9 +33,7 @@ pub(super) async fn delete_with_state(context: &Context, network: &Name) -> Resu
             && Stored::of_network(client, network).await?.keys() == 0
             && job.journal().await?.is_none()
         {
-            return Err(
-                Failure::not_found(format!("no network {network}, and no state of one")).into()
-            );
+            return Err(no_network(network).into());
         }
         job.locked(async |lock| {
             let stop = lock.order_stop().await?;
@@ -67,6 +69,16 @@ pub(super) async fn delete_with_state(context: &Context, network: &Name) -> Resu
     context.output.one(&line, &row)
 }
 
+/// Warns on standard error if a network is suspended by an unfinished command. Returns whether it is.
+pub(super) async fn warn_if_suspended(client: &Client, network: &Name) -> bool {
+    let Ok(Some(journal)) = suspend::journal(client, network).await else { return false };
+    let command = text::cell(journal.command.as_bytes());
+    output::note(&format!(
+        "warning: network {network} stays suspended until `{command}` completes"
+    ));
+    true
+}
+
 /// None: there is no such network. Its keys may still be there.
 async fn definition(client: &Client, network: &Name) -> Result<Option<NetworkDefinition>, Error> {
     match client.get_definition(network).or_in_steps().await {
@@ -79,7 +91,21 @@ fn has_process(definition: Option<&NetworkDefinition>, process: &Name) -> bool {
     definition.is_some_and(|it| it.spec.processes.iter().any(|it| it.id == *process))
 }
 
-fn no_process(network: &Name, process: &Name) -> Failure {
-    Failure::not_found(format!("network {network} has no process {process}, and no state of one"))
-        .hint(format!("`quorate network get {network}` lists its processes"))
+fn no_network(network: &Name) -> Failure {
+    Failure::not_found(format!("no network {network}, and no state of one"))
+}
+
+fn no_process(definition: Option<&NetworkDefinition>, network: &Name, process: &Name) -> Failure {
+    let failure = |message| Failure::not_found(format!("{message} {process}, and no state of one"));
+    let id = logical_id(process);
+    if definition.is_none() {
+        failure(format!("no network {network} with a process"))
+            .hint("`quorate network list` lists the networks")
+    } else if id != process.as_str() {
+        failure(format!("network {network} has no process"))
+            .hint(format!("that is the name of a shard; state belongs to the whole process, {id}"))
+    } else {
+        failure(format!("network {network} has no process"))
+            .hint(format!("`quorate network get {network}` lists its processes"))
+    }
 }

@@ -7,7 +7,7 @@ use quorate_client::{
     Client, Error, IntoRange as _,
     definition::{EdgeShare, NetworkDefinition},
 };
-use quorate_core::Name;
+use quorate_core::{Name, internal::logical_id};
 use quorate_worker::internal::{DeadLetter, Journal};
 use serde::Serialize;
 
@@ -54,6 +54,9 @@ pub(in crate::commands) async fn rename(context: &Context, args: NetworkRename) 
     let NetworkRename { network, old, new, .. } = &args;
     if old == new {
         return Err(Failure::usage("the old and the new id are the same").into());
+    }
+    if logical_id(new) != new.as_str() {
+        return Err(Failure::usage(format!("the id {new} is reserved for a shard")).into());
     }
     let job = Job::new(context, network, command(network, old, new))?;
     let work = async {
@@ -140,13 +143,13 @@ async fn plan(job: &Job<'_>, args: &NetworkRename, journal: Option<&Journal>) ->
         Some(Journal { is_moving: true, .. }) => Stored::default(),
         _ => Stored::of_processes(client, network, slice::from_ref(new)).await?,
     };
+    if !resumes && !has_process(definition.as_ref(), old) && moved.keys() == 0 {
+        return Err(no_process(definition.as_ref(), network, old).into());
+    }
     let definition = definition.filter(|it| has_process(Some(it), old));
     if has_process(definition.as_ref(), new) {
         let message = format!("network {network} has both {old} and {new}");
         return Err(Failure::rejected(message).hint("apply it without one of them first").into());
-    }
-    if !resumes && definition.is_none() && moved.keys() == 0 {
-        return Err(no_process(network, old).into());
     }
     if !resumes && !args.replace && replaced.keys() > 0 {
         let message = format!("process {new} has already stored {}", replaced.summary());

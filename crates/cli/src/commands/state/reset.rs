@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::{
     definition, has_process,
     keys::{OFFSET, Stored},
-    no_process,
+    no_network, no_process,
     suspend::Job,
 };
 use crate::{
@@ -123,16 +123,14 @@ impl Request {
             if Stored::of_processes(client, network, std::slice::from_ref(process)).await?.keys()
                 == 0
             {
-                return Err(no_process(network, process).into());
+                return Err(no_process(definition, network, process).into());
             }
         }
         if self.processes.is_none()
             && definition.is_none()
             && Stored::of_network(client, network).await?.keys() == 0
         {
-            return Err(
-                Failure::not_found(format!("no network {network}, and no state of one")).into()
-            );
+            return Err(no_network(network).into());
         }
         let Some((source, to)) = &self.rewind else { return Ok(()) };
         let stored = Rewind::read(client, network, source).await?;
@@ -142,7 +140,7 @@ impl Request {
             true if stored.offset().is_some_and(Bytes::is_empty) => Failure::rejected(format!(
                 "source {source} has no offsets, so it cannot replay its messages"
             )),
-            false if !has_process(definition, source) => no_process(network, source),
+            false if !has_process(definition, source) => no_process(definition, network, source),
             // With an offset, a source that has never run is told where to start.
             false if has_input || to.is_none() => {
                 Failure::rejected(format!("process {source} has never run as a source"))

@@ -56,6 +56,15 @@ pub(super) struct Lock<'a> {
     pub(super) bulk: Bulk,
 }
 
+/// What an unfinished command has left.
+pub(super) async fn journal(client: &Client, network: &Name) -> Result<Option<Journal>, Error> {
+    let found = client.get(journal_key(network)).await?.value;
+    Ok(found.and_then(|found| match &found.value {
+        Record::Entry(entry) => Some(Journal::decode(&entry.value)),
+        _ => None,
+    }))
+}
+
 impl<'a> Job<'a> {
     pub(super) fn new(context: &'a Context, network: &'a Name, command: String) -> Result<Self> {
         let client =
@@ -84,11 +93,7 @@ impl<'a> Job<'a> {
     }
 
     pub(super) async fn journal(&self) -> Result<Option<Journal>, Error> {
-        let found = self.client.get(journal_key(self.network)).await?.value;
-        Ok(found.and_then(|found| match &found.value {
-            Record::Entry(entry) => Some(Journal::decode(&entry.value)),
-            _ => None,
-        }))
+        journal(&self.client, self.network).await
     }
 
     /// Whether this command was interrupted before. Fails if another one was.

@@ -32,7 +32,9 @@ const ORDER = Object.keys(KINDS);
 export function diagnose({ partitions, throughput, connections, problems, deadLetters, discarded }) {
   const reports = new Map(throughput.flatMap((it) => it.processes.map((report) => [report.process, report])));
   const processes = new Map(partitions.filter((it) => it.state !== "deleted").flatMap((partition) => partition.processes.map((id) => {
-    const failures = (deadLetters.get(id) ?? 0) + (discarded.get(id) ?? 0);
+    // The shards of a process share its dead-letter queue.
+    const whole = id.replace(/--shard-\d+-of-\d+$/, "");
+    const failures = (deadLetters.get(whole) ?? 0) + (discarded.get(whole) ?? 0);
     return [id, { id, partition, failures, ...figures(partition.owner ? reports.get(id) : undefined) }];
   })));
   const measured = [...processes.values()].filter((it) => it.isMeasured);

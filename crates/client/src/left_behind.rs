@@ -1,17 +1,16 @@
-//! Warns when a changed network puts saved state or source offsets at risk: both belong to the id of a process, and message
+//! Finds where a changed network puts saved state or source offsets at risk: both belong to the id of a process, and message
 //! ids follow the path of a message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
-use quorate_client::{
-    Client,
+use quorate_core::Name;
+
+use crate::{
+    Client, Error,
     definition::{EdgeShare, NetworkDefinition},
     entries,
 };
-use quorate_core::Name;
-
-use crate::output;
 
 /// How many processes are looked up concurrently.
 const LOOKUPS_MAX: usize = 32;
@@ -26,27 +25,28 @@ enum Change {
     Rerouted,
 }
 
-/// Warns on standard error. The network is applied already, so a failed lookup is only a warning too.
-pub(super) async fn warn(
+/// The warnings about a network that is applied already. So a failed lookup is only a warning too.
+pub async fn state_warnings(
     client: &Client,
     network: &Name,
     before: &NetworkDefinition,
     after: &NetworkDefinition,
-) {
+) -> Vec<String> {
     let lookups: Vec<_> = changes(before, after)
         .into_iter()
         .map(|(id, change)| warning(client, network, id, change))
         .collect();
-    let mut warnings = stream::iter(lookups).buffered(LOOKUPS_MAX);
-    while let Some(warning) = warnings.next().await {
-        let print = |text: String| output::note(&format!("warning: {text}"));
-        match warning {
-            Ok(warning) => warning.into_iter().for_each(print),
+    let (mut results, mut warnings) = (stream::iter(lookups).buffered(LOOKUPS_MAX), Vec::new());
+    while let Some(result) = results.next().await {
+        match result {
+            Ok(warning) => warnings.extend(warning),
             Err(error) => {
-                return print(format!("cannot check for state that is left behind: {error}"));
+                warnings.push(format!("cannot check for state that is left behind: {error}"));
+                break;
             }
         }
     }
+    warnings
 }
 
 async fn warning(
@@ -54,11 +54,9 @@ async fn warning(
     network: &Name,
     process: &Name,
     change: Change,
-) -> Result<Option<String>, quorate_client::Error> {
+) -> Result<Option<String>, Error> {
     let key = |area: &str| format!("networks/{network}/{area}/{process}");
-    let has = async |area| {
-        Ok::<_, quorate_client::Error>(client.count(entries(key(area) + "/")).await?.value > 0)
-    };
+    let has = async |area| Ok::<_, Error>(client.count(entries(key(area) + "/")).await?.value > 0);
     let remedy = format!(
         "`quorate network rename {network} {process} NEW --replace` moves it, and `quorate network reset {network} {process}` \
          deletes it"
@@ -133,9 +131,8 @@ fn keyed_targets(
 
 #[cfg(test)]
 mod tests {
-    use quorate_client::network_file::{Format, parse_definition};
-
     use super::*;
+    use crate::network_file::{Format, parse_definition};
 
     /// Edges are `a>b`, or `a=b` if they are keyed.
     fn network(edges: &str) -> NetworkDefinition {
