@@ -134,7 +134,7 @@ async fn receiver(client: &Client, network: &Name) -> Result<(PartitionId, Name)
         }
         sleep(EVERY).await;
     }
-    anyhow::bail!("nobody owns the partition that receives")
+    anyhow::bail!("the receiving partition has no owner")
 }
 
 fn start(

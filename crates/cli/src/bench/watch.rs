@@ -100,8 +100,7 @@ pub(crate) async fn watch(context: &Context, args: &BenchWatch) -> Result<Finish
         driven.errors += truth.violations(&watched.story);
         until = until.max(watched.last_delivery);
         let violations = truth.violations(&watched.story);
-        let told =
-            (violations > 0).then(|| format!("a watcher was told {violations} things wrong"));
+        let told = (violations > 0).then(|| format!("a watcher saw {violations} violations"));
         driven.first_error = driven.first_error.or(watched.error.clone()).or(told);
     }
     if !load.keep {
@@ -171,7 +170,7 @@ async fn watcher(fleet: Arc<Fleet>, board: Arc<Board>, index: usize, first: Revi
                 }
             }
             Ok(WatchEvent::Progress { .. }) => {}
-            Ok(other) => watched.error = Some(format!("a watcher was told {other:?}")),
+            Ok(other) => watched.error = Some(format!("a watcher received {other:?}")),
             Err(error) => {
                 watched.error = Some(error.to_string());
                 return watched;

@@ -72,7 +72,7 @@ impl Processes {
         self.stdins.clear();
         let all = async { while self.waiting.join_next().await.is_some() {} };
         if time::timeout(STOP_TIMEOUT, all).await.is_err() {
-            tracing::warn!(left = self.waiting.len(), "coordinators do not stop, killing them");
+            tracing::warn!(left = self.waiting.len(), "coordinators did not stop; killing them");
             self.waiting.shutdown().await;
         }
     }

@@ -129,11 +129,11 @@ impl Welcome {
         let more = if self.workers.is_empty() { network } else { sample };
         steps.extend(cluster.into_iter().chain(more).map(str::to_owned));
         if let Some(WorkerLine { pid, .. }) = self.workers.first() {
-            steps.push(format!("kill -9 {pid}    # kill a worker: the others go on"));
+            steps.push(format!("kill -9 {pid}    # kill a worker: the others take over"));
         }
         let leader = self.members.iter().find(|line| line.member_id == self.leader_id);
         if let Some(Line { pid: Some(pid), config, member_id, .. }) = leader {
-            steps.push(format!("kill -9 {pid}    # kill the leader: the others go on"));
+            steps.push(format!("kill -9 {pid}    # kill the leader: the others take over"));
             steps.push(format!(
                 "quorate serve --config {config}    # bring member {member_id} back"
             ));

@@ -73,7 +73,7 @@ impl Workers {
         self.stdins.clear();
         for (name, mut child) in self.children {
             if timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
-                tracing::warn!(name, "a worker does not stop, killing it");
+                tracing::warn!(name, "a worker did not stop; killing it");
                 // It is dead, or was before.
                 let _ = child.kill().await;
             }
