@@ -22,7 +22,7 @@ use tonic::{Code, Status};
 
 use crate::{
     clients::{Clients, assert_error, entry, put_request},
-    common::{PATIENCE, TestCluster, deadline},
+    common::{PATIENCE, deadline, restart_all, start_cluster, start_cluster_with},
 };
 
 /// What somebody held before the restore.
@@ -140,7 +140,7 @@ async fn old_claims_are_refused(clients: &Clients, held: &Held) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_10_a_restore_refuses_what_belongs_to_the_cluster_that_was() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(2)).await;
     let held = hold(cluster.node(1).coordinator()).await;
     let last = clients.put("kept", "value").await.unwrap();
@@ -155,7 +155,7 @@ async fn line_10_a_restore_refuses_what_belongs_to_the_cluster_that_was() {
 
     let ids = [1, 2, 3];
     for id in ids {
-        cluster.stop(id).await;
+        cluster.stop(MemberId(id)).await.unwrap();
     }
     let configs: Vec<Config> = ids.map(|id| cluster.config(id)).into();
     let refused = restore::restore(file.path(), &configs, Choice::default()).await.unwrap_err();
@@ -167,7 +167,7 @@ async fn line_10_a_restore_refuses_what_belongs_to_the_cluster_that_was() {
     assert_eq!(restored.members, ids.map(MemberId));
     assert!(restored.missing.is_empty() && restored.identity.cluster_id != token.cluster_id);
     assert!(restored.identity.restore_epoch > token.restore_epoch);
-    cluster.restart_all().await;
+    restart_all(&mut cluster).await;
 
     let clients = Clients::of(cluster.node(3)).await;
     assert_eq!(clients.get("kept", None).await.unwrap(), (Some("value".into()), last));
@@ -189,7 +189,7 @@ async fn line_10_a_restore_refuses_what_belongs_to_the_cluster_that_was() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_nobody_takes_is_given_up_and_makes_room() {
-    let cluster = TestCluster::start_with(1, |config| {
+    let cluster = start_cluster_with(1, |config| {
         config.limits.snapshots_max = 1;
         config.limits.snapshot_idle_ms_max = 300;
     })
@@ -229,12 +229,12 @@ async fn a_backup_that_nobody_takes_is_given_up_and_makes_room() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_coordinator_without_a_majority_saves_what_it_has_when_asked_so() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(1)).await;
     let written = clients.put("k", "v").await.unwrap();
     assert!(clients.revision().await >= written);
-    cluster.stop(2).await;
-    cluster.stop(3).await;
+    cluster.stop(MemberId(2)).await.unwrap();
+    cluster.stop(MemberId(3)).await.unwrap();
     let mut service = SnapshotServiceClient::new(clients.channel.clone());
     let refused = service.save(v1::SaveSnapshotRequest::default()).await.err();
     assert_error(&refused.expect("no majority"), Code::Unavailable, Reason::NoQuorum);

@@ -8,7 +8,7 @@ use tonic::Code;
 
 use crate::{
     clients::Clients,
-    common::{PATIENCE, TestCluster},
+    common::{PATIENCE, start_cluster, start_cluster_with},
 };
 
 /// More than HTTP/2 libraries tolerate in all the life of a connection, unless told otherwise.
@@ -16,7 +16,7 @@ const CANCELLED: usize = 3_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cancelled_calls_end_no_stream_of_their_connection() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let clients = Clients::of(cluster.node(1)).await;
     let mut watch = clients.watch_from(Revision(1)).await.unwrap();
     for round in 0..CANCELLED / 500 {
@@ -41,7 +41,7 @@ async fn cancelled_calls_end_no_stream_of_their_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_call_too_many_on_a_connection_is_refused_by_name() {
-    let cluster = TestCluster::start_with(1, |config| {
+    let cluster = start_cluster_with(1, |config| {
         config.limits.connection_streams_max = 3;
     })
     .await;

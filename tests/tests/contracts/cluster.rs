@@ -6,11 +6,11 @@ use std::time::Duration;
 use quorate_core::{Key, MemberId, Record};
 use quorate_node::coordinator::{Fate, Freshness, Unanswered};
 
-use crate::common::{TestCluster, deadline, put};
+use crate::common::{deadline, put, restart, restart_all, start_cluster};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_member_answers_every_call() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     for (number, node) in cluster.nodes().enumerate() {
         let key = format!("key-{number}");
         let committed = node.coordinator().propose(put(&key, "v"), deadline()).await.unwrap();
@@ -27,7 +27,7 @@ async fn every_member_answers_every_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_moves_where_it_is_sent_from_any_member() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     for target in [1, 2, 3, 1] {
         for asked in cluster.nodes() {
             let target = MemberId(target);
@@ -42,11 +42,11 @@ async fn leadership_moves_where_it_is_sent_from_any_member() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_quorum_calls_fail_in_time_and_nothing_is_lost_after_a_restart() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let first = cluster.nodes().next().unwrap().coordinator().clone();
     first.propose(put("before", "v"), deadline()).await.unwrap();
-    cluster.stop(2).await;
-    cluster.stop(3).await;
+    cluster.stop(MemberId(2)).await.unwrap();
+    cluster.stop(MemberId(3)).await.unwrap();
 
     let begun = std::time::Instant::now();
     let write = first.propose(put("during", "v"), deadline()).await.unwrap_err();
@@ -57,8 +57,8 @@ async fn without_a_quorum_calls_fail_in_time_and_nothing_is_lost_after_a_restart
     let local = first.read(Freshness::Local, deadline()).await.unwrap();
     assert!(local.state.get(&Key::entry("before")).is_some());
 
-    cluster.restart(2).await;
-    cluster.restart(3).await;
+    restart(&mut cluster, 2).await;
+    restart(&mut cluster, 3).await;
     for node in cluster.nodes() {
         let view = node.coordinator().read(Freshness::Linearizable, deadline()).await.unwrap();
         assert!(view.state.get(&Key::entry("before")).is_some());
@@ -68,7 +68,7 @@ async fn without_a_quorum_calls_fail_in_time_and_nothing_is_lost_after_a_restart
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_whole_cluster_comes_back_with_everything() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     for number in 0..50 {
         let node = cluster.nodes().nth(number % 3).unwrap();
         let committed = node.coordinator().propose(put(&format!("k{number}"), "v"), deadline());
@@ -76,9 +76,9 @@ async fn a_whole_cluster_comes_back_with_everything() {
     }
     let id = cluster.nodes().next().unwrap().coordinator().cluster_id();
     for member in 1..=3 {
-        cluster.stop(member).await;
+        cluster.stop(MemberId(member)).await.unwrap();
     }
-    cluster.restart_all().await;
+    restart_all(&mut cluster).await;
     for node in cluster.nodes() {
         let view = node.coordinator().read(Freshness::Linearizable, deadline()).await.unwrap();
         assert_eq!((view.state.len(), node.coordinator().cluster_id()), (50, id));
@@ -89,7 +89,7 @@ async fn a_whole_cluster_comes_back_with_everything() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_too_large_for_the_log_is_refused_and_harms_nobody() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let coordinator = cluster.node(1).coordinator();
     let huge = put("k", &"x".repeat(33 << 20));
     let refused = coordinator.propose(huge, deadline()).await.unwrap_err();

@@ -20,7 +20,7 @@ use tonic::Code;
 
 use crate::{
     clients::{Clients, assert_error},
-    common::{PATIENCE, TestCluster, deadline},
+    common::{PATIENCE, TestCluster, deadline, start_cluster},
     ownership::{done, id, name, until, worker},
 };
 
@@ -140,7 +140,7 @@ fn follows_at_every_revision(state: &State, since: Revision) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_moves_and_its_connections_follow_at_the_same_revision() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     set(one, "balance_enabled", "0").await;
     ring(one, 4).await;
@@ -191,7 +191,7 @@ async fn a_partition_moves_and_its_connections_follow_at_the_same_revision() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_connection_is_retried_by_its_rules_until_it_has_failed() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     set(one, "connection_interval_ms", "10").await;
     ring(one, 2).await;
@@ -290,7 +290,7 @@ fn total(cluster: &TestCluster) -> BTreeMap<&'static str, u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_changes_of_leader_break_nothing() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     set(one, "connection_interval_ms", "10").await;
     // What breaks is to be retried long after the test.
@@ -346,7 +346,7 @@ async fn look_on(coordinator: &Coordinator) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_report_it_is_broken_in_time_and_not_when_switched_off() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let one = cluster.node(1).coordinator();
     set(one, "connection_interval_ms", "10").await;
     set(one, "connections_enabled", "0").await;

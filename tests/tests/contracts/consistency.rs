@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 
 use crate::{
     clients::{Clients, assert_error, at_least, entry, local, prefixed},
-    common::{PATIENCE, TestCluster, deadline},
+    common::{PATIENCE, deadline, start_cluster},
 };
 
 /// Adds one to a counter if it still has the value that was read; whether it did.
@@ -78,7 +78,7 @@ async fn count(clients: Clients, acknowledged: watch::Sender<u64>, goal: u64) ->
 #[tokio::test(flavor = "multi_thread")]
 async fn line_1_reads_and_writes_are_linearizable_through_any_coordinator() {
     const GOAL: u64 = 60;
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let acknowledged = watch::Sender::new(0);
     let clients = Clients::all(cluster.nodes()).await;
     let writers: Vec<_> = (0..6)
@@ -108,11 +108,11 @@ async fn line_1_reads_and_writes_are_linearizable_through_any_coordinator() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_2_without_a_majority_calls_fail_in_time_and_say_what_became_of_them() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(1)).await;
     clients.put("before", "v").await.unwrap();
-    cluster.stop(2).await;
-    cluster.stop(3).await;
+    cluster.stop(MemberId(2)).await.unwrap();
+    cluster.stop(MemberId(3)).await.unwrap();
     let bound = 2 * Duration::from_millis(cluster.config(1).raft.election_ms_max);
     // The machine may be busy: what matters is that it is no deadline of seconds.
     let bound = bound + Duration::from_secs(1);
@@ -136,7 +136,7 @@ async fn line_2_without_a_majority_calls_fail_in_time_and_say_what_became_of_the
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_3_at_least_waits_and_local_says_where_it_is() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     for number in 0..30 {
         let wrote = clients[number % 3].put("k", &number.to_string()).await.unwrap();
@@ -171,7 +171,7 @@ async fn line_3_at_least_waits_and_local_says_where_it_is() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_4_a_client_never_sees_an_older_revision_than_before() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let writer = {
         let clients = clients[0].clone();

@@ -21,7 +21,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{service::Routes, transport::Server};
 
 use crate::{
-    common::{PATIENCE, TestCluster},
+    common::{PATIENCE, TestCluster, restart_all, start_cluster},
     http::call,
     secured,
 };
@@ -39,7 +39,7 @@ fn version(version: &str) -> NetworkDefinition {
 
 /// A cluster that has reached the newest feature level.
 async fn start(size: u64) -> TestCluster {
-    let (cluster, deadline) = (TestCluster::start(size).await, Instant::now() + 3 * PATIENCE);
+    let (cluster, deadline) = (start_cluster(size).await, Instant::now() + 3 * PATIENCE);
     while cluster.nodes().any(|node| node.coordinator().view().state.level() < Level::NEWEST) {
         assert!(Instant::now() < deadline, "the feature level was not raised");
         tokio::time::sleep(PATIENCE / 100).await;
@@ -109,9 +109,9 @@ async fn concurrent_applies_never_mix_and_survive_a_restart() {
     tokio::join!(writer("v1"), writer("v2"), writer("v3"));
     let before = client.get_definition(&net).await.unwrap().value;
     for id in 1..=3 {
-        cluster.stop(id).await;
+        cluster.stop(MemberId(id)).await.unwrap();
     }
-    cluster.restart_all().await;
+    restart_all(&mut cluster).await;
     assert_eq!(client.get_definition(&net).await.unwrap().value, before);
     cluster.shutdown().await;
 }

@@ -6,7 +6,7 @@ use tonic::{Code, Status};
 
 use crate::{
     clients::{Clients, assert_error, entry, prefixed, put_request},
-    common::TestCluster,
+    common::{start_cluster, start_cluster_with},
 };
 
 /// Requests that break a rule, with the field that each should name.
@@ -53,7 +53,7 @@ async fn break_rules(clients: &Clients) -> Vec<(Status, &'static str)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_25_bad_input_names_the_field_and_changes_nothing() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(2)).await;
     let before = clients.put("k", "v").await.unwrap();
     for (status, field) in break_rules(&clients).await {
@@ -69,7 +69,7 @@ async fn line_25_bad_input_names_the_field_and_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_25_every_limit_has_a_named_error() {
-    let cluster = TestCluster::start_with(3, |config| {
+    let cluster = start_cluster_with(3, |config| {
         config.limits.request_bytes_max = 2 << 20;
         config.limits.watchers_max = 3;
     })
@@ -124,7 +124,7 @@ async fn line_25_every_limit_has_a_named_error() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_25_a_full_queue_is_refused_with_a_retry_hint() {
-    let cluster = TestCluster::start_with(3, |config| config.limits.proposals_max = 2).await;
+    let cluster = start_cluster_with(3, |config| config.limits.proposals_max = 2).await;
     let clients = Clients::of(cluster.node(1)).await;
     let mut refused = 0;
     for _ in 0..20 {
@@ -151,7 +151,7 @@ async fn line_25_a_full_queue_is_refused_with_a_retry_hint() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_25_an_answer_is_bounded_and_says_that_there_is_more() {
-    let cluster = TestCluster::start_with(3, |config| {
+    let cluster = start_cluster_with(3, |config| {
         config.limits.response_bytes_max = 100_000;
     })
     .await;
@@ -177,7 +177,7 @@ async fn line_25_an_answer_is_bounded_and_says_that_there_is_more() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_25_a_bad_watch_names_its_field() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(1)).await;
     let bad = [
         v1::WatchRequest {

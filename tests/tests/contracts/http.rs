@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::security::{Files, Security};
-use quorate_core::{AccountName, Name, Role, Token};
+use quorate_core::{AccountName, MemberId, Name, Role, Token};
 use quorate_node::{Node, config::SecurityMode};
 use quorate_tls::Secret;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{clients::Clients, common::TestCluster, secured};
+use crate::{clients::Clients, common::start_cluster, secured};
 
 /// Gets a path; the status code and the body.
 async fn get(node: &Node, path: &str) -> (u16, String) {
@@ -30,7 +30,7 @@ pub(crate) async fn metric(node: &Node, name: &str) -> f64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_tell_what_happened() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(1)).await;
     let mut stream = clients.watch(Default::default()).await.unwrap();
     let mut last = quorate_core::Revision(0);
@@ -67,7 +67,7 @@ async fn metrics_tell_what_happened() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_metric_is_named_and_described() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let (_, text) = get(cluster.node(1), "/metrics").await;
     let samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
     assert!(samples.len() > 40, "{text}");
@@ -83,7 +83,7 @@ async fn every_metric_is_named_and_described() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn health_is_good_only_while_it_can_serve() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     for path in ["/live", "/ready", "/health"] {
         assert_eq!(get(cluster.node(1), path).await.0, 200, "{path}");
     }
@@ -94,8 +94,8 @@ async fn health_is_good_only_while_it_can_serve() {
         assert!(health.contains(part), "{health}");
     }
 
-    cluster.stop(2).await;
-    cluster.stop(3).await;
+    cluster.stop(MemberId(2)).await.unwrap();
+    cluster.stop(MemberId(3)).await.unwrap();
     let mut contact = cluster.node(1).coordinator().in_contact();
     contact.wait_for(|there| !there).await.unwrap();
     assert_eq!(get(cluster.node(1), "/live").await.0, 200);
@@ -123,7 +123,7 @@ pub(crate) async fn call(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_over_http_are_calls() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let (node, plain) = (cluster.node(2), Security::default());
     let put = json!({ "key": "k", "value": "v", "return_previous": true });
     let (code, answer) = call(node, &plain, "store/put", &[], &put).await;
@@ -188,7 +188,7 @@ async fn roles_decide_over_http_too() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_reader_gets_every_change_in_order() {
     const CHANGES: usize = 200;
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let node = cluster.node(1);
     let mut reader = TcpStream::connect(node.metrics_address()).await.unwrap();
     // Without chunks: the body ends with the connection.

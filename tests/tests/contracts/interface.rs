@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_core::MemberId;
 use quorate_proto::{Reason, v1};
 use tonic::Code;
 use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 
 use crate::{
     clients::{Clients, assert_error, entry},
-    common::TestCluster,
+    common::{restart, start_cluster},
 };
 
 const SERVING: i32 = 1;
@@ -16,7 +17,7 @@ const NOT_SERVING: i32 = 2;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn health_follows_contact_with_the_majority() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(1)).await;
     let mut health = HealthClient::new(clients.channel.clone());
     for service in ["", "quorate.v1.StoreService", "quorate.v1.WatchService"] {
@@ -30,13 +31,13 @@ async fn health_follows_contact_with_the_majority() {
     let request = HealthCheckRequest { service: String::new() };
     let mut stream = health.watch(request).await.unwrap().into_inner();
     assert_eq!(stream.message().await.unwrap().unwrap().status, SERVING);
-    cluster.stop(2).await;
-    cluster.stop(3).await;
+    cluster.stop(MemberId(2)).await.unwrap();
+    cluster.stop(MemberId(3)).await.unwrap();
     assert_eq!(stream.message().await.unwrap().unwrap().status, NOT_SERVING);
-    cluster.restart(2).await;
+    restart(&mut cluster, 2).await;
     assert_eq!(stream.message().await.unwrap().unwrap().status, SERVING);
     let began = Instant::now();
-    cluster.stop(1).await;
+    cluster.stop(MemberId(1)).await.unwrap();
     let mut last = SERVING;
     while let Some(told) = stream.message().await.unwrap() {
         assert_ne!(told.status, last, "only changes are told");
@@ -53,7 +54,7 @@ async fn reflection_lists_the_services_of_this_address() {
         ServerReflectionRequest, server_reflection_client::ServerReflectionClient,
         server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
     };
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let clients = Clients::of(cluster.node(1)).await;
     let mut reflection = ServerReflectionClient::new(clients.channel.clone());
     let request = ServerReflectionRequest {
@@ -77,7 +78,7 @@ async fn reflection_lists_the_services_of_this_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_and_members_agree_on_every_coordinator() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let mut statuses = Vec::new();
     for one in &clients {
@@ -124,7 +125,7 @@ fn edge(from: &str, to: &str) -> v1::ProcessEdge {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_network_is_applied_seen_everywhere_and_deleted() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let spec = v1::NetworkSpec {
         processes: ["a", "b", "c"].map(process).to_vec(),
@@ -173,7 +174,7 @@ async fn a_network_is_applied_seen_everywhere_and_deleted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions_are_listed_by_number() {
     use v1::partition_service_client::PartitionServiceClient;
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let clients = Clients::of(cluster.node(1)).await;
     let processes = (0..12).map(|number| process(&format!("p{number:02}"))).collect();
     let spec = v1::NetworkSpec {
@@ -199,7 +200,7 @@ async fn partitions_are_listed_by_number() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_returns_what_was_before_and_where_it_is_in_the_log() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(3)).await;
     let put = |value: &'static str| v1::PutRequest {
         key: Some(entry("k")),

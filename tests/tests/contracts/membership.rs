@@ -18,7 +18,7 @@ use quorate_node::{
 };
 use tokio::task::JoinHandle;
 
-use crate::common::{PATIENCE, TestCluster, deadline, put};
+use crate::common::{PATIENCE, TestCluster, deadline, put, restart, start_cluster};
 
 /// How long a member may take to catch up, or to notice that it was removed, on a busy machine.
 const LONG: Duration = Duration::from_secs(60);
@@ -76,17 +76,15 @@ async fn promote_in_time(at: &Coordinator, id: u64) {
 
 /// Adds a member, starts it and makes it a voter, through `at`.
 async fn grow(cluster: &mut TestCluster, at: &Coordinator, id: u64) {
-    let (member, bound) = cluster.newcomer(id).await;
+    let member = cluster.newcomer(id).unwrap();
     assert_eq!(change(at, &add(&member)).await.unwrap().standing, Standing::Joining);
-    cluster.start_newcomer(id, bound).await;
+    cluster.restart(MemberId(id)).await.unwrap();
     promote_in_time(at, id).await;
 }
 
 /// Waits until a node says that it was removed; what it says.
-async fn stopped(node: Node) -> String {
-    let failed = tokio::time::timeout(LONG, node.failed()).await.expect("it notices");
-    node.shutdown().await;
-    failed.to_string()
+async fn removal(node: &Node) -> String {
+    tokio::time::timeout(LONG, node.failed()).await.expect("it notices").to_string()
 }
 
 /// Writers that go on whatever happens to the members.
@@ -145,7 +143,7 @@ fn coordinators(cluster: &TestCluster) -> Vec<Coordinator> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn grows_to_five_and_back_to_one_under_load_and_loses_nothing() {
-    let mut cluster = TestCluster::start(1).await;
+    let mut cluster = start_cluster(1).await;
     let load = Load::start(4, coordinators(&cluster));
     for id in 2..=5 {
         // Through whichever member, not only the one that leads.
@@ -160,11 +158,11 @@ async fn grows_to_five_and_back_to_one_under_load_and_loses_nothing() {
 
     // The one that formed the cluster, and leads it, goes first.
     for id in 1..=4 {
-        let leaving = cluster.take(id);
-        load.go_through(coordinators(&cluster));
+        load.go_through(coordinators(&cluster).split_off(1));
         let removed = change(&last, &remove(id)).await.unwrap();
         assert_eq!(removed.standing, Standing::Removed);
-        let said = stopped(leaving).await;
+        let said = removal(cluster.node(id)).await;
+        cluster.stop(MemberId(id)).await.unwrap();
         assert!(said.contains(&format!("member {id} was removed")), "{said}");
     }
     let acknowledged = load.end().await;
@@ -191,22 +189,22 @@ async fn grows_to_five_and_back_to_one_under_load_and_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_that_lags_is_not_promoted() {
-    let mut cluster = TestCluster::start(1).await;
+    let mut cluster = start_cluster(1).await;
     let at = cluster.node(1).coordinator().clone();
-    let (member, bound) = cluster.newcomer(2).await;
+    let member = cluster.newcomer(2).unwrap();
     change(&at, &add(&member)).await.unwrap();
     refused(change(&at, &promote(2)).await, Reason::PreconditionFailed, "not joined yet");
-    cluster.start_newcomer(2, bound).await;
+    cluster.restart(MemberId(2)).await.unwrap();
     wait_for_learner(&at, 2).await;
-    cluster.stop(2).await;
+    cluster.stop(MemberId(2)).await.unwrap();
     silence(&cluster).await;
-    refused(change(&at, &promote(2)).await, Reason::PreconditionFailed, "does not answer");
+    refused(change(&at, &promote(2)).await, Reason::PreconditionFailed, "is unreachable");
     assert_eq!(at.status().role, Role::Leader, "a refused promotion costs no quorum");
 
     for number in 0..200 {
         at.propose(put(&format!("k{number}"), "v"), deadline()).await.unwrap();
     }
-    cluster.restart(2).await;
+    restart(&mut cluster, 2).await;
     promote_in_time(&at, 2).await;
     change(&at, &promote(2)).await.expect("twice is as once");
     cluster.shutdown().await;
@@ -229,10 +227,10 @@ async fn wait_for_learner(at: &Coordinator, id: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_would_lose_the_quorum_is_refused_unless_forced() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let at = cluster.node(1).coordinator().clone();
     at.transfer_leader(Some(MemberId(1)), deadline()).await.unwrap();
-    cluster.stop(3).await;
+    cluster.stop(MemberId(3)).await.unwrap();
     silence(&cluster).await;
     refused(change(&at, &remove(2)).await, Reason::PreconditionFailed, "bring member 3 back");
     at.propose(put("k", "v"), deadline()).await.expect("nothing was changed");
@@ -246,7 +244,7 @@ async fn what_would_lose_the_quorum_is_refused_unless_forced() {
         }
     });
     // Member 2 may be gone before it is asked whether it serves.
-    cluster.restart_unheard(3).await;
+    cluster.restart(MemberId(3)).await.unwrap();
     let removed = forced.await.unwrap().unwrap().unwrap();
     assert_eq!(removed.standing, Standing::Removed);
     let left = members::list(&at.read(Freshness::Linearizable, deadline()).await.unwrap());
@@ -263,9 +261,9 @@ async fn silence(cluster: &TestCluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_member_is_replaced_and_its_id_is_never_used_again() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let dead = cluster.node(3).peer_address().to_string();
-    cluster.stop(3).await;
+    cluster.stop(MemberId(3)).await.unwrap();
     let at = cluster.node(2).coordinator().clone();
     grow(&mut cluster, &at, 4).await;
     for _ in 0..2 {
@@ -284,7 +282,7 @@ async fn a_dead_member_is_replaced_and_its_id_is_never_used_again() {
     refused(
         change(&at, &again(Some(MemberId(1)), &dead)).await,
         Reason::AlreadyExists,
-        "other addresses",
+        "different addresses",
     );
     let taken = cluster.node(4).peer_address().to_string();
     refused(
@@ -305,7 +303,8 @@ async fn a_dead_member_is_replaced_and_its_id_is_never_used_again() {
 
     // The dead one comes back, as if nothing had happened.
     let back = Node::start_on(cluster.config(3), Listeners::local().await.unwrap()).await.unwrap();
-    let said = stopped(back).await;
+    let said = removal(&back).await;
+    back.shutdown().await;
     assert!(said.contains("member 3 was removed"), "{said}");
     let again = Node::start_on(cluster.config(3), Listeners::local().await.unwrap()).await;
     let Err(StartError::Bootstrap(error @ BootstrapError::Removed { .. })) = again else {
@@ -318,11 +317,11 @@ async fn a_dead_member_is_replaced_and_its_id_is_never_used_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_member_that_joined_is_refused_and_comes_back_under_a_new_id() {
-    let mut cluster = TestCluster::start(2).await;
+    let mut cluster = start_cluster(2).await;
     let at = cluster.node(1).coordinator().clone();
     grow(&mut cluster, &at, 3).await;
     at.propose(put("k", "v"), deadline()).await.unwrap();
-    cluster.stop(3).await;
+    cluster.stop(MemberId(3)).await.unwrap();
     std::fs::remove_dir_all(cluster.config(3).node.data_dir).unwrap();
     let wiped = Node::start_on(cluster.config(3), Listeners::local().await.unwrap()).await;
     let Err(StartError::Bootstrap(error @ BootstrapError::Lost { .. })) = wiped else {
@@ -338,7 +337,7 @@ async fn a_wiped_member_that_joined_is_refused_and_comes_back_under_a_new_id() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_get_through_while_leaders_change() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let (first, second) = (cluster.node(1).coordinator(), cluster.node(2).coordinator());
     let (first, at) = (first.clone(), second.clone());
     let moves = Arc::new(AtomicUsize::new(0));
@@ -358,7 +357,8 @@ async fn changes_get_through_while_leaders_change() {
             grow(&mut cluster, &at, id).await;
             let removed = change(&at, &remove(id)).await.unwrap();
             assert_eq!(removed.standing, Standing::Removed);
-            stopped(cluster.take(id)).await;
+            removal(cluster.node(id)).await;
+            cluster.stop(MemberId(id)).await.unwrap();
         }
     };
     tokio::time::timeout(2 * LONG, done).await.expect("changes get through");
@@ -372,14 +372,14 @@ async fn changes_get_through_while_leaders_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_without_a_target_goes_to_a_voter_that_answers() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let at = cluster.node(2).coordinator().clone();
     at.transfer_leader(Some(MemberId(2)), deadline()).await.unwrap();
     // Of equal logs, that of the lowest id would be chosen.
-    cluster.stop(1).await;
+    cluster.stop(MemberId(1)).await.unwrap();
     silence(&cluster).await;
     assert_eq!(at.transfer_leader(None, deadline()).await, Ok(MemberId(3)));
-    cluster.stop(3).await;
+    cluster.stop(MemberId(3)).await.unwrap();
     let alone = tokio::time::timeout(PATIENCE, at.transfer_leader(None, deadline())).await;
     assert!(alone.unwrap().is_err());
     cluster.shutdown().await;

@@ -17,7 +17,7 @@ use tonic::{
 
 use crate::{
     clients::{Clients, assert_error},
-    common::{TestCluster, deadline},
+    common::{deadline, start_cluster, start_cluster_with},
     http::metric,
 };
 
@@ -34,7 +34,7 @@ async fn begin_put(mut channel: Channel, bytes: u32) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn half_received_requests_use_up_only_the_memory_of_their_own_connection() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let (noisy, quiet) = (Clients::of(cluster.node(1)).await, Clients::of(cluster.node(1)).await);
     let (value, mut unfinished, end) = ("x".repeat(100_000), JoinSet::new(), deadline());
     let shed = loop {
@@ -61,7 +61,7 @@ async fn half_received_requests_use_up_only_the_memory_of_their_own_connection()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_library_retries_what_is_shed_and_applies_it_once() {
-    let cluster = TestCluster::start_with(1, |config| config.limits.proposals_max = 8).await;
+    let cluster = start_cluster_with(1, |config| config.limits.proposals_max = 8).await;
     let config = ClientConfig::new([cluster.node(1).client_address().to_string()]);
     let client = Client::new(config.with_timeout(Duration::from_secs(60))).unwrap();
     let name = r#"quorate_requests_shed_total{resource="write_queue"}"#;
@@ -80,7 +80,7 @@ async fn the_library_retries_what_is_shed_and_applies_it_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn heavy_reads_take_turns_and_see_what_was_acknowledged() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let clients = Clients::of(cluster.node(1)).await;
     let revision = clients.put("large", &"x".repeat(300_000)).await.unwrap();
     for read in try_join_all((0..20).map(|_| clients.range("large", None))).await.unwrap() {

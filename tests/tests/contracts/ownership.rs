@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_core::{
-    ApplyNetwork, Command, Entry, Epoch, Guard, Key, KeyRange, Kind, NetworkSpec, Operation,
-    Partition, PartitionId, PartitionPolicy, PartitionState, Process, Reason, Record,
+    ApplyNetwork, Command, Entry, Epoch, Guard, Key, KeyRange, Kind, MemberId, NetworkSpec,
+    Operation, Partition, PartitionId, PartitionPolicy, PartitionState, Process, Reason, Record,
     RegisterWorker, Rejection, Reply, Resources, SessionId, State, Transaction, WorkerState,
 };
 use quorate_node::{
@@ -13,7 +13,7 @@ use quorate_node::{
     coordinator::{Freshness, Role},
 };
 
-use crate::common::{PATIENCE, TestCluster, deadline};
+use crate::common::{PATIENCE, deadline, start_cluster};
 
 pub(crate) use quorate_core::fixtures::name;
 pub(crate) fn id(index: u32) -> PartitionId {
@@ -129,7 +129,7 @@ async fn release_all(coordinator: &Coordinator) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions_go_to_active_workers_and_to_others_when_a_session_ends() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     network(one, 6).await;
     assert!(owned(&one.view().state, [("-", 6)]), "nobody takes any");
@@ -165,7 +165,7 @@ async fn partitions_go_to_active_workers_and_to_others_when_a_session_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planned_move_and_a_drain_wait_for_releases_only() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let one = cluster.node(1).coordinator();
     worker(one, "a").await;
     network(one, 3).await;
@@ -202,7 +202,7 @@ async fn a_planned_move_and_a_drain_wait_for_releases_only() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_partition_stays_until_it_is_released() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let one = cluster.node(1).coordinator();
     let first = worker(one, "a").await;
     network(one, 2).await;
@@ -229,7 +229,7 @@ async fn a_deleted_partition_stays_until_it_is_released() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guarded_write_of_an_old_epoch_is_refused() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let one = cluster.node(1).coordinator();
     let session = worker(one, "a").await;
     network(one, 1).await;
@@ -261,7 +261,7 @@ async fn a_guarded_write_of_an_old_epoch_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_goes_on_and_moves_nothing() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     worker(one, "a").await;
     worker(one, "b").await;
@@ -270,7 +270,7 @@ async fn a_new_leader_goes_on_and_moves_nothing() {
     let settled = one.view().state.revision();
     for _ in 0..3 {
         let target = one.status().leader.map(|leader| leader.get() % 3 + 1).unwrap();
-        let target = quorate_core::MemberId(target);
+        let target = MemberId(target);
         one.transfer_leader(Some(target), deadline()).await.unwrap();
         let read = quorate_node::coordinator::Freshness::Linearizable;
         let view = one.read(read, deadline()).await.unwrap();
@@ -303,7 +303,7 @@ async fn looked_twice(coordinator: &Coordinator) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_of_leader_move_nothing_in_a_balanced_cluster() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     for (setting, value) in [("balance_interval_ms", "100"), ("balance_cooldown_ms", "0")] {
         let record = Record::Setting(value.into());

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::StreamExt as _;
+use quorate_core::MemberId;
 use quorate_proto::{
     ErrorDetails,
     v1::{self, pipelined_answer::Answer, pipelined_call::Request as Asked},
@@ -13,7 +14,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::{
     clients::{Clients, entry, prefixed, put_request},
-    common::TestCluster,
+    common::{start_cluster, start_cluster_with},
     http::metric,
 };
 
@@ -57,7 +58,7 @@ fn failure(answer: &Answer) -> &v1::PipelinedFailure {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_on_a_stream_are_answered_as_those_that_come_alone() {
-    let cluster = TestCluster::start_with(3, |config| {
+    let cluster = start_cluster_with(3, |config| {
         config.limits.connection_streams_max = 4;
     })
     .await;
@@ -111,7 +112,7 @@ async fn calls_on_a_stream_are_answered_as_those_that_come_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn who_does_not_read_answers_keeps_nobody_else_waiting() {
     const CALLS: usize = 200;
-    let cluster = TestCluster::start_with(1, |config| {
+    let cluster = start_cluster_with(1, |config| {
         config.limits.connection_streams_max = 4;
     })
     .await;
@@ -142,19 +143,17 @@ async fn who_does_not_read_answers_keeps_nobody_else_waiting() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_coordinator_that_stops_says_so_and_answers_what_it_was_sent() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(3)).await;
     let mut pipeline = Pipeline::open(&clients).await;
     pipeline.send([(1, Some(Asked::Put(put_request(entry("key"), "value"))))]).await;
     assert_eq!(pipeline.answers(1).await.len(), 1);
-    let stopping = cluster.take(3);
-    let stopping = tokio::spawn(stopping.shutdown());
+    let stopping = tokio::spawn(async move { cluster.stop(MemberId(3)).await.map(|()| cluster) });
     let told = pipeline.responses.next().await.unwrap().unwrap();
     assert!(told.ending && told.answers.is_empty(), "{told:?}");
     pipeline.send([(2, Some(Asked::Put(put_request(entry("key"), "late"))))]).await;
     assert!(pipeline.answers(1).await.contains_key(&2), "whatever came of it");
     drop(pipeline.requests);
     assert!(pipeline.responses.next().await.is_none());
-    stopping.await.unwrap();
-    cluster.shutdown().await;
+    stopping.await.unwrap().unwrap().shutdown().await;
 }

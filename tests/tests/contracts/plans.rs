@@ -19,7 +19,7 @@ use tonic::{Code, Request};
 
 use crate::{
     clients::{Clients, assert_error},
-    common::TestCluster,
+    common::start_cluster,
     ownership::{done, id, name, network, partition, until, worker},
 };
 
@@ -111,7 +111,7 @@ async fn an_embedders_strategy_partitions_and_plans_are_made_a_few_at_a_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_explanation_tells_who_still_runs_what_is_on_its_way() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let one = cluster.node(1).coordinator();
     worker(one, "old").await;
     network(one, 1).await;

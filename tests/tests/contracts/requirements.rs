@@ -21,7 +21,7 @@ use tonic::Code;
 
 use crate::{
     clients::assert_error,
-    common::{TestCluster, deadline, put},
+    common::{deadline, put, start_cluster},
     ownership::{done, name, open, until},
 };
 
@@ -100,7 +100,7 @@ fn reasons(state: &State) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions_are_granted_what_they_need_as_far_as_the_pool_has_it() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let node = cluster.node(1);
     let one = node.coordinator();
     done(one, put("k", "v")).await;
@@ -158,7 +158,7 @@ fn id(index: u32) -> PartitionId {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_leader_changes_require_nothing() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     put_pool(one, 0).await;
     let (net, spec) = <(Name, NetworkSpec)>::try_from(network("p", "a")).unwrap();

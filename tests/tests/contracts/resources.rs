@@ -19,7 +19,7 @@ use tonic::Code;
 
 use crate::{
     clients::assert_error,
-    common::{PATIENCE, TestCluster, deadline, put},
+    common::{PATIENCE, deadline, put, start_cluster},
 };
 
 fn amount(cpu: u64, memory: u64) -> Resources {
@@ -135,7 +135,7 @@ fn never_too_much(state: &State) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn contention_ends_at_the_fair_shares_and_a_session_leaves_all_to_who_waits() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let node = cluster.node(2);
     put_pool(node, amount(0, 0), PoolPolicy::default()).await;
     // All that is asked for is there before anything is granted.
@@ -172,7 +172,7 @@ async fn switch(node: &Node, on: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guarantee_takes_back_what_exceeds_the_fair_share_after_the_grace() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let node = cluster.node(1);
     let policy = PoolPolicy { grace_ms: 300, ..PoolPolicy::default() };
     put_pool(node, amount(3, 0), policy).await;
@@ -210,7 +210,7 @@ async fn a_guarantee_takes_back_what_exceeds_the_fair_share_after_the_grace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_nobody_uses_goes_to_who_waits() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let node = cluster.node(1);
     let policy = PoolPolicy { idle_timeout_ms: 400, ..PoolPolicy::default() };
     put_pool(node, amount(0, 0), policy).await;
@@ -237,7 +237,7 @@ async fn what_nobody_uses_goes_to_who_waits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_leader_changes_take_nothing_back() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let node = cluster.node(1);
     let policy = PoolPolicy { idle_timeout_ms: 60_000, ..PoolPolicy::default() };
     put_pool(node, amount(0, 0), policy).await;
@@ -273,7 +273,7 @@ async fn ten_leader_changes_take_nothing_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_service_tells_what_there_is_and_refuses_what_cannot_be() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let node = cluster.node(1);
     propose(node, put("k", "v")).await.unwrap();
     let address = format!("http://{}", node.client_address());

@@ -7,7 +7,7 @@ use quorate_client::{
     Client, ClientConfig,
     security::{Files, Security},
 };
-use quorate_core::{AccountName, Name, Role};
+use quorate_core::{AccountName, MemberId, Name, Role};
 use quorate_node::{
     Node,
     config::{self, SecurityMode},
@@ -16,7 +16,7 @@ use quorate_tls::{Authority, Connector, Expected, Purpose};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::codegen::Service as _;
 
-use crate::common::{PATIENCE, TestCluster};
+use crate::common::{PATIENCE, TestCluster, restart_all, start_cluster};
 
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub(crate) const MEMBERS: [&str; 3] = ["node1", "node2", "node3"];
@@ -136,11 +136,11 @@ pub(crate) async fn secured_cluster(
     let ca = Authority::new("cluster", DAY).unwrap();
     MEMBERS.iter().for_each(|name| issue(dir, &ca, Purpose::Member, name, &[&ca]));
     clients.iter().for_each(|name| issue(dir, &ca, Purpose::Client, name, &[&ca]));
-    let mut cluster = TestCluster::start(size).await;
+    let mut cluster = start_cluster(size).await;
     for id in 1..=size {
-        cluster.stop(id).await;
+        cluster.stop(MemberId(id)).await.unwrap();
         cluster.secure(id, of_member(dir, id, mode));
     }
-    cluster.restart_all().await;
+    restart_all(&mut cluster).await;
     cluster
 }

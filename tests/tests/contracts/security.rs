@@ -9,12 +9,13 @@ use std::{
 };
 
 use quorate_client::{Client, ClientConfig, security::Security};
+use quorate_core::MemberId;
 use quorate_node::config::SecurityMode;
 use quorate_tls::{Authority, Purpose};
 use tokio::task::JoinHandle;
 
 use crate::{
-    common::{PATIENCE, TestCluster},
+    common::{PATIENCE, restart, restart_all, start_cluster},
     secured::{DAY, MEMBERS, client, issue, of_client, of_member},
 };
 
@@ -44,20 +45,20 @@ async fn a_cluster_changes_over_member_by_member_while_it_is_used() {
     let ca = Authority::new("cluster", DAY).unwrap();
     MEMBERS.iter().for_each(|name| issue(dir.path(), &ca, Purpose::Member, name, &[&ca]));
     issue(dir.path(), &ca, Purpose::Client, "alice", &[&ca]);
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
 
     let plain = write(client(&cluster, Security::default()));
     for id in 1..=3 {
-        cluster.stop(id).await;
+        cluster.stop(MemberId(id)).await.unwrap();
         cluster.secure(id, of_member(dir.path(), id, SecurityMode::Both));
-        cluster.restart(id).await;
+        restart(&mut cluster, id).await;
     }
     ends(plain).await;
     let secured = write(client(&cluster, of_client(dir.path(), "alice")));
     for id in 1..=3 {
-        cluster.stop(id).await;
+        cluster.stop(MemberId(id)).await.unwrap();
         cluster.secure(id, of_member(dir.path(), id, SecurityMode::Tls));
-        cluster.restart(id).await;
+        restart(&mut cluster, id).await;
     }
     ends(secured).await;
 
@@ -84,11 +85,11 @@ async fn certificates_and_their_authority_are_replaced_while_they_are_used() {
         issue(dir.path(), authority, Purpose::Client, "alice", trusted);
     };
     issue_all(&old, &[&old]);
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     for id in 1..=3 {
-        cluster.stop(id).await;
+        cluster.stop(MemberId(id)).await.unwrap();
         cluster.secure(id, of_member(dir.path(), id, SecurityMode::Both));
-        cluster.restart(id).await;
+        restart(&mut cluster, id).await;
     }
     let writing = write(client(&cluster, of_client(dir.path(), "alice")));
     // Everybody trusts both before anybody shows what the new one signed.
@@ -101,8 +102,8 @@ async fn certificates_and_their_authority_are_replaced_while_they_are_used() {
         // Connections are made anew with what is in force now.
         let fresh = client(&cluster, of_client(dir.path(), "alice"));
         fresh.put("fresh", "value").await.unwrap();
-        cluster.stop(2).await;
-        cluster.restart(2).await;
+        cluster.stop(MemberId(2)).await.unwrap();
+        restart(&mut cluster, 2).await;
     }
     ends(writing).await;
     cluster.shutdown().await;
@@ -121,12 +122,12 @@ async fn a_removed_ca_ends_only_the_connections_that_were_not_renewed() {
     issue_all(&old, &[&old, &new]);
     let copy = tempfile::tempdir().unwrap();
     issue(copy.path(), &old, Purpose::Client, "alice", &[&old, &new]);
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     for id in 1..=3 {
-        cluster.stop(id).await;
+        cluster.stop(MemberId(id)).await.unwrap();
         cluster.secure(id, of_member(dir.path(), id, SecurityMode::Tls));
     }
-    cluster.restart_all().await;
+    restart_all(&mut cluster).await;
     let renewed = client(&cluster, of_client(dir.path(), "alice"));
     let stale = client(&cluster, of_client(copy.path(), "alice"));
     stale.put("stale", "1").await.unwrap();

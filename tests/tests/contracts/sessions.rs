@@ -25,7 +25,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::{
     clients::{Clients, Watched, assert_error, entry, put_request},
-    common::{PATIENCE, TestCluster, deadline},
+    common::{PATIENCE, TestCluster, deadline, restart, start_cluster},
 };
 
 /// The shortest time to live that the default settings allow.
@@ -84,7 +84,7 @@ impl Keeping {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_are_opened_kept_listed_and_closed_through_any_coordinator() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let mut sessions = Vec::new();
     for each in &clients {
@@ -111,7 +111,7 @@ async fn sessions_are_opened_kept_listed_and_closed_through_any_coordinator() {
 /// 17, on a cluster where nothing else happens.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_cluster_expires_a_session_in_time_and_what_it_holds_with_it() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let session = open(&clients[0], TTL).await.unwrap();
     let put = v1::PutRequest { session: Some(session), ..put_request(entry("held"), "x") };
@@ -144,7 +144,7 @@ fn leader(cluster: &TestCluster) -> u64 {
 /// 25, for sessions.
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_of_sessions_are_named() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let clients = Clients::of(cluster.node(1)).await;
     for ttl in [TTL - Duration::from_millis(1), Duration::from_millis(3_600_001)] {
         let refused = open(&clients, ttl).await.unwrap_err();
@@ -192,7 +192,7 @@ async fn next_changes(watched: &mut Watched) -> (Revision, usize, Origin) {
 /// that revision reaches those who watch.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_that_holds_all_that_it_may_ends_and_everybody_sees_it() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let value = "x".repeat(1 << 20);
     for end in ["close", "expiry"] {
@@ -249,7 +249,7 @@ async fn a_session_that_holds_all_that_it_may_ends_and_everybody_sees_it() {
 /// Every revision says who asked for it, and why.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_opens_and_closes_a_session_is_kept_with_the_revision() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let context = |reason: &str| {
         let (label, reason) = ("ops".to_owned(), reason.to_owned());
@@ -283,7 +283,7 @@ async fn who_opens_and_closes_a_session_is_kept_with_the_revision() {
 /// 17: through every coordinator, while leadership moves around.
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_kept_through_any_coordinator_outlive_changes_of_leader() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let ttl = 3 * TTL;
     let mut held = Vec::new();
@@ -303,7 +303,7 @@ async fn sessions_kept_through_any_coordinator_outlive_changes_of_leader() {
     }
     // One coordinator goes for good, without handing over its streams: others take its sessions.
     let gone = leader(&cluster);
-    cluster.stop(gone).await;
+    cluster.stop(MemberId(gone)).await.unwrap();
     let rest: Vec<_> = held.iter().map(|(session, _)| *session).collect();
     let index = usize::try_from(gone).unwrap() - 1;
     let (_, mut ended) = held.remove(index);
@@ -320,13 +320,13 @@ async fn sessions_kept_through_any_coordinator_outlive_changes_of_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_ends_when_its_coordinator_cannot_tell() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(1)).await;
     let session = open(&clients, 60 * TTL).await.unwrap();
     let (mut idle, mut asking) = (Keeping::start(&clients).await, Keeping::start(&clients).await);
     assert_eq!(asking.keep(&[session]).await.unwrap(), []);
-    cluster.stop(2).await;
-    cluster.stop(3).await;
+    cluster.stop(MemberId(2)).await.unwrap();
+    cluster.stop(MemberId(3)).await.unwrap();
     let began = Instant::now();
     let status = loop {
         match asking.keep(&[session]).await {
@@ -338,7 +338,7 @@ async fn a_stream_ends_when_its_coordinator_cannot_tell() {
     let status = idle.answer().await.unwrap_err();
     assert_error(&status, Code::Unavailable, Reason::NoQuorum);
     assert!(began.elapsed() < Duration::from_secs(5), "after {:?}", began.elapsed());
-    cluster.restart(2).await;
+    restart(&mut cluster, 2).await;
     assert_eq!(Keeping::start(&clients).await.keep(&[session]).await.unwrap(), []);
     cluster.shutdown().await;
 }
@@ -387,7 +387,7 @@ fn processor_time() -> Duration {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_sessions_cost_a_batch_and_end_without_stalling_anything() {
     let many = std::env::var("QUORATE_TEST_SESSIONS").map_or(2_000, |many| many.parse().unwrap());
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let ttl = 8 * TTL;
     let (stop, stopping) = watch::channel(false);

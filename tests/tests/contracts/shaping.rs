@@ -23,7 +23,7 @@ use tonic::Code;
 
 use crate::{
     clients::{Clients, assert_error},
-    common::{PATIENCE, TestCluster, deadline},
+    common::{PATIENCE, TestCluster, deadline, start_cluster},
     ownership::{done, id, name, partition, until, worker},
 };
 
@@ -102,7 +102,7 @@ async fn guarded(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn splits_and_merges_under_ownership_leave_each_process_one_place() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     worker(one, "a").await;
     worker(one, "b").await;
@@ -163,7 +163,7 @@ async fn report(coordinator: &Coordinator, index: u32, load_ppm: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_scales_up_under_load_and_back_after_the_window() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let one = cluster.node(1).coordinator();
     set(one, "scale_interval_ms", 100).await;
     set(one, "scale_down_stabilisation_ms", 500).await;
@@ -218,7 +218,7 @@ async fn looked_twice(coordinator: &Coordinator, controller: ControllerName) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_of_leader_scale_and_move_nothing() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     set(one, "scale_interval_ms", 100).await;
     worker(one, "a").await;
@@ -248,7 +248,7 @@ async fn changes_of_leader_do_nothing(cluster: &TestCluster, controller: Control
 /// A partition is split; its parts are too large still, and the network rests, whoever leads.
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_of_leader_split_and_merge_nothing_while_a_network_rests() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     for (setting, value) in
         [("split_enabled", 1), ("split_interval_ms", 100), ("merge_load_ppm_below", 200_000)]
@@ -276,7 +276,7 @@ async fn changes_of_leader_split_and_merge_nothing_while_a_network_rests() {
 /// A worker that is down is not removed before its time, whoever leads.
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_of_leader_remove_no_worker() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     set(one, "janitor_interval_ms", 100).await;
     worker(one, "a").await;

@@ -11,13 +11,13 @@ use tonic::Code;
 
 use crate::{
     clients::{Clients, Story, assert_error},
-    common::{TestCluster, deadline},
+    common::{deadline, restart, start_cluster, start_cluster_with},
     http::metric,
 };
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_9_a_start_right_after_the_newest_revision_waits_on_any_coordinator() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     for number in 0..40 {
         // The reader may not have applied the write yet: it must wait, not refuse.
@@ -38,7 +38,7 @@ async fn line_9_a_start_right_after_the_newest_revision_waits_on_any_coordinator
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_9_from_now_begins_after_everything_acknowledged() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     for number in 0..30 {
         let before = clients[number % 3].put("before", &number.to_string()).await.unwrap();
@@ -54,20 +54,20 @@ async fn line_9_from_now_begins_after_everything_acknowledged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_9_streams_end_when_contact_with_the_majority_is_lost() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(1)).await;
     clients.put("k", "v").await.unwrap();
     let mut stream = clients.watch_from(Revision(1)).await.unwrap();
     assert!(matches!(stream.next().await.unwrap(), WatchEvent::Changes { .. }));
-    cluster.stop(2).await;
-    cluster.stop(3).await;
+    cluster.stop(MemberId(2)).await.unwrap();
+    cluster.stop(MemberId(3)).await.unwrap();
     let began = Instant::now();
     assert_error(&stream.end().await, Code::Unavailable, Reason::NoQuorum);
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
     let refused = clients.watch_from(Revision(1)).await.err().expect("there is no majority");
     assert_error(&refused, Code::Unavailable, Reason::NoQuorum);
 
-    cluster.restart(2).await;
+    restart(&mut cluster, 2).await;
     let mut again = clients.watch_from(Revision(1)).await.unwrap();
     assert_eq!(again.story(Revision(1)).await.len(), 1, "and begin again when it is back");
     cluster.shutdown().await;
@@ -75,7 +75,7 @@ async fn line_9_streams_end_when_contact_with_the_majority_is_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_9_a_change_of_leader_ends_no_stream() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let mut streams = Vec::new();
     for one in &clients {
@@ -96,18 +96,19 @@ async fn line_9_a_change_of_leader_ends_no_stream() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_9_a_stopping_coordinator_ends_its_streams() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(2)).await;
     let mut stream = clients.watch(WatchSpec::default()).await.unwrap();
     stream.next().await.unwrap();
-    let (end, ()) = tokio::join!(stream.end(), cluster.stop(2));
+    let (end, stopped) = tokio::join!(stream.end(), cluster.stop(MemberId(2)));
+    stopped.unwrap();
     assert_error(&end, Code::Unavailable, Reason::NoQuorum);
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_9_who_falls_behind_the_kept_history_is_told() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let writer = &clients[0];
     writer.set("history_bytes_max", 200_000).await;
@@ -166,7 +167,7 @@ async fn line_9_who_falls_behind_the_kept_history_is_told() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_9_a_compacted_start_is_refused_or_resynced() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     clients[0].put("k", "v").await.unwrap();
     clients[0].set("history_bytes_max", 0).await;
@@ -188,7 +189,7 @@ async fn line_9_a_compacted_start_is_refused_or_resynced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_10_tokens_of_another_cluster_or_before_a_restore_are_refused() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let last = clients[0].put("k", "v").await.unwrap();
     let mut stream = clients[0].watch_from(Revision(1)).await.unwrap();
@@ -214,7 +215,7 @@ async fn line_10_tokens_of_another_cluster_or_before_a_restore_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_11_an_installed_checkpoint_is_a_continuation() {
-    let mut cluster = TestCluster::start_with(3, |config| {
+    let mut cluster = start_cluster_with(3, |config| {
         config.raft.checkpoint_entries = 20;
         config.raft.kept_entries = 5;
         config.raft.purge_entries = 1;
@@ -237,11 +238,11 @@ async fn line_11_an_installed_checkpoint_is_a_continuation() {
             break;
         }
         assert!(round < 20, "the log was purged, so a checkpoint must have been installed");
-        cluster.stop(3).await;
+        cluster.stop(MemberId(3)).await.unwrap();
         for number in 0..60 {
             writer.put(&format!("k{number}"), "v").await.unwrap();
         }
-        cluster.restart(3).await;
+        restart(&mut cluster, 3).await;
     }
     let revisions: Vec<u64> = story.iter().map(|(revision, _)| revision.get()).collect();
     assert_eq!(revisions, (1..=last.get()).collect::<Vec<_>>(), "no silent jump");

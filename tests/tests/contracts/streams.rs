@@ -7,7 +7,7 @@ use quorate_proto::convert::{Start, WatchEvent, WatchSpec, WatchedChange};
 
 use crate::{
     clients::{Clients, Story, within},
-    common::{TestCluster, deadline},
+    common::{TestCluster, deadline, restart, start_cluster},
 };
 
 fn from(revision: u64) -> WatchSpec {
@@ -63,7 +63,7 @@ fn fold(story: &Story, with_previous: bool) -> BTreeMap<Key, Revision> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_7_every_coordinator_tells_the_same_story_in_order_and_once() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let spec = WatchSpec { with_previous: true, ..from(1) };
     let mut early = Vec::new();
@@ -95,7 +95,7 @@ async fn line_7_every_coordinator_tells_the_same_story_in_order_and_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_7_filters_show_what_matches_and_nothing_else() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let last = make_changes(&cluster, &clients, 40).await;
     let whole = clients[0].watch(from(1)).await.unwrap().story(last).await;
@@ -119,7 +119,7 @@ async fn line_7_filters_show_what_matches_and_nothing_else() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_7_a_stream_resumes_on_any_coordinator_after_leader_changes_and_restarts() {
-    let mut cluster = TestCluster::start(3).await;
+    let mut cluster = start_cluster(3).await;
     let mut story = Story::new();
     let mut token = None;
     for round in 0..4_u64 {
@@ -134,8 +134,8 @@ async fn line_7_a_stream_resumes_on_any_coordinator_after_leader_changes_and_res
         assert_eq!(token.unwrap().revision, last);
         drop((stream, clients));
         let member = round % 3 + 1;
-        cluster.stop(member).await;
-        cluster.restart(member).await;
+        cluster.stop(MemberId(member)).await.unwrap();
+        restart(&mut cluster, member).await;
     }
     let revisions: Vec<u64> = story.iter().map(|(revision, _)| revision.get()).collect();
     let last = *revisions.last().unwrap();
@@ -146,7 +146,7 @@ async fn line_7_a_stream_resumes_on_any_coordinator_after_leader_changes_and_res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_7_a_revision_is_one_event_however_large() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::of(cluster.node(1)).await;
     let mut stream = clients.watch(from(1)).await.unwrap();
     for number in 0..60 {
@@ -162,7 +162,7 @@ async fn line_7_a_revision_is_one_event_however_large() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_7_quiet_streams_say_how_far_they_are() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let last = clients[0].put("k", "v").await.unwrap();
     for one in &clients {
@@ -178,7 +178,7 @@ async fn line_7_quiet_streams_say_how_far_they_are() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_8_a_snapshot_is_followed_by_every_change_after_it() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     for number in 0..40 {
         clients[0].put(&format!("k{number}"), &"x".repeat(10_000)).await.unwrap();
@@ -233,7 +233,7 @@ async fn line_8_a_snapshot_is_followed_by_every_change_after_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn line_12_a_client_can_wait_until_a_stream_has_passed_its_own_write() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;
     let quick = WatchSpec { progress_interval: within(100), ..WatchSpec::default() };
     let mut matching = clients[1].watch(quick.clone()).await.unwrap();

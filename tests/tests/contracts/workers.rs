@@ -11,7 +11,7 @@ use tonic::{Code, Status, transport::Channel};
 
 use crate::{
     clients::{Clients, assert_error},
-    common::TestCluster,
+    common::start_cluster,
     ownership::{id, name, network, open, propose, until},
 };
 
@@ -56,7 +56,7 @@ fn load(state: &State, of: &str) -> Option<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_register_are_listed_drain_and_leave() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     let channels = Clients::all(cluster.nodes()).await;
     let mut clients = channels.iter().map(|clients| Workers::new(clients.channel.clone()));
@@ -109,7 +109,7 @@ async fn workers_register_are_listed_drain_and_leave() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn loads_are_taken_from_holders_and_written_when_they_changed_enough() {
-    let cluster = TestCluster::start(3).await;
+    let cluster = start_cluster(3).await;
     let one = cluster.node(1).coordinator();
     let clients = Clients::all(cluster.nodes()).await;
     let workers = Workers::new(clients[1].channel.clone());
@@ -156,7 +156,7 @@ async fn loads_are_taken_from_holders_and_written_when_they_changed_enough() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_registrations_name_the_field_and_change_nothing() {
-    let cluster = TestCluster::start(1).await;
+    let cluster = start_cluster(1).await;
     let one = cluster.node(1).coordinator();
     let mut workers = Workers::new(Clients::of(cluster.node(1)).await.channel);
     let session = open(one).await;

@@ -10,7 +10,7 @@ use quorate_core::{
 };
 use tokio::time::Instant;
 
-use crate::Cluster;
+use crate::start_cluster;
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
@@ -25,8 +25,8 @@ fn value(found: &Versioned<Record>) -> &[u8] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_are_written_and_read_through_any_coordinator() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client();
+    let cluster = start_cluster().await;
+    let client = cluster.client().unwrap();
     for (number, endpoint) in client.endpoints().iter().enumerate() {
         let key = format!("key/{number}");
         let written = client.put(key.clone(), "one").via(endpoint).await.unwrap();
@@ -53,8 +53,8 @@ async fn entries_are_written_and_read_through_any_coordinator() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_choose_their_branch() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client();
+    let cluster = start_cluster().await;
+    let client = cluster.client().unwrap();
     let take = |owner: &'static str| {
         let transaction = client.transaction().when_absent("lock").put("lock", owner);
         transaction.or_else().get("lock").commit()
@@ -80,8 +80,8 @@ async fn transactions_choose_their_branch() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_input_is_named_and_changes_nothing() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client();
+    let cluster = start_cluster().await;
+    let client = cluster.client().unwrap();
     let before = client.put_setting(&name("value_bytes_max"), "1024").await.unwrap().revision();
     let error = client.put("k", vec![0; 2000]).await.unwrap_err();
     assert_eq!((error.kind(), error.reason()), (ErrorKind::Rejected, Some(Reason::LimitExceeded)));
@@ -114,8 +114,8 @@ fn line() -> NetworkSpec {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn networks_are_applied_listed_and_deleted() {
-    let cluster = Cluster::start().await;
-    let (client, net) = (cluster.client(), name("net"));
+    let cluster = start_cluster().await;
+    let (client, net) = (cluster.client().unwrap(), name("net"));
     let created = client.apply_network(&net, line()).await.unwrap();
     assert_eq!(created.value.outcome, ApplyOutcome::Created);
     let again = client.apply_network(&net, line()).await.unwrap();
@@ -149,8 +149,8 @@ async fn networks_are_applied_listed_and_deleted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_moves_and_everybody_knows() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client();
+    let cluster = start_cluster().await;
+    let client = cluster.client().unwrap();
     let members = client.members().await.unwrap().value;
     assert_eq!(members.members.len(), 3);
     for target in [1, 2, 3].map(MemberId) {
@@ -167,11 +167,11 @@ async fn leadership_moves_and_everybody_knows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_quorum_calls_fail_in_time_and_status_answers() {
-    let mut cluster = Cluster::start().await;
-    let client = cluster.client();
+    let mut cluster = start_cluster().await;
+    let client = cluster.client().unwrap();
     client.put("before", "v").await.unwrap();
-    cluster.stop(2).await;
-    cluster.stop(3).await;
+    cluster.stop(MemberId(2)).await.unwrap();
+    cluster.stop(MemberId(3)).await.unwrap();
 
     let (limit, started) = (Duration::from_secs(3), Instant::now());
     let read = client.get("before").timeout(limit).await.unwrap_err();
@@ -184,7 +184,7 @@ async fn without_a_quorum_calls_fail_in_time_and_status_answers() {
     let stopped = client.status(&client.endpoints()[1]).timeout(limit).await.unwrap_err();
     assert_eq!(stopped.kind(), ErrorKind::Unavailable);
 
-    cluster.restart(2).await;
+    cluster.restart(MemberId(2)).await.unwrap();
     client.put("after", "v").await.unwrap();
     assert!(client.get("before").await.unwrap().value.is_some());
     cluster.shutdown().await;

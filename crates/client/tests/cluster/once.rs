@@ -16,15 +16,15 @@ use quorate_proto::v1::{self, store_service_client::StoreServiceClient};
 use quorate_testkit::{Faults, Proxy};
 use tokio::time::sleep;
 
-use crate::Cluster;
+use crate::start_cluster;
 
 const WRITES: u64 = 20_000;
 const IN_FLIGHT: usize = 1_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_replies_and_leaders_apply_no_write_twice_and_none_never() {
-    let mut cluster = Cluster::start().await;
-    let direct = cluster.client();
+    let mut cluster = start_cluster().await;
+    let direct = cluster.client().unwrap();
     let mut proxies = Vec::new();
     for endpoint in direct.endpoints() {
         proxies.push(Proxy::start(endpoint.to_string()).await.unwrap());
@@ -61,8 +61,8 @@ async fn lost_replies_and_leaders_apply_no_write_twice_and_none_never() {
             println!("{:?} {} of {WRITES}", started.elapsed(), done.load(Ordering::Relaxed));
         }
         if !std::mem::replace(&mut restarted, true) {
-            cluster.stop(3).await;
-            cluster.restart(3).await;
+            cluster.stop(MemberId(3)).await.unwrap();
+            cluster.restart(MemberId(3)).await.unwrap();
         }
     }
     let replies = writing.await.unwrap();
@@ -93,8 +93,8 @@ async fn lost_replies_and_leaders_apply_no_write_twice_and_none_never() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeat_is_answered_as_the_first_time_whatever_the_limits_are_now() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client();
+    let cluster = start_cluster().await;
+    let client = cluster.client().unwrap();
     let session = client.open_session(SessionOptions::default()).await.unwrap();
     let address = format!("http://{}", client.endpoints()[0]);
     let mut store = StoreServiceClient::connect(address).await.unwrap();

@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_client::{Client, OwnedPartition, OwnershipEvent, SessionOptions, WorkerProfile};
-use quorate_core::{Epoch, Name, NetworkSpec, PartitionId, PartitionPolicy, Process};
+use quorate_core::{Epoch, MemberId, Name, NetworkSpec, PartitionId, PartitionPolicy, Process};
 use tokio::{
     sync::mpsc,
     task::JoinHandle,
     time::{Instant, sleep},
 };
 
-use crate::Cluster;
+use crate::start_cluster;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 const TTL: Duration = Duration::from_secs(2);
@@ -124,13 +124,13 @@ async fn move_to(client: &Client, id: &PartitionId, worker: &Name) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_run_what_they_own_and_never_the_same() {
-    let mut cluster = Cluster::start().await;
-    let (client, board, net) = (cluster.client(), Board::default(), name("net"));
+    let mut cluster = start_cluster().await;
+    let (client, board, net) = (cluster.client().unwrap(), Board::default(), name("net"));
     let (w1, w2) = (name("w1"), name("w2"));
     client.apply_network(&net, network(4)).await.unwrap();
-    let (lose, first) = worker(cluster.client(), w1.clone(), board.clone());
+    let (lose, first) = worker(cluster.client().unwrap(), w1.clone(), board.clone());
     board.until(&client, "one worker has all", |runs| runs.len() == 4).await;
-    let (stay, second) = worker(cluster.client(), w2.clone(), board.clone());
+    let (stay, second) = worker(cluster.client().unwrap(), w2.clone(), board.clone());
     let id = PartitionId { network: net.clone(), index: 0 };
     let has = |worker: &Name| {
         let (id, worker) = (id.clone(), worker.clone());
@@ -140,10 +140,10 @@ async fn workers_run_what_they_own_and_never_the_same() {
     board.until(&client, "a partition moves", has(&w2)).await;
 
     // Other processes under new epochs, and fewer partitions, while a coordinator is away.
-    cluster.stop(1).await;
+    cluster.stop(MemberId(1)).await.unwrap();
     client.apply_network(&net, network(2)).await.unwrap();
     board.until(&client, "the network has changed", |runs| runs.len() == 2).await;
-    cluster.restart(1).await;
+    cluster.restart(MemberId(1)).await.unwrap();
 
     move_to(&client, &id, &w1).await;
     board.until(&client, "it moves back", has(&w1)).await;

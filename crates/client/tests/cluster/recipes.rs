@@ -17,18 +17,18 @@ use quorate_core::{Epoch, MemberId};
 use quorate_testkit::{Faults, Proxy};
 use tokio::time::{Instant, timeout};
 
-use crate::Cluster;
+use crate::start_cluster;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn holders_never_overlap_and_epochs_grow() {
-    let cluster = Cluster::start().await;
+    let cluster = start_cluster().await;
     let (busy, last) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(None::<Epoch>)));
     let turns = Arc::new(AtomicU32::new(0));
     let contenders = (0..4).map(|_| {
         let (client, busy, last, turns) =
-            (cluster.client(), busy.clone(), last.clone(), turns.clone());
+            (cluster.client().unwrap(), busy.clone(), last.clone(), turns.clone());
         tokio::spawn(async move {
             let session = client.open_session(SessionOptions::default()).await.unwrap();
             for _ in 0..10 {
@@ -46,7 +46,7 @@ async fn holders_never_overlap_and_epochs_grow() {
         })
     });
     let contenders: Vec<_> = contenders.collect();
-    let client = cluster.client();
+    let client = cluster.client().unwrap();
     for target in [1, 2, 3].map(MemberId) {
         client.transfer_leader(Some(target)).await.unwrap();
     }
@@ -58,8 +58,8 @@ async fn holders_never_overlap_and_epochs_grow() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_is_cut_off_knows_before_another_holds_it() {
-    let cluster = Cluster::start().await;
-    let direct = cluster.client();
+    let cluster = start_cluster().await;
+    let direct = cluster.client().unwrap();
     let mut proxies = Vec::new();
     for endpoint in direct.endpoints() {
         proxies.push(Proxy::start(endpoint.to_string()).await.unwrap());
@@ -97,8 +97,8 @@ async fn a_holder_that_is_cut_off_knows_before_another_holds_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_are_tried_waited_for_and_broken() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client();
+    let cluster = start_cluster().await;
+    let client = cluster.client().unwrap();
     let open = || client.open_session(SessionOptions::default());
     let (first, second) = (open().await.unwrap(), open().await.unwrap());
     let lock: Lock = first.try_lock("locks/a").await.unwrap().expect("nobody has it");
@@ -126,8 +126,8 @@ async fn locks_are_tried_waited_for_and_broken() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_candidate_leads_and_everybody_sees_who() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client();
+    let cluster = start_cluster().await;
+    let client = cluster.client().unwrap();
     let mut seen = client.watch_leader("elections/x");
     assert_eq!(seen.next().await.unwrap(), None);
     let first = client.open_session(SessionOptions::default()).await.unwrap();
@@ -137,7 +137,7 @@ async fn one_candidate_leads_and_everybody_sees_who() {
     leadership.proclaim("uno").await.unwrap();
     assert_eq!(&seen.next().await.unwrap().unwrap().value[..], b"uno");
 
-    let second = cluster.client().open_session(SessionOptions::default()).await.unwrap();
+    let second = cluster.client().unwrap().open_session(SessionOptions::default()).await.unwrap();
     let candidate = tokio::spawn(async move {
         let leadership = second.campaign("elections/x", "two").await.unwrap();
         (second, leadership)

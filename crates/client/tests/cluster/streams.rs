@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_client::{Client, ErrorKind, Reason, Start, Watch, WatchEvent, WatchOptions, entries};
-use quorate_core::{Filter, Kind, Name, Record, Revision};
+use quorate_core::{Filter, Kind, MemberId, Name, Record, Revision};
 
-use crate::Cluster;
+use crate::start_cluster;
 
 fn only_entries(start: Start) -> WatchOptions {
     let filter = Filter { kinds: vec![Kind::Entry], ..Filter::default() };
@@ -44,12 +44,12 @@ async fn write(client: &Client, count: usize) -> Vec<Revision> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_go_on_while_their_coordinators_stop() {
-    let mut cluster = Cluster::start().await;
-    let writer = cluster.client();
+    let mut cluster = start_cluster().await;
+    let writer = cluster.client().unwrap();
     let watchers: Vec<_> = (0..3)
         .map(|first| {
             // Each begins at another coordinator.
-            let mut config = cluster.client().config().clone();
+            let mut config = cluster.client().unwrap().config().clone();
             config.endpoints.rotate_left(first);
             Client::new(config).unwrap().watch(only_entries(Start::From(Revision(1))))
         })
@@ -65,9 +65,9 @@ async fn streams_go_on_while_their_coordinators_stop() {
         for mut position in positions.clone() {
             position.wait_for(*written.last().unwrap()).await.unwrap();
         }
-        cluster.stop(id).await;
+        cluster.stop(MemberId(id)).await.unwrap();
         written.extend(write(&writer, 20).await);
-        cluster.restart(id).await;
+        cluster.restart(MemberId(id)).await.unwrap();
     }
     written.extend(write(&writer, 20).await);
     let expected: Vec<_> = (written[0].get()..=until.get()).map(Revision).collect();
@@ -80,8 +80,8 @@ async fn streams_go_on_while_their_coordinators_stop() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_and_what_follows_are_the_state() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client();
+    let cluster = start_cluster().await;
+    let client = cluster.client().unwrap();
     write(&client, 10).await;
     let mut watch = client.watch(only_entries(Start::Snapshot));
     let background = client.clone();
@@ -112,8 +112,8 @@ async fn a_snapshot_and_what_follows_are_the_state() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn from_now_sees_what_is_written_after() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client();
+    let cluster = start_cluster().await;
+    let client = cluster.client().unwrap();
     let before = client.put("key", "old").await.unwrap().revision();
     let mut watch = client.watch(WatchOptions { with_previous: true, ..only_entries(Start::Now) });
     assert_eq!(next(&mut watch).await, WatchEvent::Progress { revision: before });
@@ -144,8 +144,8 @@ async fn from_now_sees_what_is_written_after() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_history_is_an_error_or_a_new_snapshot() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client();
+    let cluster = start_cluster().await;
+    let client = cluster.client().unwrap();
     let setting = Name::new("history_bytes_max").unwrap();
     client.put_setting(&setting, "0").await.unwrap();
     let last = *write(&client, 20).await.last().unwrap();

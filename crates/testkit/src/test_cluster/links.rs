@@ -14,6 +14,7 @@ use quorate_node::{
 use crate::proxy::{Faults, Proxy};
 
 /// All links of a cluster. They end when this is dropped.
+#[derive(Default)]
 pub(super) struct Links {
     peers: BTreeMap<MemberId, String>,
     /// (from, to).

@@ -1,7 +1,6 @@
 //! One member: the addresses and the directory that it has, and the life that it leads there.
 //!
-//! A life is a thread with a runtime of that thread alone, so that it can be held up as a whole
-//! and dropped as a whole.
+//! A life is a thread with a runtime of its own, so that it can be dropped as a whole.
 
 use std::{
     io,
@@ -15,7 +14,7 @@ use std::{
 use futures::future::join_all;
 use quorate_node::{
     Coordinator, Environment, Node, StartError,
-    config::{Config, Listen, Listeners, Member, ReservedPort},
+    config::{Config, Listen, Listeners, Member, ReservedPort, Security, ServerConfig},
     core::MemberId,
     storage::check_unused,
 };
@@ -36,13 +35,23 @@ const RELEASE_MAX: Duration = Duration::from_secs(20);
 /// How often that is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
+/// How members run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// On one thread, which can be paused, and behind links that can be cut.
+    Faults,
+    /// On several threads, and without links.
+    Direct,
+}
+
 /// What a member has, whether it runs or not.
 pub(super) struct Place {
     id: MemberId,
     pub(super) client: SocketAddr,
-    pub(super) peer: SocketAddr,
+    peer: SocketAddr,
     metrics: SocketAddr,
     pub(super) data_dir: PathBuf,
+    pub(super) security: Security,
     /// The ports stay its own while it does not run.
     _reserved: [ReservedPort; 3],
 }
@@ -57,6 +66,7 @@ impl Place {
             peer,
             metrics,
             data_dir: directory.join(format!("node{id}")),
+            security: Security::default(),
             _reserved: reserved,
         })
     }
@@ -87,7 +97,8 @@ enum Order {
 
 /// A member that has started.
 pub(super) struct Life {
-    coordinator: Coordinator,
+    /// Released before the life is told to end: its thread must be the last owner.
+    node: Option<Arc<Node>>,
     body: Body,
     /// Dropped, a paused member goes on.
     paused: Option<blocking::Sender<()>>,
@@ -96,8 +107,9 @@ pub(super) struct Life {
 /// A member that starts.
 pub(super) struct Beginning {
     id: MemberId,
+    /// Dropped before the body, since it may hold the node.
+    started: oneshot::Receiver<Result<Arc<Node>, StartError>>,
     body: Body,
-    started: oneshot::Receiver<Result<Coordinator, StartError>>,
 }
 
 /// The thread of a life. Killed when it is dropped.
@@ -135,34 +147,47 @@ impl Drop for Body {
 
 impl Life {
     /// Begins a life that reaches its peers by detours.
-    pub(super) fn begin(config: Config, detours: Detours) -> Result<Beginning, io::Error> {
-        let id = config.node.id;
-        let mut environment = Environment::of_machine(&config).map_err(io::Error::other)?;
-        let disk = LifeDisk::new(environment.disk);
-        environment.disk = Arc::new(disk.clone());
-        environment.transport = Arc::new(Linked { transport: environment.transport, detours });
-        let runtime = Builder::new_current_thread().enable_all().build()?;
+    pub(super) fn begin(
+        server: ServerConfig,
+        mode: Mode,
+        detours: Detours,
+    ) -> io::Result<Beginning> {
+        let (id, data_dir) = (server.config.node.id, server.config.node.data_dir.clone());
+        let machine = Environment::of_machine(&server.config).map_err(io::Error::other)?;
+        let disk = LifeDisk::new(machine.disk);
+        let own = Arc::new(disk.clone());
+        let change = move |made: Environment| {
+            let transport = Arc::new(Linked { transport: made.transport, detours });
+            Environment { disk: own, transport, ..made }
+        };
+        let runtime = match mode {
+            Mode::Faults => Builder::new_current_thread().enable_all().build()?,
+            Mode::Direct => Builder::new_multi_thread().worker_threads(2).enable_all().build()?,
+        };
         let ((tell, started), (orders, ordered)) = (oneshot::channel(), mpsc::unbounded_channel());
         let (end, ended) = oneshot::channel::<()>();
         let thread = thread::Builder::new().name(format!("quorate-member-{id}"));
         let thread = thread.spawn(move || {
-            let data_dir = config.node.data_dir.clone();
-            runtime.block_on(live(config, environment, ordered, tell));
+            runtime.block_on(live(server, change, ordered, tell));
             // Nothing that was under way goes on; waits for what is at the disk.
             drop(runtime);
             wait_released(&data_dir);
             drop(end);
         })?;
         let body = Body { disk, orders, ended, thread: Some(thread) };
-        Ok(Beginning { id, body, started })
+        Ok(Beginning { id, started, body })
     }
 
     pub(super) fn id(&self) -> MemberId {
-        self.coordinator.member_id()
+        self.coordinator().member_id()
     }
 
     pub(super) fn coordinator(&self) -> &Coordinator {
-        &self.coordinator
+        self.node().coordinator()
+    }
+
+    pub(super) fn node(&self) -> &Node {
+        self.node.as_ref().expect("a life that was told to end is not used")
     }
 
     pub(super) fn is_paused(&self) -> bool {
@@ -191,6 +216,7 @@ impl Life {
 
     /// Kills it, without waiting for its end.
     pub(super) fn condemn(&mut self) {
+        self.node = None;
         self.body.kill();
         // Not one task of it runs in between: the order is there already.
         self.resume();
@@ -198,6 +224,7 @@ impl Life {
 
     /// Returns when nothing of it is left.
     pub(super) async fn stop(mut self) {
+        self.node = None;
         self.resume();
         self.body.order(Order::Stop);
         self.end().await;
@@ -228,7 +255,7 @@ impl Beginning {
     async fn within(self, within: Duration) -> Result<Life, TestClusterError> {
         let Self { id: member, body, started } = self;
         match timeout(within, started).await {
-            Ok(Ok(Ok(coordinator))) => Ok(Life { coordinator, body, paused: None }),
+            Ok(Ok(Ok(node))) => Ok(Life { node: Some(node), body, paused: None }),
             Ok(Ok(Err(source))) => Err(TestClusterError::NotStarted { member, source }),
             Ok(Err(_)) => Err(TestClusterError::NotStarted { member, source: StartError::Stopped }),
             Err(_) => Err(TestClusterError::StartsForever { member, within }),
@@ -238,14 +265,14 @@ impl Beginning {
 
 /// A life, from its start to its end.
 async fn live(
-    config: Config,
-    environment: Environment,
+    server: ServerConfig,
+    change: impl FnOnce(Environment) -> Environment,
     mut orders: mpsc::UnboundedReceiver<Order>,
-    tell: oneshot::Sender<Result<Coordinator, StartError>>,
+    tell: oneshot::Sender<Result<Arc<Node>, StartError>>,
 ) {
     let starting = async {
-        let listeners = Listeners::bind(&config.listen).await?;
-        Node::start_in(config, listeners, environment).await
+        let listeners = Listeners::bind(&server.config.listen).await?;
+        Box::pin(Node::serve_in(server, listeners, change)).await
     };
     let started = tokio::select! {
         biased;
@@ -254,13 +281,13 @@ async fn live(
         started = starting => started,
     };
     let node = match started {
-        Ok(node) => node,
+        Ok(node) => Arc::new(node),
         Err(error) => {
             drop(tell.send(Err(error)));
             return;
         }
     };
-    drop(tell.send(Ok(node.coordinator().clone())));
+    drop(tell.send(Ok(Arc::clone(&node))));
     loop {
         match orders.recv().await {
             Some(Order::Pause { stands, go_on }) => {
@@ -268,7 +295,9 @@ async fn live(
                 // Blocks the thread, and with it everything that runs here. Nothing is ever sent.
                 let _ = go_on.recv();
             }
-            Some(Order::Stop) => return node.shutdown().await,
+            Some(Order::Stop) => {
+                return Arc::into_inner(node).expect("the last owner").shutdown().await;
+            }
             Some(Order::Kill) | None => return,
         }
     }

@@ -10,6 +10,7 @@
 //! cluster is used for.
 
 mod error;
+mod internal;
 mod leader;
 mod links;
 mod member;
@@ -22,14 +23,18 @@ use std::{
 };
 
 use quorate_client::{Client, ClientConfig};
-use quorate_node::{Coordinator, config::Config, core::MemberId};
+use quorate_node::{
+    Coordinator,
+    config::{Config, Member, ServerConfig},
+    core::MemberId,
+};
 
 pub use error::TestClusterError;
 
 use self::{
     leader::Electorate,
     links::Links,
-    member::{Life, Place},
+    member::{Life, Mode, Place},
     side::Side,
 };
 use crate::cluster::{Agreed, NotRunning};
@@ -39,6 +44,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// How long a call of [`TestCluster::client`] may take with all its retries.
 const CALL_MAX: Duration = Duration::from_secs(20);
+
+type Change = Box<dyn Fn(&mut Config) + Send + Sync>;
 
 /// A cluster of real coordinators in this process, with faults to make.
 ///
@@ -94,7 +101,9 @@ pub struct TestCluster {
     /// Ends first: nothing of it may reach what follows.
     lives: BTreeMap<MemberId, Life>,
     places: BTreeMap<MemberId, Place>,
-    change: Box<dyn Fn(&mut Config) + Send + Sync>,
+    initial_members: Vec<Member>,
+    change: Change,
+    mode: Mode,
     links: Links,
     side: Side,
     directory: tempfile::TempDir,
@@ -118,20 +127,24 @@ impl TestCluster {
         members: u64,
         change: impl Fn(&mut Config) + Send + Sync + 'static,
     ) -> Result<Self, TestClusterError> {
+        Self::launch(members, Mode::Faults, Box::new(change)).await
+    }
+
+    async fn launch(members: u64, mode: Mode, change: Change) -> Result<Self, TestClusterError> {
         let directory = tempfile::Builder::new().prefix("quorate-test-").tempdir();
         let directory = directory.map_err(TestClusterError::io("no temporary directory"))?;
         let side = Side::start().map_err(TestClusterError::io("no thread for the links"))?;
-        let mut places = BTreeMap::new();
-        for id in (1..=members).map(MemberId) {
-            let place = Place::reserve(id, directory.path());
-            places.insert(id, place.map_err(TestClusterError::io("no free ports on loopback"))?);
+        let (lives, places, initial_members, links) = Default::default();
+        let mut cluster =
+            Self { lives, places, initial_members, change, mode, links, side, directory };
+        let reserved = (1..=members).map(|id| cluster.reserve(MemberId(id)));
+        cluster.initial_members = reserved.collect::<Result<_, _>>()?;
+        if mode == Mode::Faults {
+            let peers = cluster.initial_members.iter().map(|it| (it.id, it.peer.clone())).collect();
+            let links = cluster.side.run(Links::start(peers)).await;
+            cluster.links = links.map_err(TestClusterError::io("no ports for the links"))?;
         }
-        let peers = places.iter().map(|(id, place)| (*id, place.peer.to_string())).collect();
-        let links = side.run(Links::start(peers)).await;
-        let links = links.map_err(TestClusterError::io("no ports for the links"))?;
-        let (lives, change) = (BTreeMap::new(), Box::new(change));
-        let mut cluster = Self { lives, places, change, links, side, directory };
-        cluster.begin(&cluster.members().collect::<Vec<_>>()).await?;
+        cluster.start_stopped().await?;
         cluster.leader().await?;
         Ok(cluster)
     }
@@ -315,14 +328,9 @@ impl TestCluster {
         let mut starting = Vec::new();
         for id in ids {
             let place = self.place(*id)?;
-            let mut config = Config::local(*id, &self.initial_members(), &place.data_dir);
-            // So that the first revision is that of the first write of a test.
-            config.settings.partitions.insert("split_enabled".to_owned(), 0);
-            config.settings.partitions.insert("balance_interval_ms".to_owned(), 10_000);
-            (self.change)(&mut config);
-            place.settle(&mut config);
-            config.cluster.initial_members = self.initial_members();
-            let life = Life::begin(config, self.links.of(*id));
+            let mut server = ServerConfig::from(self.config_at(place));
+            server.security = place.security.clone();
+            let life = Life::begin(server, self.mode, self.links.of(*id));
             starting.push(life.map_err(TestClusterError::io("no thread for a member"))?);
         }
         // Those that started are kept when others did not: the cluster ends them.
@@ -333,8 +341,27 @@ impl TestCluster {
         Ok(())
     }
 
-    fn initial_members(&self) -> Vec<quorate_node::config::Member> {
-        self.places.values().map(Place::member).collect()
+    fn reserve(&mut self, id: MemberId) -> Result<Member, TestClusterError> {
+        let place = Place::reserve(id, self.directory.path());
+        let place = place.map_err(TestClusterError::io("no free ports on loopback"))?;
+        Ok(self.places.entry(id).or_insert(place).member())
+    }
+
+    fn config_at(&self, place: &Place) -> Config {
+        let own = place.member();
+        let mut config = Config::local(own.id, &self.initial_members, &place.data_dir);
+        // So that the first revision is that of the first write of a test.
+        config.settings.partitions.insert("split_enabled".to_owned(), 0);
+        config.settings.partitions.insert("balance_interval_ms".to_owned(), 10_000);
+        (self.change)(&mut config);
+        place.settle(&mut config);
+        config.cluster.initial_members.clone_from(&self.initial_members);
+        if !self.initial_members.contains(&own) {
+            let others = self.places.values().map(Place::member).filter(|other| *other != own);
+            config.cluster.join = others.map(|other| other.peer).collect();
+            config.cluster.initial_members.clear();
+        }
+        config
     }
 
     /// Who may lead now.
