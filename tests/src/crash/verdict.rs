@@ -36,14 +36,26 @@ pub struct Report {
 }
 
 impl Report {
+    /// Counts the violations of each kind, and describes the first few.
+    #[must_use]
+    pub fn new(acked: usize, lost: &[String], duplicated: &[String], gaps: &[String]) -> Self {
+        let mut report = Self { acked, ..Self::default() };
+        report.lost = report.describe("lost", lost);
+        report.duplicated = report.describe("duplicated", duplicated);
+        report.watch_gaps = report.describe("gap", gaps);
+        report
+    }
+
     /// Whether everything is as promised.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.lost + self.duplicated + self.watch_gaps == 0 && self.details.is_empty()
     }
 
-    fn describe(&mut self, kind: &str, found: &[String]) {
+    /// Describes the first few violations of a kind, and returns how many there are.
+    pub fn describe(&mut self, kind: &str, found: &[String]) -> usize {
         self.details.extend(found.iter().take(SHOWN).map(|one| format!("{kind}: {one}")));
+        found.len()
     }
 }
 
@@ -66,17 +78,10 @@ pub(super) fn judge(
     last: Revision,
 ) -> Report {
     let acked = attempts.iter().filter(|attempt| matches!(attempt.told, Told::Applied(_))).count();
-    let mut report = Report { acked, ..Report::default() };
-    let lost = lost(attempts, replicas);
     let mut duplicated = duplicated(attempts, &stories[0]);
     duplicated.extend(rewritten(replicas));
     let gaps: Vec<String> = stories.iter().flat_map(|story| gaps(story, last)).collect();
-    report.lost = lost.len();
-    report.duplicated = duplicated.len();
-    report.watch_gaps = gaps.len();
-    report.describe("lost", &lost);
-    report.describe("duplicated", &duplicated);
-    report.describe("gap", &gaps);
+    let mut report = Report::new(acked, &lost(attempts, replicas), &duplicated, &gaps);
     let strange = attempts.iter().filter(|attempt| attempt.told == Told::Exists);
     let strange: Vec<_> =
         strange.map(|attempt| format!("{} existed before", attempt.key)).collect();

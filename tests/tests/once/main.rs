@@ -15,6 +15,7 @@ use quorate_core::{LogIndex, MemberId, SessionId};
 use quorate_testkit::{Faults, Proxy};
 use quorate_tests::{
     cluster::{Cluster, HEALTHY_WITHIN, POLL},
+    crash::Report,
     is_long,
 };
 use tokio::{
@@ -104,14 +105,12 @@ async fn no_request_is_applied_twice_and_none_is_lost() -> Result<()> {
         let (_, records) = coordinator.entries(load::PREFIX).await?;
         members.push((coordinator.id, story::entries(&records)?));
     }
-    let verdict = verdict::judge(&answers, &story, &members);
     let dropped: u64 = proxies.iter().map(Proxy::lost).sum();
     let Done { kills, installs } = done;
+    let verdict = Report { kills: kills.try_into()?, ..verdict::judge(&answers, &story, &members) };
     println!(
-        "requests={} kills={kills} installs={installs} dropped_replies={dropped} repeats={} \
-         {verdict}",
-        answers.len(),
-        repeats.repeated,
+        "{verdict} installs={installs} dropped_replies={dropped} repeats={}",
+        repeats.repeated
     );
     assert!(verdict.is_clean(), "{verdict}\n{}", verdict.details.join("\n"));
     assert!(

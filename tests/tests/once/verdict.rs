@@ -3,51 +3,23 @@
 //! Three witnesses: the answers, what the change stream told, and what each member has at the end.
 //! The versions that keys must have are counted from the requests alone.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::Reason;
 use quorate_core::{MemberId, Revision};
+use quorate_tests::crash::Report;
 
 use crate::{
     load::{Answer, Asked, Came, Guard},
     story::{Histories, Story, Written},
 };
 
-/// How many violations of a kind are described.
-const SHOWN: usize = 5;
-
-/// What came of a run.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Verdict {
-    /// Requests applied again, or against their answer.
-    pub(crate) applied_twice: usize,
-    /// Requests without an answer, or whose answer the cluster does not know.
-    pub(crate) lost: usize,
-    /// Examples of these, and what else is wrong.
-    pub(crate) details: Vec<String>,
-}
-
-impl Verdict {
-    pub(crate) fn is_clean(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "applied_twice={} lost={}", self.applied_twice, self.lost)
-    }
-}
-
 /// Judges a run that is over: nothing is in flight any more.
 pub(crate) fn judge(
     answers: &[Answer],
     story: &Story,
     members: &[(MemberId, BTreeMap<String, Written>)],
-) -> Verdict {
+) -> Report {
     let histories = Histories::of(story);
     let lost = lost(answers, story, &histories);
     let twice = twice(answers, story);
@@ -57,12 +29,9 @@ pub(crate) fn judge(
             other.push(format!("member {id} has other entries than the stream told"));
         }
     }
-    let mut verdict = Verdict { applied_twice: twice.len(), lost: lost.len(), details: Vec::new() };
-    for (kind, found) in [("lost", lost), ("applied twice", twice), ("differs", other)] {
-        let shown = found.into_iter().take(SHOWN);
-        verdict.details.extend(shown.map(|one| format!("{kind}: {one}")));
-    }
-    verdict
+    let mut report = Report::new(answers.len(), &lost, &twice, &[]);
+    report.describe("differs", &other);
+    report
 }
 
 /// Answers that are not what the stream told at their revision.
@@ -218,7 +187,7 @@ mod tests {
         ])
     }
 
-    fn verdict(answers: &[Answer], story: &Story) -> Verdict {
+    fn verdict(answers: &[Answer], story: &Story) -> Report {
         judge(answers, story, &[(MemberId(1), Histories::of(story).last())])
     }
 
@@ -226,7 +195,7 @@ mod tests {
     fn a_good_run_is_clean() {
         let verdict = verdict(&answers(), &story());
         assert!(verdict.is_clean(), "{verdict:?}");
-        assert_eq!(verdict.to_string(), "applied_twice=0 lost=0");
+        assert_eq!(verdict.to_string(), "acked=9 lost=0 duplicated=0 watch_gaps=0 kills=0");
     }
 
     #[test]
@@ -234,7 +203,7 @@ mod tests {
         let mut story = story();
         story.insert(Revision(8), [(key("p"), Some(written((1, 3))))].into());
         let found = verdict(&answers(), &story);
-        assert_eq!((found.applied_twice, found.lost), (1, 0), "{found:?}");
+        assert_eq!((found.duplicated, found.lost), (1, 0), "{found:?}");
         assert!(found.details.iter().any(|it| it.contains("version")), "{found:?}");
     }
 
@@ -243,7 +212,7 @@ mod tests {
         let mut answers = answers();
         answers[1].came = wrote(1, None);
         let found = verdict(&answers, &story());
-        assert_eq!((found.applied_twice, found.lost), (2, 1), "{found:?}");
+        assert_eq!((found.duplicated, found.lost), (2, 1), "{found:?}");
     }
 
     #[test]
@@ -268,6 +237,6 @@ mod tests {
         entries.remove("p");
         entries.insert(key("never"), written((9, 1)));
         let found = judge(&answers(), &story(), &[(MemberId(1), entries)]);
-        assert_eq!((found.applied_twice, found.lost, found.details.len()), (0, 0, 3), "{found:?}");
+        assert_eq!((found.duplicated, found.lost, found.details.len()), (0, 0, 3), "{found:?}");
     }
 }
