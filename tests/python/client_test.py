@@ -9,9 +9,8 @@ Needs requirements.txt. Ends with exit code 0 when all calls did what the interf
 
 import argparse
 import importlib
+import json
 import pathlib
-import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -195,20 +194,7 @@ class ByReflection(Client, unittest.TestCase):
         self.assertLessEqual(wanted, services)
 
 
-def free_base_port() -> int:
-    """A port P so that P + 1..3, P + 101..103 and P + 201..203 are free; below the ephemeral ones."""
-    for base in range(12_000, 32_000, 250):
-        try:
-            for port in [base + plane + member for plane in (0, 100, 200) for member in (1, 2, 3)]:
-                with socket.socket() as probe:
-                    probe.bind(("127.0.0.1", port))
-            return base
-        except OSError:
-            continue
-    sys.exit("no free ports")
-
-
-def wait_ready(process: subprocess.Popen | None) -> None:
+def wait_ready() -> None:
     until = time.monotonic() + READY_WITHIN_S
     for endpoint in ENDPOINTS:
         with grpc.insecure_channel(endpoint) as channel:
@@ -221,20 +207,20 @@ def wait_ready(process: subprocess.Popen | None) -> None:
                     why = "not serving"
                 except grpc.RpcError as error:
                     why = error.details()
-                if process is not None and process.poll() is not None:
-                    sys.exit(f"the cluster ended with exit code {process.returncode}")
                 if time.monotonic() > until:
                     sys.exit(f"{endpoint} is not ready after {READY_WITHIN_S} s: {why}")
                 time.sleep(0.05)
 
 
-def run() -> bool:
+def run(endpoints: list[str]) -> int:
+    ENDPOINTS.extend(endpoints)
+    wait_ready()
     with tempfile.TemporaryDirectory(prefix="quorate-stubs-") as folder:
         generate(folder)
         suite = unittest.TestSuite()
         for case in (FromProtoFiles, ByReflection):
             suite.addTests(unittest.defaultTestLoader.loadTestsFromTestCase(case))
-        return unittest.TextTestRunner(verbosity=2).run(suite).wasSuccessful()
+        return 0 if unittest.TextTestRunner(verbosity=2).run(suite).wasSuccessful() else 1
 
 
 def main() -> int:
@@ -244,29 +230,17 @@ def main() -> int:
     choice.add_argument("--endpoints", help="a running cluster, host:port, separated by commas")
     arguments = parser.parse_args()
     if arguments.endpoints:
-        ENDPOINTS.extend(arguments.endpoints.split(","))
-        wait_ready(None)
-        return 0 if run() else 1
-    base = free_base_port()
-    ENDPOINTS.extend(f"127.0.0.1:{base + member}" for member in (1, 2, 3))
-    with tempfile.TemporaryFile("w+") as log:
-        command = [arguments.binary, "dev", "--base-port", str(base)]
-        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        passed = False
+        return run(arguments.endpoints.split(","))
+    command = [arguments.binary, "--output", "json", "dev", "--base-port", "0"]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as dev:
         try:
-            wait_ready(process)
-            passed = run()
+            for line in map(json.loads, dev.stdout):
+                if line["event"] == "ready":
+                    return run(line["endpoints"])
+            sys.exit(f"the cluster ended with exit code {dev.wait()}")
         finally:
-            process.send_signal(signal.SIGTERM)
-            try:
-                process.wait(timeout=20)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
-            if not passed:
-                log.seek(0)
-                print("".join(log.readlines()[-30:]), file=sys.stderr)
-    return 0 if passed else 1
+            dev.terminate()
+            dev.communicate()
 
 
 if __name__ == "__main__":
