@@ -238,8 +238,9 @@ done''']
     await_state(cluster, "count", "x");
 
     fs::remove_file(cluster.dir().join("open")).unwrap();
+    let (endpoints, send) = (&cluster.endpoints, ["network", "send", "n", "relay"]);
     std::thread::scope(|scope| {
-        scope.spawn(|| cluster.run_with(&["network", "send", "n", "relay"], b"y\n").text(0).len());
+        scope.spawn(|| crate::harness::run(endpoints, &send, b"y\n").text(0).len());
         await_state(cluster, "count", "xx");
         let refused = run(cluster, "network rename n count sum");
         chain.write("open", "");
