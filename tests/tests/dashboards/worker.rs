@@ -29,6 +29,8 @@ impl Source for Numbers {
 struct Even;
 
 impl quorate_worker::Process for Even {
+    const KEEPS_STATE: bool = true;
+
     async fn handle(&mut self, message: &Message, _: &mut Output) -> Result<(), Failure> {
         let number: u64 = std::str::from_utf8(&message.data)?.parse()?;
         if number.is_multiple_of(2) { Ok(()) } else { Err(Failure::refuse("it is odd")) }

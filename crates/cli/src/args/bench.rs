@@ -31,7 +31,7 @@ pub(crate) struct BenchLoad {
     /// Total number of requests
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub(crate) total: u64,
-    /// Number of warm-up requests, which are not measured [default: 10% of the total, at most 2000]
+    /// Number of warm-up requests, which are not measured [default: a tenth of the total, at most 2000]
     #[arg(long, value_name = "N")]
     pub(crate) warmup: Option<u64>,
     /// Number of connections, shared by the clients [default: one per client, at most 16]

@@ -52,7 +52,7 @@ pub(crate) enum NetworkCommand {
         /// Name of the network
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
-        /// Print once [default: on a terminal, refresh until Ctrl-C]
+        /// Print once [default: on a terminal it is kept up to date until Ctrl-C]
         #[arg(long)]
         once: bool,
     },

@@ -87,19 +87,19 @@ pub(crate) struct WorkerRun {
     /// Address to listen on for other workers and callers; port 0 picks a free one
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7400")]
     pub(crate) listen: SocketAddr,
-    /// Address to advertise to them [default: the listen address]
+    /// Address to advertise to them [default: where it listens]
     #[arg(long, value_name = "HOST:PORT", value_parser = values::endpoint)]
     pub(crate) address: Option<String>,
-    /// Serve metrics for Prometheus at http://IP:PORT/metrics [default: off]
+    /// Serve metrics for Prometheus at http://IP:PORT/metrics [default: they are not served]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) metrics: Option<SocketAddr>,
     /// Limit the CPU and memory of commands to what their processes need, in control groups
-    /// (cgroups) below this one, such as system.slice/quorate-worker.service (Linux) [default: no
-    /// limits]
+    /// (cgroups) below this one, such as system.slice/quorate-worker.service (Linux) [default: they
+    /// are not limited]
     #[arg(long, value_name = "GROUP")]
     pub(crate) control_group: Option<PathBuf>,
-    /// Whether other workers and callers must connect with TLS [default: if --cert is a server
-    /// certificate, such as one from `certificate worker`]
+    /// Whether other workers and callers must connect with TLS [default: if --cert is a
+    /// certificate to serve with, as `certificate worker` makes them]
     #[arg(long, value_name = "true|false")]
     pub(crate) secure_links: Option<bool>,
     /// Limits, such as memory_bytes_max=1GiB; all are listed below

@@ -212,7 +212,7 @@ while read -r line; do
   *) echo "{\"done\": $id, \"timers\": [{\"name\": \"t\", \"after_ms\": 0}]}" ;;
   esac
 done''']
-[gate]
+[hold]
 batch = {}
 command = ["sh", "-c", "until [ -e open ]; do sleep 0.1; done"]
 [copy]
@@ -226,12 +226,13 @@ while read -r line; do
   echo "{\"done\": $(field id), \"save\": \"$(field state)x\", \"out\": [{\"data\": \"x\"}]}"
 done''']
 "#;
-    let chain = Chain::start(&["alarm", "copy", "count", "gate"], COMPONENTS);
+    let chain = Chain::start(&["alarm", "copy", "count", "hold"], COMPONENTS);
     let (cluster, _worker) = (&chain.0, chain.worker());
     cluster.run_with(&["network", "send", "n", "alarm"], b"set\n").text(0);
     await_state(cluster, "count", "x");
     // The firing is counted and not finished. Under another id, `copy` would send it again as a new message.
-    run(cluster, "network rename n copy relay").fails(1, &["still in flight"]);
+    let is_refused = |it: Ran| it.code == Some(1) && it.stderr.contains("still in flight");
+    assert!(is_refused(run(cluster, "network rename n copy relay")));
     chain.write("open", "");
     run(cluster, "network rename n copy relay").text(0);
     eventually("the firing is finished", || entries(cluster, "timers/").is_empty().then_some(()));
@@ -244,7 +245,7 @@ done''']
         await_state(cluster, "count", "xx");
         let refused = run(cluster, "network rename n count sum");
         chain.write("open", "");
-        refused.fails(1, &["still in flight"]);
+        assert!(is_refused(refused));
     });
     await_state(cluster, "count", "xx");
 }

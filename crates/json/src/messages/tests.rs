@@ -54,7 +54,7 @@ fn what_does_not_fit_is_named() {
     let told = refused("store/put", &json!({ "key": "a", "valeu": "b" }));
     assert!(told.starts_with("valeu: there is no such field; there are: key, value, "), "{told}");
     let told = refused("store/put", &json!({ "key": "a", "value": { "a": 1 } }));
-    assert!(told.starts_with("value: must be text"), "{told}");
+    assert!(told.starts_with("value: must be a string"), "{told}");
     let told = refused("store/range", &json!({ "selector": { "kind": "werker" } }));
     assert!(told.starts_with("selector.kind: must be one of: entry, session, worker"), "{told}");
     let told = refused("store/range", &json!({ "selector": { "key": "a", "prefix": "b" } }));

@@ -40,7 +40,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 pub(super) enum Mode {
     /// On one thread, which can be paused, and behind links that can be cut.
     Faults,
-    /// On several threads, and without links.
+    /// On several threads, without links, and with the disk of production.
     Direct,
 }
 
@@ -158,7 +158,12 @@ impl Life {
         let own = Arc::new(disk.clone());
         let change = move |made: Environment| {
             let transport = Arc::new(Linked { transport: made.transport, detours });
-            Environment { disk: own, transport, ..made }
+            // A wrapped disk has the in-place layout, and production the append-only one.
+            Environment {
+                disk: if mode == Mode::Direct { made.disk } else { own },
+                transport,
+                ..made
+            }
         };
         let runtime = match mode {
             Mode::Faults => Builder::new_current_thread().enable_all().build()?,
