@@ -56,7 +56,7 @@ def test_components_are_what_they_seem_to_be():
     def wrapped(message):
         pass
 
-    with pytest.raises(TypeError, match="above its other decorators"):
+    with pytest.raises(TypeError, match="its outermost decorator"):
         quorate.Network("x").add(wrapped)
 
     @quorate.process(name="inner")

@@ -192,7 +192,7 @@ def test_a_source_goes_on_where_it_was(client):
 
 
 def test_a_function_without_a_mark_is_named():
-    with pytest.raises(TypeError, match=r"write @quorate\.process"):
+    with pytest.raises(TypeError, match=r"make @quorate\.process"):
         quorate.Network("x").add(print)
 
 
