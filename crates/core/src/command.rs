@@ -15,6 +15,7 @@ use crate::{
     codec,
     connection::{ConnectionReport, ConnectionStep},
     described::DescribedPartitions,
+    etcd::EtcdCommand,
     id::{Epoch, MemberId, Serial, SessionId, Term},
     key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId},
     level::Level,
@@ -207,6 +208,8 @@ pub enum Command {
     SetQuota(SetQuota),
     /// Stops the renewal of a session, which then expires after its TTL.
     Evict(Eviction),
+    /// A transaction, a lease or a compaction of etcd's API.
+    Etcd(EtcdCommand),
 }
 
 /// A network whose partitions the leader splits or merges.

@@ -10,7 +10,15 @@
 
 use std::sync::Arc;
 
-use crate::{command::Origin, event::Event, hash, id::Revision, size};
+use crate::{
+    command::Origin,
+    etcd::chosen_id,
+    event::Event,
+    hash,
+    id::{Revision, SessionId},
+    record::Record,
+    size,
+};
 
 /// The newest changes, without a gap. A clone is cheap.
 #[derive(Debug, Clone)]
@@ -21,6 +29,8 @@ pub struct History {
     sum: u64,
     /// Revision and time of each event that is earlier than the one before it.
     falls: imbl::Vector<(Revision, u64)>,
+    /// The ids that clients chose for the leases which end in these events: their past keys still show them.
+    ended_leases: imbl::OrdMap<SessionId, i64>,
 }
 
 /// An event with what it adds to the history's totals.
@@ -34,7 +44,8 @@ struct Kept {
 impl History {
     /// No events yet; the first will be at this revision.
     pub(crate) fn starting_at(oldest: Revision) -> Self {
-        Self { events: imbl::Vector::new(), oldest, bytes: 0, sum: 0, falls: imbl::Vector::new() }
+        let (events, falls, ended_leases) = Default::default();
+        Self { events, oldest, bytes: 0, sum: 0, falls, ended_leases }
     }
 
     /// The oldest revision from which a stream can start: every change at or after it is here.
@@ -76,6 +87,10 @@ impl History {
         self.events.focus().narrow(skipped..).into_iter().map(|kept| &kept.event)
     }
 
+    pub(crate) fn ended_lease(&self, session: SessionId) -> Option<i64> {
+        self.ended_leases.get(&session).copied()
+    }
+
     /// The sum of the events' hashes.
     pub(crate) fn sum(&self) -> u64 {
         self.sum
@@ -99,6 +114,7 @@ impl History {
         if self.events.back().is_some_and(|last| event.time_ms < last.event.time_ms) {
             self.falls.push_back((event.revision, event.time_ms));
         }
+        self.ended_leases.extend(ended_leases(&event));
         self.bytes += bytes;
         self.sum = self.sum.wrapping_add(hash);
         self.events.push_back(Kept { event, bytes, hash });
@@ -113,6 +129,9 @@ impl History {
                 || self.falls.iter().any(|(_, time_ms)| *time_ms < born))
             && let Some(dropped) = self.events.pop_front()
         {
+            if !self.ended_leases.is_empty() {
+                ended_leases(&dropped.event).for_each(|(id, _)| _ = self.ended_leases.remove(&id));
+            }
             self.bytes -= dropped.bytes;
             self.sum = self.sum.wrapping_sub(dropped.hash);
             self.oldest = self.oldest.next();
@@ -121,6 +140,14 @@ impl History {
             }
         }
     }
+}
+
+fn ended_leases(event: &Event) -> impl Iterator<Item = (SessionId, i64)> {
+    event.changes.iter().filter(|it| it.current.is_none()).filter_map(|change| {
+        let Record::Session(session) = &change.previous.as_ref()?.value else { return None };
+        let id = chosen_id(session)?;
+        Some((change.key.as_session()?, id))
+    })
 }
 
 /// The hash of an event: of its revision, its time and its changes in order.

@@ -17,3 +17,12 @@ pub use crate::{
         shard_of, sharded_spec,
     },
 };
+
+/// What serves etcd's v3 API.
+pub mod etcd {
+    pub use crate::etcd::{
+        Compare, EtcdCommand, EtcdReply, Fault, KeyValue, Op, Operand, Relation, Selection,
+        SortField, Txn, imported, key_value, lease_id, leases, oldest_start, read,
+        session_of_lease, with_raised_revision,
+    };
+}

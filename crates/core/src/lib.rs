@@ -48,6 +48,7 @@ pub mod constraint;
 pub mod definition;
 mod described;
 pub mod duration;
+mod etcd;
 pub mod event;
 mod extensible;
 pub mod filter;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    etcd::EtcdReply,
     id::{Generation, Revision, SessionId},
     key::{AllocationId, Key},
     record::{Record, Versioned},
@@ -88,6 +89,8 @@ pub enum Reply {
         /// How long it lives after its last renewal, milliseconds.
         ttl_ms: u64,
     },
+    /// Of a command of etcd's API.
+    Etcd(EtcdReply),
 }
 
 named_enums! {

@@ -46,7 +46,7 @@ impl State {
     }
 
     /// Puts a change into force outside of the order of changes.
-    fn replace(&mut self, change: Change) {
+    pub(crate) fn replace(&mut self, change: Change) {
         let before = hash::optional(&change.key, change.previous.as_deref());
         let after = hash::optional(&change.key, change.current.as_deref());
         self.sum = self.sum.wrapping_sub(before).wrapping_add(after);

@@ -11,6 +11,7 @@
 
 use crate::{
     command::Grant,
+    etcd::chosen_id,
     id::SessionId,
     key::{Key, PartitionId},
     record::Record,
@@ -84,6 +85,14 @@ impl State {
             match after {
                 Some(_) => _ = self.sessions.entry(id).or_default(),
                 None => _ = self.sessions.remove(&id),
+            }
+            if let Some(Record::Session(session)) = after.or(before)
+                && let Some(lease) = chosen_id(session)
+            {
+                match after {
+                    Some(_) => _ = self.leases.insert(lease, id),
+                    None => _ = self.leases.remove(&lease),
+                }
             }
         }
         // A session that ends takes its whole set with it, before or after what is in it.

@@ -53,6 +53,8 @@ pub struct State {
     pub(crate) sum: u64,
     /// What ends with each session. Follows from the records.
     pub(crate) sessions: imbl::OrdMap<SessionId, SessionRecords>,
+    /// The leases whose ids their clients chose. Follows from the records.
+    pub(crate) leases: imbl::OrdMap<i64, SessionId>,
     /// The connections that end at each partition. Follows from the records.
     pub(crate) incoming: IncomingConnections,
     /// How many workers there are. Follows from the records.
@@ -83,6 +85,7 @@ impl State {
             settings: Arc::default(),
             sum: 0,
             sessions: imbl::OrdMap::new(),
+            leases: imbl::OrdMap::new(),
             incoming: IncomingConnections::new(),
             workers: 0,
             accounts: 0,

@@ -377,6 +377,12 @@ impl Coordinator {
         self.parts.sessions.keep_alive(sessions).await
     }
 
+    /// How long a session has left, as the leader counts. None: its time has not begun, or it has ended.
+    #[cfg(feature = "etcd")]
+    pub(crate) async fn time_to_live(&self, id: SessionId) -> Result<Option<Duration>, Unanswered> {
+        self.parts.sessions.remaining.of(id).await
+    }
+
     /// How many sessions this coordinator has expired, as the leader.
     #[must_use]
     pub fn sessions_expired(&self) -> u64 {

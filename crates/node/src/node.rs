@@ -197,7 +197,7 @@ impl Node {
 
     async fn start_replica(
         replica: Replica,
-        ServerConfig { http, silence_ms_max, webhook_request, memory_bytes, .. }: ServerConfig,
+        ServerConfig { http, etcd, silence_ms_max, webhook_request, memory_bytes, .. }: ServerConfig,
         security: Security,
         listeners: Sockets,
         services: Handle,
@@ -215,7 +215,7 @@ impl Node {
         let routes = replica.seed_service().into_iter().fold(routes, seed::add_service);
         let server = server::builder(&config).add_routes(routes);
         let peers = serve_peers(server, &tasks, listeners.peer, peers, stop_peers.clone());
-        let http = (addresses.metrics, &http);
+        let http = (addresses.metrics, &http, etcd);
         let servers = Servers::new(&config, security.clone(), http, storage, tasks);
         let servers = servers.map_err(metrics_error)?;
         let metrics = listeners.http.map(|listener| {

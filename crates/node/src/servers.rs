@@ -67,6 +67,7 @@ pub(crate) struct Servers {
     site: Site,
     /// Where the page is. Empty: only this machine can reach it.
     page: String,
+    serves_etcd: bool,
     tasks: Tasks,
 }
 
@@ -75,7 +76,7 @@ impl Servers {
     pub(crate) fn new(
         config: &Config,
         security: Security,
-        (http, rules): (SocketAddr, &config::Http),
+        (http, rules, serves_etcd): (SocketAddr, &config::Http, bool),
         storage: Arc<StorageMetrics>,
         tasks: Tasks,
     ) -> Result<Self, prometheus::Error> {
@@ -90,7 +91,15 @@ impl Servers {
             rules: Arc::new(rules_of(config, http, rules)),
         };
         let page = page(config, http, security.certificate().is_some());
-        Ok(Self { config: Arc::new(config.clone()), security, metrics, site, page, tasks })
+        Ok(Self {
+            config: Arc::new(config.clone()),
+            security,
+            metrics,
+            site,
+            page,
+            serves_etcd,
+            tasks,
+        })
     }
 
     /// Serves metrics and health until `stop`, also before there is a coordinator.
@@ -157,7 +166,7 @@ impl Servers {
             shutdown: stop.clone(),
         };
         let vitals = Vitals::new(coordinator, self.config.node.data_dir.clone(), self.page.clone());
-        let routes = routes_with(&context, vitals.clone(), &self.security);
+        let routes = routes_with(&context, vitals.clone(), &self.security, self.serves_etcd);
         let bytes_max = network_bytes_max(&self.config.limits);
         let gateway =
             Gateway::new(routes.clone(), vitals.clone(), bytes_max, &self.metrics.shedding);
@@ -173,11 +182,18 @@ impl Servers {
             self.metrics.connections.clone(),
             coordinator.panics().clone(),
         );
+        let served = routes.clone();
+        #[cfg(feature = "etcd")]
+        let served = match self.serves_etcd {
+            true => http::with_etcd_gateway(served, &context, &self.site.rules),
+            false => served,
+        };
         let server = Server::builder()
+            .accept_http1(self.serves_etcd)
             .max_concurrent_streams(CallPlaces::streams(self.config.limits.connection_streams_max))
             .http2_max_pending_accept_reset_streams(Some(CANCELLED_MAX))
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-            .add_routes(routes.clone());
+            .add_routes(served);
         let until = stop.clone();
         let serving = tokio::spawn(self.tasks.lasting("client server", until, async move {
             let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned());

@@ -17,7 +17,9 @@ use openraft::{
     storage::{EntryResponder, RaftStateMachine},
 };
 use quorate_core::{
-    Batch, Command, KeyRange, Kind, LogIndex, Operation, Outcome, Stamp, State, Term, apply_request,
+    Batch, Command, KeyRange, Kind, LogIndex, Operation, Outcome, Stamp, State, Term,
+    apply_request,
+    internal::etcd::{EtcdCommand, Op},
 };
 
 use crate::{
@@ -146,9 +148,18 @@ fn is_brief(batch: &Batch) -> bool {
 
 /// How many keys a command touches at most. None: that depends on the state.
 fn single_keys(command: &Command) -> Option<usize> {
-    let Command::Transaction(transaction) = command else { return None };
     let is_single =
         |range: &KeyRange| matches!(range, KeyRange::Single(key) if key.kind == Kind::Entry);
+    if let Command::Etcd(EtcdCommand::Txn(txn)) = command {
+        let operations = txn.operations().into_iter().map(|it| match it {
+            Op::Range(keys, selection) => is_single(keys) && selection.revision.is_none(),
+            Op::Delete { keys, .. } => is_single(keys),
+            Op::Put { .. } | Op::Txn(_) => true,
+        });
+        let tests = txn.all_compares().map(|it| is_single(it.keys()));
+        return tests.chain(operations).map(|is_single| is_single.then_some(1)).sum();
+    }
+    let Command::Transaction(transaction) = command else { return None };
     let tests = transaction.preconditions.iter().map(|condition| is_single(&condition.target));
     let operations = transaction.success.iter().chain(&transaction.failure).map(|it| match it {
         Operation::Put { key, .. } => key.kind == Kind::Entry,

@@ -93,8 +93,8 @@ async fn calls_are_counted_by_every_method_that_there_is() {
     let files: Vec<_> = files.map(|file| file.expect("a readable entry").path()).collect();
     let set = protox::compile(&files, [&folder]).expect("the interface compiles");
     let services = set.file.iter().flat_map(|file| &file.service);
-    // Coordinators call the first three, on another address; workers serve the last one.
-    let others = ["RaftService", "ForwardService", "SeedService", "LinkService"];
+    // Coordinators call the first four, on another address; workers serve the last one.
+    let others = ["RaftService", "ForwardService", "SeedService", "DeadlineService", "LinkService"];
     let of_clients = services.filter(|it| !others.contains(&it.name()));
     let mut there: BTreeSet<String> = of_clients
         .flat_map(|service| {

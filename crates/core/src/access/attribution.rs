@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::AccountName;
-use crate::{command::Origin, record::Session, text};
+use crate::{command::Origin, etcd::LEASE_MARK, record::Session, text};
 
 /// Between an account and the label, when the account may do what its roles allow.
 const LIMITED: char = '\u{1f}';
@@ -52,7 +52,7 @@ fn parts(text: &str) -> (Option<(&str, bool)>, &str) {
 #[must_use]
 pub fn account_and_label(text: &str) -> (Option<&str>, &str) {
     let (who, label) = parts(text);
-    (who.map(|(account, _)| account), label)
+    (who.map(|(account, _)| account), label.strip_suffix(LEASE_MARK).unwrap_or(label))
 }
 
 impl Origin {

@@ -9,6 +9,7 @@ use super::{Area, Permission, Right};
 use crate::{
     apply::eviction::Eviction,
     command::{ApplyNetwork, Command, Guard, Operation, ReshapeNetwork, Transaction},
+    etcd::EtcdCommand,
     filter::Filter,
     id::SessionId,
     key::{Key, KeyRange, Kind, LoadId},
@@ -158,6 +159,8 @@ impl Command {
             Self::SetAccess(_) => (vec![Need::of_area(Admin, Area::Access)], vec![]),
             Self::SetQuota(command) => (vec![Need::of_area(Admin, command.id.area())], vec![]),
             Self::Evict(Eviction::Worker(name)) => one(Admin, Key::worker(name)),
+            // Apply checks whose leases these are.
+            Self::Etcd(command) => (command.needs(), vec![]),
             // The rest is what coordinators do automatically.
             Self::Evict(Eviction::Session(_))
             | Self::ExpireSession { .. }
@@ -172,6 +175,16 @@ impl Command {
             | Self::RequireAllocations { .. }
             | Self::RaiseLevel { .. }
             | Self::SetClockBack { .. } => (vec![Need::of_area(Admin, Area::Members)], vec![]),
+        }
+    }
+}
+
+impl EtcdCommand {
+    fn needs(&self) -> Vec<Need> {
+        match self {
+            Self::Txn(txn) => txn.needs(),
+            Self::Grant { .. } => vec![],
+            Self::Compact(_) => vec![Need::new(Right::Write, KeyRange::all(Kind::Entry))],
         }
     }
 }
@@ -222,7 +235,7 @@ impl QuotaId {
     /// The area whose administrators may set it.
     fn area(&self) -> Area {
         match self {
-            Self::Store | Self::Prefix(_) => Area::Settings,
+            Self::Store | Self::Prefix(_) | Self::Floor => Area::Settings,
             Self::Memory(_) => Area::Members,
         }
     }

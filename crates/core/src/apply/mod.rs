@@ -18,6 +18,7 @@ mod clock;
 mod connection;
 pub(crate) mod definition;
 mod draft;
+pub(crate) mod etcd;
 pub(crate) mod eviction;
 mod exactly_once;
 mod member;
@@ -37,6 +38,7 @@ use std::sync::Arc;
 
 use crate::{
     command::{Call, Command, Origin, Request},
+    etcd::EtcdCommand,
     event::{Change, Event},
     id::Term,
     kind::Kind,
@@ -152,6 +154,7 @@ fn run(
         Command::RaiseLevel { to } => state.raise_level(*to),
         Command::SetClockBack { to_ms } => state.set_clock_back(*to_ms),
         Command::SetQuota(command) => state.set_quota(command),
+        Command::Etcd(EtcdCommand::Compact(to)) => state.raise_floor(*to),
         Command::RetireMember { id } => state.write_quota(&QuotaId::Memory(*id), None),
         _ => {}
     }
@@ -199,6 +202,7 @@ fn evaluate(
         Command::CloseSession { id } => session::close(&mut draft, *id)?,
         Command::ExpireSession { id, term } => session::expire(&mut draft, at, *id, *term)?,
         Command::Evict(eviction) => eviction::evict(&mut draft, eviction)?,
+        Command::Etcd(command) => Reply::Etcd(etcd::run(&mut draft, command, origin)?),
         Command::RegisterWorker(command) => worker::register(&mut draft, command)?,
         Command::DrainWorker { name, drain } => worker::drain(&mut draft, name, *drain)?,
         Command::LeaveWorker { name, session } => worker::leave(&mut draft, name, *session)?,
@@ -245,7 +249,7 @@ fn check_changes(
     origin: &Origin,
     changes: &[Change],
 ) -> Result<(), Rejection> {
-    if matches!(command, Command::Transaction(_)) {
+    if matches!(command, Command::Transaction(_) | Command::Etcd(_)) {
         definition::authorize(state, origin, changes)?;
     }
     if is_bounded(command) {

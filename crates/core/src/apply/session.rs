@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     command::Origin,
+    etcd::{LEASE_KEYS_MAX, is_lease},
     event::Change,
     id::{SessionId, Term},
     key::{ConnectionId, Key, Kind, PartitionId},
@@ -34,15 +35,23 @@ pub(super) fn open(
         return Err(Rejection::invalid("ttl_ms", format!("from {min} to {max}, not {ttl_ms}")));
     }
     validate::label("label", label)?;
-    let (count, max) = (draft.sessions() as u64 + 1, settings.sessions_max);
+    Ok(Reply::OpenSession { id: insert(draft, owned(ttl_ms, label, origin))?, ttl_ms })
+}
+
+/// A session of the account that asks for it.
+pub(super) fn owned(ttl_ms: u64, label: &str, origin: &Origin) -> Session {
+    let session = Session { ttl_ms, label: label.into() };
+    origin.attribution().map_or(session.clone(), |who| session.by(&who))
+}
+
+pub(super) fn insert(draft: &mut Draft<'_>, session: Session) -> Result<SessionId, Rejection> {
+    let (count, max) = (draft.sessions() as u64 + 1, draft.settings().sessions_max);
     if count > max {
         return Err(Rejection::limit("sessions", "sessions_max", count, max));
     }
     let id = draft.session_id();
-    let session = Session { ttl_ms, label: label.into() };
-    let session = origin.attribution().map_or(session.clone(), |who| session.by(&who));
     draft.put(&Key::session(id), Record::Session(session));
-    Ok(Reply::OpenSession { id, ttl_ms })
+    Ok(id)
 }
 
 pub(super) fn close(draft: &mut Draft<'_>, id: SessionId) -> Result<Reply, Rejection> {
@@ -100,8 +109,12 @@ pub(super) fn within_limits(state: &State, changes: &[Change]) -> Result<(), Rej
     let settings = state.settings();
     for (id, (records, bytes)) in added {
         let held = state.bound_to(id).map_or(0, imbl::OrdSet::len) as u64;
+        let (name, max) = match state.session(id).is_some_and(is_lease) {
+            true => ("keys of a lease", LEASE_KEYS_MAX),
+            false => ("session_records_max", settings.session_records_max),
+        };
         let limits = [
-            (records, held, "session_records_max", settings.session_records_max),
+            (records, held, name, max),
             (
                 bytes,
                 state.bytes_bound_to(id),

@@ -159,7 +159,7 @@ fn execute(
 }
 
 /// A record as the state keeps it. A small value is copied: sharing it would take 32 bytes more for good.
-fn stored(record: &Record) -> Record {
+pub(super) fn stored(record: &Record) -> Record {
     const COPIED_BYTES_MAX: usize = 1_024;
     match record {
         Record::Entry(Entry { value, session }) if value.len() <= COPIED_BYTES_MAX => {

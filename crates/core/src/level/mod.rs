@@ -64,7 +64,7 @@ pub const LEVELS: &[(Level, &str)] = &[
     (
         Level(8),
         "a network and its options are applied and deleted atomically; writing the options entry needs the permissions that \
-         applying needs; quotas; evictions; allocations and tenants of pools are protected from other accounts",
+         applying needs; quotas; evictions; the commands of etcd's API; allocations and tenants of pools are protected from other accounts",
     ),
 ];
 
@@ -92,6 +92,8 @@ pub(crate) const WITH_DEFINITIONS: Level = Level(8);
 pub(crate) const WITH_QUOTAS: Level = Level(8);
 /// Since when sessions can be evicted.
 pub(crate) const WITH_EVICTIONS: Level = Level(8);
+/// Since when there are commands for etcd's API.
+pub(crate) const WITH_ETCD: Level = Level(8);
 /// Since when apply checks the rules of `access::isolation`.
 pub(crate) const WITH_ISOLATION: Level = Level(8);
 

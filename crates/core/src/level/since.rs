@@ -3,8 +3,8 @@
 //! Invariant: no match here has a wildcard, so that whoever adds a variant is asked for its level.
 
 use super::{
-    Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_EVICTIONS,
-    WITH_QUOTAS, WITH_THROUGHPUT,
+    Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_ETCD,
+    WITH_EVICTIONS, WITH_QUOTAS, WITH_THROUGHPUT,
 };
 use crate::{
     alert::{AlertContent, Severity},
@@ -77,6 +77,7 @@ impl Command {
             Self::DefineNetwork(command) => command.options.since().max(WITH_DEFINITIONS),
             Self::SetQuota(_) => WITH_QUOTAS,
             Self::Evict(_) => WITH_EVICTIONS,
+            Self::Etcd(_) => WITH_ETCD,
         }
     }
 }

@@ -125,6 +125,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::RegisterWorker(_)
         | Command::PutPool { .. }
         | Command::RequestAllocation(_)
+        | Command::Etcd(_)
         | Command::SetAccess(_) => true,
         Command::DeleteNetwork { .. }
         | Command::CloseSession { .. }

@@ -25,7 +25,7 @@ use self::usage::Usage;
 use crate::{
     command::Command,
     hash,
-    id::MemberId,
+    id::{MemberId, Revision},
     key::{Key, KeyRange, Kind},
     kind::RecordId,
     name::Name,
@@ -60,6 +60,8 @@ pub enum QuotaId {
     Prefix(String),
     /// The memory of a member, as it reported it.
     Memory(MemberId),
+    /// How far back etcd's API reads. This limit is a revision, which compaction raises.
+    Floor,
 }
 
 /// A limit in bytes.
@@ -94,6 +96,7 @@ pub(crate) struct Quotas {
     /// The sum of the records' hashes.
     sum: u64,
     store_bytes_max: Option<u64>,
+    floor: Revision,
     memory: OrdMap<MemberId, u64>,
     /// The smallest of `memory`.
     smallest: Option<(u64, MemberId)>,
@@ -151,6 +154,7 @@ impl SetQuota {
         }
         match &self.id {
             QuotaId::Store => Ok(()),
+            QuotaId::Floor => Err(Rejection::invalid("id", "only a compaction raises the floor")),
             QuotaId::Prefix(prefix) => {
                 if !(1..=PREFIX_BYTES_MAX).contains(&prefix.len())
                     || prefix.chars().any(char::is_control)
@@ -184,6 +188,15 @@ impl State {
         self.write_quota(id, limit.map(record).map(Arc::new));
     }
 
+    /// The revision below which etcd's API serves nothing.
+    pub(crate) fn floor(&self) -> Revision {
+        self.quotas.floor
+    }
+
+    pub(crate) fn raise_floor(&mut self, to: Revision) {
+        self.set_quota(&SetQuota { id: QuotaId::Floor, bytes: Some(to.get()) });
+    }
+
     /// Adds a record from a checkpoint.
     pub(crate) fn restore_quota(
         &mut self,
@@ -213,6 +226,7 @@ impl State {
             _ => None,
         };
         match (id, bytes) {
+            (QuotaId::Floor, _) => self.quotas.floor = Revision(bytes.unwrap_or(0)),
             (QuotaId::Store, _) => self.quotas.store_bytes_max = bytes,
             (QuotaId::Memory(member), Some(bytes)) => _ = self.quotas.memory.insert(*member, bytes),
             (QuotaId::Memory(member), None) => _ = self.quotas.memory.remove(member),
@@ -336,6 +350,7 @@ impl RecordId for QuotaId {
     fn from_key(bytes: &Bytes) -> Option<Self> {
         match str::from_utf8(bytes).ok()?.split_once(':')? {
             ("store", "") => Some(Self::Store),
+            ("floor", "") => Some(Self::Floor),
             ("prefix", prefix) if !prefix.is_empty() => Some(Self::Prefix(prefix.to_owned())),
             ("memory", member) => MemberId::parse(member).map(Self::Memory),
             _ => None,
@@ -345,6 +360,7 @@ impl RecordId for QuotaId {
     fn to_key(&self) -> Bytes {
         match self {
             Self::Store => "store:".into(),
+            Self::Floor => "floor:".into(),
             Self::Prefix(prefix) => format!("prefix:{prefix}").into(),
             Self::Memory(member) => format!("memory:{member}").into(),
         }

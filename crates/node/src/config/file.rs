@@ -85,6 +85,8 @@ struct FileListen {
     http_data: bool,
     #[serde(default, deserialize_with = "names")]
     http_names: Vec<String>,
+    #[serde(default, deserialize_with = "yes_or_no")]
+    etcd: bool,
 }
 
 fn address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SocketAddr>, D::Error> {
@@ -161,6 +163,10 @@ impl File {
 
     pub(super) fn webhook_request(&self) -> RequestOptions {
         self.health.webhook_request.clone()
+    }
+
+    pub(super) fn etcd(&self) -> bool {
+        self.listen.etcd
     }
 
     /// What it says of HTTP.

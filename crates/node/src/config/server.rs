@@ -28,6 +28,8 @@ pub struct ServerConfig {
     pub security: Security,
     /// Who may use the page and calls over HTTP.
     pub http: Http,
+    /// `listen.etcd`: whether the client address also serves etcd's v3 API. Needs the cargo feature `etcd`.
+    pub etcd: bool,
     /// `raft.silence_ms_max`: how long a leader may be silent before its followers ask for votes, milliseconds.
     /// From three heartbeats to `raft.election_ms_min`, which it is when None.
     pub silence_ms_max: Option<u64>,
@@ -46,6 +48,7 @@ impl From<Config> for ServerConfig {
             config,
             security: Security::default(),
             http: Http::default(),
+            etcd: false,
             silence_ms_max: None,
             webhook_request: RequestOptions::default(),
             seeds: None,
@@ -78,12 +81,20 @@ impl ServerConfig {
         let security = std::mem::take(&mut file.security).at_home(home.as_deref())?;
         let (http, silence_ms_max) = (file.http(), file.raft.silence_ms_max);
         let (webhook_request, seeds) = (file.webhook_request(), file.seeds()?);
-        let memory_bytes = file.memory_bytes();
+        let (memory_bytes, etcd) = (file.memory_bytes(), file.etcd());
         let mut config = Config::from(file);
         config.node.data_dir =
             home::expand("node.data_dir", &config.node.data_dir, home.as_deref())?;
-        let server =
-            Self { config, security, http, silence_ms_max, webhook_request, seeds, memory_bytes };
+        let server = Self {
+            config,
+            security,
+            http,
+            etcd,
+            silence_ms_max,
+            webhook_request,
+            seeds,
+            memory_bytes,
+        };
         server.validate()?;
         Ok(server)
     }
@@ -109,6 +120,8 @@ impl ServerConfig {
         if let Some(bytes) = self.memory_bytes {
             check.within("node.memory_bytes", bytes, 64 << 20..=1 << 50);
         }
+        let is_built = cfg!(feature = "etcd") || !self.etcd;
+        check.require(is_built, "listen.etcd", "needs a build with the cargo feature `etcd`", true);
         validate::webhook_request(&self.config, &self.webhook_request, &mut check);
         self.security.check(&mut check);
         problems.extend(check.problems);

@@ -46,6 +46,9 @@ use crate::{
 pub(crate) trait SessionKeeper: Send + Sync {
     /// Notes that the holders of these sessions are alive, and tells which sessions have ended.
     async fn keep_alive(&self, sessions: &[SessionId]) -> Result<v1::KeptAlive, Unanswered>;
+
+    /// How long a session has left, if this coordinator leads. None: its time has not begun, or it has ended.
+    fn remaining(&self, session: SessionId) -> Result<Option<Duration>, Unanswered>;
 }
 
 /// Tells how this coordinator is doing. Consensus does not know what there is to tell.
@@ -309,6 +312,20 @@ impl Peer for PeerService {
             Err(error) => KeepAnswer::Error(forward::to_wire(&error)),
         };
         Ok(v1::ForwardedKeepAlivesResponse { result: Some(result) })
+    }
+
+    async fn remaining(
+        &self,
+        request: v1::RemainingRequest,
+    ) -> Result<v1::RemainingResponse, PeerError> {
+        let session = request.session.unwrap_or_default().into();
+        let remaining = self.checked(request.header)?.keeper.remaining(session);
+        let remaining =
+            remaining.map_err(|it| PeerError::new(PeerErrorKind::NotReady, it.to_string()))?;
+        let mut response = v1::RemainingResponse::default();
+        response.remaining_ms =
+            remaining.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+        Ok(response)
     }
 
     async fn hand_over(

@@ -30,6 +30,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
+#[cfg(feature = "etcd")]
+pub(crate) use self::data::etcd::with_etcd_gateway;
 pub(crate) use self::{
     data::Gateway,
     visitors::{Rules, name_of},

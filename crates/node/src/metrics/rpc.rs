@@ -93,6 +93,7 @@ const METHODS: [&str; 71] = [
 #[derive(Debug, Clone)]
 pub struct RpcMetrics {
     requests: IntCounterVec,
+    seconds: HistogramVec,
     methods: Arc<HashMap<&'static str, Method>>,
     other: Arc<Method>,
 }
@@ -103,6 +104,13 @@ struct Method {
     name: &'static str,
     ok: IntCounter,
     seconds: Histogram,
+}
+
+impl Method {
+    fn new(name: &'static str, requests: &IntCounterVec, seconds: &HistogramVec) -> Self {
+        let ok = requests.with_label_values(&[name, code_name(Code::Ok)]);
+        Self { name, ok, seconds: seconds.with_label_values(&[name]) }
+    }
 }
 
 impl RpcMetrics {
@@ -128,16 +136,17 @@ impl RpcMetrics {
                 &["method"],
             ),
         );
+        let other = Arc::new(Method::new("other", &requests, &seconds));
+        Self { methods: Arc::default(), other, requests, seconds }.with_methods(METHODS)
+    }
+
+    /// The same counters, for a layer that serves these methods.
+    pub(crate) fn with_methods(self, paths: impl IntoIterator<Item = &'static str>) -> Self {
         let method = |path: &'static str| {
-            let name = path.strip_prefix("/quorate.v1.").unwrap_or(path);
-            Method {
-                name,
-                ok: requests.with_label_values(&[name, code_name(Code::Ok)]),
-                seconds: seconds.with_label_values(&[name]),
-            }
+            let name = path.strip_prefix("/quorate.v1.").unwrap_or(&path[1..]);
+            (path, Method::new(name, &self.requests, &self.seconds))
         };
-        let methods = METHODS.into_iter().map(|path| (path, method(path))).collect();
-        Self { methods: Arc::new(methods), other: Arc::new(method("other")), requests }
+        Self { methods: Arc::new(paths.into_iter().map(method).collect()), ..self }
     }
 
     /// Counts an answer to a call of the method at `path`.

@@ -6,6 +6,7 @@
 
 use quorate_core::{
     Command, KeyRange, Kind, Operation, Record, SessionId, State, Test, Transaction,
+    internal::etcd::{EtcdCommand, Op, Txn},
 };
 
 /// The most that applying one write counts for. Its bytes come on top.
@@ -62,6 +63,7 @@ impl Weight {
         let (bytes, mut probe) = (bytes as u64, Probe { state, left: PROBED_MAX });
         let work = match command {
             Command::Transaction(transaction) => probe.transaction(transaction),
+            Command::Etcd(EtcdCommand::Txn(txn)) => probe.etcd(txn),
             Command::CloseSession { id } => probe.session(*id),
             Command::DeleteNetwork { name } => [Kind::Partition, Kind::Connection]
                 .map(|kind| probe.sum(&KeyRange::in_network(kind, name), usize::MAX, |_| CHANGE))
@@ -100,6 +102,7 @@ fn is_control(command: &Command) -> bool {
     matches!(
         command,
         Command::OpenSession { .. }
+            | Command::Etcd(EtcdCommand::Grant { .. })
             | Command::CloseSession { .. }
             | Command::Evict(_)
             | Command::RegisterWorker(_)
@@ -130,6 +133,24 @@ impl Probe<'_> {
         let tests: u64 = tests.sum();
         let mut branch = |all: &[Operation]| all.iter().map(|it| self.operation(it)).sum::<u64>();
         tests + branch(&transaction.success).max(branch(&transaction.failure))
+    }
+
+    /// The comparisons and all branches.
+    fn etcd(&mut self, txn: &Txn) -> u64 {
+        let tests: u64 =
+            txn.all_compares().map(|it| RETURN + self.sum(it.keys(), usize::MAX, |_| VISIT)).sum();
+        let operations = txn.operations().into_iter().map(|op| match op {
+            Op::Range(_, selection) if selection.revision.is_some() => WORK_MAX,
+            Op::Range(range, _) => {
+                self.operation(&Operation::Get { range: range.clone(), limit: 0 })
+            }
+            Op::Delete { keys, return_previous } => self.operation(&Operation::Delete {
+                range: keys.clone(),
+                return_previous: *return_previous,
+            }),
+            Op::Put { .. } | Op::Txn(_) => CHANGE,
+        });
+        tests + operations.sum::<u64>()
     }
 
     fn test(&mut self, range: &KeyRange, test: &Test) -> u64 {

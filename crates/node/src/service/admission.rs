@@ -15,6 +15,9 @@ use crate::{
 /// What probes call, of whom nothing is known. It tells no more than that this coordinator serves.
 const HEALTH: &str = "/grpc.health.v1.Health/";
 
+/// Where a caller of etcd's API proves who it is.
+pub(super) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
+
 /// See the module.
 pub(super) struct Admission {
     pub(super) coordinator: Coordinator,
@@ -36,7 +39,7 @@ impl Admission {
         other.check()?;
         let identity = other.visitor.identify(headers)?;
         let deadline = deadline::of(headers, &self.limits);
-        if !path.starts_with(HEALTH) {
+        if !path.starts_with(HEALTH) && path != AUTHENTICATE {
             self.recognise(&identity, deadline).await?;
             self.audit.called(&identity, other);
             if let Some(stranger) = &other.stranger {

@@ -57,8 +57,12 @@ pub(super) struct Called<S> {
 
 impl CallLayer {
     /// How long a request and the beginning of its answer may take: a deadline counts from when a request is there.
-    fn answer_max(&self) -> Duration {
-        2 * Duration::from_millis(self.limits.deadline_ms_max)
+    /// A contender for a lock waits as long as its caller does.
+    fn answer_max(&self, path: &str) -> Duration {
+        match path {
+            "/v3lockpb.Lock/Lock" | "/v3electionpb.Election/Campaign" => Duration::MAX,
+            _ => 2 * Duration::from_millis(self.limits.deadline_ms_max),
+        }
     }
 
     /// Serves a call when there is a place for it.
@@ -83,7 +87,7 @@ impl CallLayer {
         request.extensions_mut().insert(identity.clone());
         let (request, _held) = self.memory.receive(request, identity.clone());
         let answer = AssertUnwindSafe(async { inner.call(request).await }).catch_unwind();
-        let Ok(answer) = timeout(self.answer_max(), answer).await else {
+        let Ok(answer) = timeout(self.answer_max(path), answer).await else {
             return too_slow().into_http();
         };
         match answer {

@@ -20,6 +20,8 @@ mod cluster;
 mod connections;
 mod definition;
 mod drawing;
+#[cfg(feature = "etcd")]
+mod etcd;
 mod evictions;
 mod forming;
 mod health;

@@ -81,6 +81,18 @@ impl Reader {
         needs: &[Need],
     ) -> Result<(Arc<View>, Header), Status> {
         let freshness = freshness(options).map_err(|error| error.within("read"))?;
+        let view = self.view_at(freshness, caller, needs).await?;
+        let header = header::of_view(self.coordinator.member_id(), &view);
+        Ok((view, header))
+    }
+
+    /// The same without a header.
+    pub(super) async fn view_at(
+        &self,
+        freshness: Freshness,
+        caller: &Caller,
+        needs: &[Need],
+    ) -> Result<Arc<View>, Status> {
         let view = self.read(freshness, caller).await?;
         if let Err(refused) = caller.identity.check(&view.state, needs) {
             if freshness == Freshness::Linearizable {
@@ -90,8 +102,7 @@ impl Reader {
             let newest = self.read(Freshness::Linearizable, caller).await?;
             caller.identity.check(&newest.state, needs)?;
         }
-        let header = header::of_view(self.coordinator.member_id(), &view);
-        Ok((view, header))
+        Ok(view)
     }
 
     /// As [`Reader::view`], also for a caller whose account does not exist.
@@ -123,15 +134,25 @@ impl Reader {
         };
         // A view that waits would keep an old state in memory. A newer one is just as fresh.
         drop(view);
-        let Caller { identity, deadline } = caller;
+        let (view, turn) = Box::pin(self.take_turn(cost, caller, &needs)).await?;
+        let header = header::of_view(self.coordinator.member_id(), &view);
+        Ok((view, header, Some(turn)))
+    }
+
+    /// Waits for the turn of a heavy read, and returns it with the newest view.
+    pub(super) async fn take_turn(
+        &self,
+        cost: u64,
+        Caller { identity, deadline }: &Caller,
+        needs: &[Need],
+    ) -> Result<(Arc<View>, Turn), Status> {
         let flow = identity.flow().unwrap_or(Flow::INTERNAL);
-        let Some(turn) = Box::pin(self.scans.turn(flow, cost, *deadline)).await else {
+        let Some(turn) = self.scans.turn(flow, cost, *deadline).await else {
             return Err(self.shedding.refuse(Resource::ReadQueue, identity, SCAN_AGAIN));
         };
         let view = self.coordinator.view();
-        identity.check(&view.state, &needs)?;
-        let header = header::of_view(self.coordinator.member_id(), &view);
-        Ok((view, header, Some(turn)))
+        identity.check(&view.state, needs)?;
+        Ok((view, turn))
     }
 
     async fn read(&self, freshness: Freshness, caller: &Caller) -> Result<Arc<View>, Status> {

@@ -135,7 +135,7 @@ impl RequestMemory {
     /// Makes a request reserve memory as it arrives. The caller keeps [`Held`] until it has answered.
     pub(super) fn receive(&self, request: Request, caller: Identity) -> (Request, Held) {
         let path = request.uri().path();
-        let is_stream = ["/Pipeline", "/KeepAlive", "/ServerReflectionInfo"]
+        let is_stream = ["/Pipeline", "KeepAlive", ".Watch/Watch", "/ServerReflectionInfo"]
             .iter()
             .any(|it| path.ends_with(it));
         let pool = match is_stream {

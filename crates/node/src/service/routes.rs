@@ -24,6 +24,8 @@ use quorate_proto::{
 };
 use tonic::service::Routes;
 
+#[cfg(feature = "etcd")]
+use super::etcd::router as etcd_router;
 use super::{
     Context, access::Access, admission::Admission, audit::Audit, call::CallLayer, cluster::Cluster,
     connections::Connections, evictions::Evictions, health, load_reports::LoadReports,
@@ -67,11 +69,16 @@ const HEALTH_BYTES_MAX: usize = 1 << 10;
 pub fn client_routes(context: &Context) -> Routes {
     let data_dir = context.config.node.data_dir.clone();
     let vitals = Vitals::new(&context.coordinator, data_dir, String::new());
-    routes_with(context, vitals, &Security::default())
+    routes_with(context, vitals, &Security::default(), false)
 }
 
-/// As [`client_routes`], of a coordinator that has a page.
-pub(crate) fn routes_with(context: &Context, vitals: Vitals, security: &Security) -> Routes {
+/// As [`client_routes`], of a coordinator that has a page, and may serve etcd's API.
+pub(crate) fn routes_with(
+    context: &Context,
+    vitals: Vitals,
+    security: &Security,
+    serves_etcd: bool,
+) -> Routes {
     let Context { coordinator, config, metrics, tasks, shutdown } = context;
     let limits = &config.limits;
     let bytes_max = limits.request_bytes_max;
@@ -115,6 +122,7 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals, security: &Security
     let senders = Senders::new(reader.clone(), security);
     let connections = Connections { reader, writer };
 
+    let shared = (sessions.clone(), watches.clone(), audit.clone());
     let large = network_bytes_max(limits);
     let routes = Routes::new(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
         .add_service(WatchServer::new(watches))
@@ -132,11 +140,27 @@ pub(crate) fn routes_with(context: &Context, vitals: Vitals, security: &Security
         .add_service(SenderServiceServer::new(senders).max_decoding_message_size(bytes_max))
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
     let routes = add_reflection(add_health(routes, context));
-    let (metrics, panics) = (metrics.rpc.clone(), coordinator.panics().clone());
-    let coordinator = coordinator.clone();
+    let layer = call_layer(context, audit, memory);
+    let router = routes.into_axum_router().layer(layer.clone());
+    Routes::from(if serves_etcd {
+        router.merge(etcd_router(context, shared, layer))
+    } else {
+        router
+    })
+    .prepare()
+}
+
+fn call_layer(context: &Context, audit: Audit, memory: RequestMemory) -> CallLayer {
+    let (coordinator, limits) = (context.coordinator.clone(), context.config.limits.clone());
+    let (metrics, panics) = (context.metrics.rpc.clone(), coordinator.panics().clone());
     let admission = Some(Arc::new(Admission { coordinator, audit, limits: limits.clone() }));
-    let layer = CallLayer { metrics, panics, memory, admission, limits: Arc::new(limits.clone()) };
-    Routes::from(routes.into_axum_router().layer(layer)).prepare()
+    CallLayer { metrics, panics, memory, admission, limits: Arc::new(limits) }
+}
+
+/// The configuration cannot turn it on without the feature.
+#[cfg(not(feature = "etcd"))]
+fn etcd_router(_: &Context, _: (Sessions, Watches, Audit), _: CallLayer) -> axum::Router {
+    axum::Router::new()
 }
 
 fn start_watches(context: &Context) -> Watches {

@@ -63,14 +63,12 @@ impl SessionService for Sessions {
         &self,
         request: Request<Streaming<v1::KeepAliveRequest>>,
     ) -> Result<Response<Self::KeepAliveStream>, Status> {
-        let open = Open::new(&self.metrics.streams);
         let service = self.clone();
         let identity = request.extensions().get::<Identity>().cloned().unwrap_or_default();
         let requests = request.into_inner();
         let answers =
             requests.map(move |request| service.clone().answer(request, identity.clone()));
-        let answers = answers.buffered(UNDER_WAY_MAX);
-        Ok(Response::new(self.clone().until_it_ends(answers, open).boxed()))
+        Ok(Response::new(self.serve_stream(answers).boxed()))
     }
 
     async fn close(
@@ -121,26 +119,42 @@ impl Sessions {
             let rejection = Rejection::limit("sessions", "sessions in a request", count, most);
             return Err(ErrorDetails::from(rejection).into());
         }
+        let ended = self.renew(sessions, &identity).await?.into_iter().map(Into::into).collect();
+        let header = header::of_view(self.coordinator.member_id(), &self.coordinator.view());
+        Ok(v1::KeepAliveResponse { header: Some(header.into()), ended })
+    }
+
+    /// Renews sessions of a caller. Returns those that have ended, or are no longer renewed.
+    pub(super) async fn renew(
+        &self,
+        sessions: Vec<SessionId>,
+        identity: &Identity,
+    ) -> Result<Vec<SessionId>, Status> {
+        let count = sessions.len() as u64;
         let (refused, sessions) =
-            split_refused(&identity, &self.coordinator.view().state, sessions)?;
+            split_refused(identity, &self.coordinator.view().state, sessions)?;
         let ended = self.coordinator.keep_alive(sessions).await;
         let ended = ended.map_err(|unanswered| status::read(&unanswered))?;
         self.metrics.requests.inc();
         self.metrics.keep_alives.inc_by(count);
-        let header = header::of_view(self.coordinator.member_id(), &self.coordinator.view());
-        let ended = ended.into_iter().chain(refused).map(Into::into).collect();
-        Ok(v1::KeepAliveResponse { header: Some(header.into()), ended })
+        Ok([ended, refused].concat())
     }
 
-    /// Ends a stream at its first error, and when this coordinator cannot tell any more.
-    fn until_it_ends(
-        self,
-        answers: impl Stream<Item = Result<v1::KeepAliveResponse, Status>> + Send + 'static,
-        open: Open,
-    ) -> impl Stream<Item = Result<v1::KeepAliveResponse, Status>> + Send {
+    /// Answers the requests of a stream in order. Ends at the first error, and when this coordinator cannot tell any more.
+    pub(super) fn serve_stream<T, F, S>(
+        &self,
+        answers: S,
+    ) -> impl Stream<Item = Result<T, Status>> + Send + use<T, F, S>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Status>> + Send + 'static,
+        S: Stream<Item = F> + Send + 'static,
+    {
+        let (service, open) = (self.clone(), Open::new(&self.metrics.streams));
+        let answers = answers.buffered(UNDER_WAY_MAX);
         let state = Some((Box::pin(answers), self.coordinator.in_contact(), open));
         futures::stream::unfold(state, move |state| {
-            let service = self.clone();
+            let service = service.clone();
             async move {
                 let (mut answers, mut contact, open) = state?;
                 let answer = tokio::select! {

@@ -109,6 +109,11 @@ impl Deadlines {
         !timer.proposed
     }
 
+    /// When a session's time last began. None: it has no timer.
+    pub(super) fn last_heard(&self, id: SessionId) -> Option<Instant> {
+        self.timers.get(&id).map(|timer| timer.heard)
+    }
+
     /// Takes keep-alives, and notes those that are not alive, or of which nothing is decided.
     pub(super) fn keep(
         &mut self,

@@ -73,7 +73,7 @@ fn stopped() -> Unanswered {
     Unanswered::Stopped { fate: Fate::NotApplied }
 }
 
-fn unavailable(leader: Option<MemberId>, message: String) -> Unanswered {
+pub(super) fn unavailable(leader: Option<MemberId>, message: String) -> Unanswered {
     Unanswered::Unavailable { fate: Fate::NotApplied, leader, message }
 }
 

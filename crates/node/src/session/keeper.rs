@@ -68,6 +68,14 @@ impl SessionKeeper for Keeper {
     async fn keep_alive(&self, sessions: &[SessionId]) -> Result<v1::KeptAlive, Unanswered> {
         Keeper::keep_alive(self, sessions).await.map(Into::into)
     }
+
+    fn remaining(&self, session: SessionId) -> Result<Option<Duration>, Unanswered> {
+        let mut deadlines = self.lock();
+        let view = self.renew(&mut deadlines);
+        deadlines.term().ok_or_else(|| self.no_answer("this coordinator is not the leader"))?;
+        let ttl = view.state.session(session).map(|it| Duration::from_millis(it.ttl_ms));
+        Ok(ttl.zip(deadlines.last_heard(session)).map(|(ttl, at)| ttl.saturating_sub(at.elapsed())))
+    }
 }
 
 impl Keeper {

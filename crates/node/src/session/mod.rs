@@ -31,6 +31,8 @@ mod expiry;
 mod keep_alives;
 mod keeper;
 mod pause;
+#[cfg(feature = "etcd")]
+mod remaining;
 mod revocations;
 
 use std::{sync::Arc, time::Duration};
@@ -90,6 +92,8 @@ impl From<v1::KeptAlive> for KeepAliveOutcome {
 /// Sessions, as this coordinator sees to them. A clone is another handle.
 #[derive(Clone)]
 pub(crate) struct Sessions {
+    #[cfg(feature = "etcd")]
+    pub(crate) remaining: Arc<remaining::Remaining>,
     keeper: Keeper,
     keep_alives: KeepAlives,
 }
@@ -99,8 +103,13 @@ impl Sessions {
     pub(crate) fn start(parts: Parts) -> Self {
         let parts = Arc::new(parts);
         let keeper = Keeper::start(parts.clone());
-        let keep_alives = KeepAlives::start(parts, keeper.clone());
-        Self { keeper, keep_alives }
+        let keep_alives = KeepAlives::start(parts.clone(), keeper.clone());
+        Self {
+            #[cfg(feature = "etcd")]
+            remaining: Arc::new(remaining::Remaining::new(parts, keeper.clone())),
+            keeper,
+            keep_alives,
+        }
     }
 
     /// The leader's part.

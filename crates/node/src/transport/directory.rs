@@ -159,6 +159,13 @@ impl Peer for LocatedPeer {
         self.now().keep_alive(request).await
     }
 
+    async fn remaining(
+        &self,
+        request: v1::RemainingRequest,
+    ) -> Result<v1::RemainingResponse, PeerError> {
+        self.now().remaining(request).await
+    }
+
     async fn hand_over(
         &self,
         request: v1::HandOverRequest,

@@ -264,6 +264,15 @@ impl Peer for GrpcPeer {
         Ok(self.forward()?.keep_alive(self.unary(request)).await?.into_inner())
     }
 
+    async fn remaining(
+        &self,
+        request: v1::RemainingRequest,
+    ) -> Result<v1::RemainingResponse, PeerError> {
+        let mut client =
+            v1::deadline_service_client::DeadlineServiceClient::new(self.channel.clone()?);
+        Ok(client.remaining(self.unary(request)).await?.into_inner())
+    }
+
     async fn hand_over(
         &self,
         request: v1::HandOverRequest,

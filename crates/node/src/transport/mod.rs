@@ -108,6 +108,15 @@ pub trait Peer: Send + Sync + 'static {
         request: v1::ForwardedKeepAlives,
     ) -> Result<v1::ForwardedKeepAlivesResponse, PeerError>;
 
+    /// Asks the leader how long a session has left.
+    #[doc(hidden)]
+    async fn remaining(
+        &self,
+        _request: v1::RemainingRequest,
+    ) -> Result<v1::RemainingResponse, PeerError> {
+        Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot ask for deadlines"))
+    }
+
     /// Asks the leader to hand leadership over. Its deadline is in the request.
     async fn hand_over(
         &self,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::{StreamExt, future, stream::BoxStream};
 use quorate_proto::v1::{
     self,
+    deadline_service_server::{DeadlineService, DeadlineServiceServer},
     forward_service_server::{ForwardService, ForwardServiceServer},
     raft_service_server::{RaftService, RaftServiceServer},
 };
@@ -36,16 +37,26 @@ pub fn routes(peer: Arc<dyn Peer>, stop: CancellationToken) -> Routes {
     let raft = RaftServiceServer::new(server.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let forward = ForwardServiceServer::new(server)
+    let forward = ForwardServiceServer::new(server.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    Routes::new(raft).add_service(forward)
+    Routes::new(raft).add_service(forward).add_service(DeadlineServiceServer::new(server))
 }
 
 #[derive(Clone)]
 struct PeerServer {
     peer: Arc<dyn Peer>,
     stop: CancellationToken,
+}
+
+#[tonic::async_trait]
+impl DeadlineService for PeerServer {
+    async fn remaining(
+        &self,
+        request: Request<v1::RemainingRequest>,
+    ) -> Result<Response<v1::RemainingResponse>, Status> {
+        Ok(Response::new(self.peer.remaining(request.into_inner()).await?))
+    }
 }
 
 async fn ok<T>(item: Result<T, Status>) -> Option<T> {

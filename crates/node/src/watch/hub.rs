@@ -91,6 +91,37 @@ impl Watches {
     }
 }
 
+/// What a cursor of another protocol needs of the hub.
+#[cfg(feature = "etcd")]
+impl Watches {
+    /// Lets one more watch in.
+    pub(crate) fn admit(&self) -> Result<Permit, Status> {
+        self.0.admit()
+    }
+
+    pub(crate) fn ticks(&self) -> Ticks {
+        Ticks(Arc::clone(&self.0), self.0.ticks())
+    }
+}
+
+/// Tells of newer revisions, at the hub's pace.
+#[cfg(feature = "etcd")]
+pub(crate) struct Ticks(Arc<Hub>, watch::Receiver<Tick>);
+
+#[cfg(feature = "etcd")]
+impl Ticks {
+    /// The newest revision that was told. An error if every stream must end.
+    pub(crate) fn revision(&mut self) -> Result<Revision, Status> {
+        let tick = *self.1.borrow_and_update();
+        tick.ended.map_or(Ok(tick.revision), |ended| Err(self.0.ending(ended)))
+    }
+
+    pub(crate) async fn changed(&mut self) {
+        // It cannot fail: the hub has the sender.
+        let _ = self.1.changed().await;
+    }
+}
+
 impl Hub {
     /// Lets one more stream in.
     pub(super) fn admit(self: &Arc<Self>) -> Result<Permit, Status> {
@@ -140,7 +171,7 @@ impl Hub {
 }
 
 /// An open stream's place under the limit.
-pub(super) struct Permit(pub(super) Arc<Hub>);
+pub(crate) struct Permit(pub(super) Arc<Hub>);
 
 impl Drop for Permit {
     fn drop(&mut self) {

@@ -32,6 +32,8 @@ mod walk;
 mod watcher;
 
 pub use hub::Watches;
+#[cfg(feature = "etcd")]
+pub(crate) use hub::{Permit, Ticks};
 pub use server::WatchServer;
 
 #[cfg(test)]

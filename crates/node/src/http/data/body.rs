@@ -42,7 +42,7 @@ impl Bodies {
     }
 
     /// A body that is shed is still read to its end: else its sender might never see the response.
-    async fn receive(
+    pub(super) async fn receive(
         &self,
         body: Body,
         caller: &Identity,

@@ -49,7 +49,7 @@ pub(super) fn value(status: &Status) -> Value {
 }
 
 /// The status of HTTP that goes with a code of gRPC.
-fn http_status(code: Code) -> StatusCode {
+pub(super) fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
         Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,

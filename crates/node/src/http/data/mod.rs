@@ -11,6 +11,8 @@
 //! are theirs. Must not know any service.
 
 mod body;
+#[cfg(feature = "etcd")]
+pub(crate) mod etcd;
 mod events;
 mod failure;
 mod frames;

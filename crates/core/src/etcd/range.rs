@@ -1,0 +1,185 @@
+//! Reads of ranges, also at past revisions.
+//!
+//! A past range is the present one, overlaid with the first `previous` of each key that has changed since. That stores
+//! nothing, and costs a scan of those changes.
+
+use std::{cmp::Ordering, collections::BTreeMap, iter, sync::Arc};
+
+use super::{EtcdReply, Fault, KeyValue, Selection, SortField, lease_id};
+use crate::{
+    id::Revision,
+    key::{Key, KeyRange},
+    record::{Record, Versioned},
+    rejection::Rejection,
+    size,
+    state::State,
+};
+
+type Found<'a> = (&'a Key, &'a Arc<Versioned<Record>>);
+
+/// Counts what a request reads and returns against its limits, each of which has a name.
+pub(crate) struct Budget {
+    limits: [(&'static str, u64); 2],
+    used: [u64; 2],
+}
+
+impl Budget {
+    /// Of a transaction in the log.
+    pub(crate) fn of_write(state: &State) -> Self {
+        let settings = state.settings();
+        let reads = ("transaction_reads_max", settings.transaction_reads_max);
+        Self { limits: [reads, ("reply_bytes_max", settings.reply_bytes_max)], used: [0; 2] }
+    }
+
+    /// Of a read beside the log. Clients expect whole ranges.
+    pub(crate) fn of_read() -> Self {
+        let limits =
+            [("keys read by one request", 100_000_000), ("bytes of one response", 1 << 30)];
+        Self { limits, used: [0; 2] }
+    }
+
+    pub(crate) fn read(&mut self, records: usize) -> Result<(), Rejection> {
+        self.spend(0, records as u64)
+    }
+
+    /// An entry becomes part of the reply.
+    pub(crate) fn reply(&mut self, state: &State, found: Found<'_>) -> Result<KeyValue, Rejection> {
+        self.spend(1, size::keyed(found.0, &found.1.value))?;
+        Ok(key_value(state, found.0, found.1))
+    }
+
+    fn spend(&mut self, which: usize, amount: u64) -> Result<(), Rejection> {
+        self.used[which] += amount;
+        let ((name, max), used) = (self.limits[which], self.used[which]);
+        if used > max { Err(Rejection::limit("request", name, used, max)) } else { Ok(()) }
+    }
+}
+
+/// An entry as etcd's API shows it.
+#[must_use]
+pub fn key_value(state: &State, key: &Key, record: &Versioned<Record>) -> KeyValue {
+    let Versioned { created, modified, version, .. } = *record;
+    let lease = record.value.session().map_or(0, |session| lease_id(state, session));
+    let value = value_of(record).cloned().unwrap_or_default();
+    KeyValue { key: key.bytes.clone(), value, created, modified, version, lease }
+}
+
+/// The oldest revision at which a watch can start.
+#[must_use]
+pub fn oldest_start(state: &State) -> Revision {
+    state.history.oldest().max(state.floor())
+}
+
+/// Reads a range. `present` has its entries now, and `revision` is the store's.
+pub(crate) fn select<'a>(
+    (state, revision): (&'a State, Revision),
+    (keys, selection): (&'a KeyRange, &Selection),
+    present: impl Iterator<Item = Found<'a>>,
+    budget: &mut Budget,
+) -> Result<EtcdReply, Rejection> {
+    let (count, mut kept) = match selection.revision {
+        Some(past) => filter(at(state, keys, past, budget)?, selection, budget)?,
+        None => filter(present, selection, budget)?,
+    };
+    let limit = limit(selection);
+    let more = kept.len() > limit;
+    kept.truncate(limit);
+    let mut found = Vec::with_capacity(kept.len());
+    for (key, record) in kept {
+        found.push(if selection.keys_only {
+            budget.spend(1, size::len(&key.bytes))?;
+            KeyValue { value: Default::default(), ..key_value(state, key, record) }
+        } else {
+            budget.reply(state, (key, record))?
+        });
+    }
+    Ok(EtcdReply::Range { revision, found, count, more })
+}
+
+fn limit(selection: &Selection) -> usize {
+    usize::try_from(selection.limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX)
+}
+
+/// The count of all entries, and in their order the selected ones: at least one beyond the limit, if there are so many.
+fn filter<'a>(
+    entries: impl Iterator<Item = Found<'a>>,
+    selection: &Selection,
+    budget: &mut Budget,
+) -> Result<(u64, Vec<Found<'a>>), Rejection> {
+    let is_within = |revision: Revision, [min, max]: [i64; 2]| {
+        let revision = revision.get().cast_signed();
+        revision >= min && (max == 0 || revision <= max)
+    };
+    let is_sorted = selection.sort == SortField::Key && !selection.descends;
+    let enough = if is_sorted { limit(selection).saturating_add(1) } else { usize::MAX };
+    let (mut count, mut kept) = (0, Vec::new());
+    for (key, record) in entries {
+        budget.read(1)?;
+        count += 1;
+        if !selection.count_only
+            && kept.len() < enough
+            && is_within(record.modified, selection.modified)
+            && is_within(record.created, selection.created)
+        {
+            kept.push((key, record));
+        }
+    }
+    if !is_sorted {
+        kept.sort_by(|a, b| {
+            if selection.descends {
+                order(selection.sort, b, a)
+            } else {
+                order(selection.sort, a, b)
+            }
+        });
+    }
+    Ok((count, kept))
+}
+
+fn order(field: SortField, (a_key, a): &Found<'_>, (b_key, b): &Found<'_>) -> Ordering {
+    match field {
+        SortField::Key => a_key.cmp(b_key),
+        SortField::Version => a.version.cmp(&b.version),
+        SortField::Created => a.created.cmp(&b.created),
+        SortField::Modified => a.modified.cmp(&b.modified),
+        SortField::Value => value_of(a).cmp(&value_of(b)),
+    }
+}
+
+fn value_of(record: &Versioned<Record>) -> Option<&bytes::Bytes> {
+    match &record.value {
+        Record::Entry(entry) => Some(&entry.value),
+        _ => None,
+    }
+}
+
+/// The entries of a range as they were at a revision, in key order.
+fn at<'a>(
+    state: &'a State,
+    keys: &'a KeyRange,
+    revision: Revision,
+    budget: &mut Budget,
+) -> Result<impl Iterator<Item = Found<'a>> + use<'a>, Rejection> {
+    if revision > state.revision {
+        return Err(Fault::FutureRevision.into());
+    } else if revision < state.floor() || revision.next() < state.history.oldest() {
+        return Err(Fault::Compacted.into());
+    }
+    let mut before = BTreeMap::new();
+    for event in state.history.from(revision.next()) {
+        budget.read(event.changes.len())?;
+        for change in event.changes.iter().filter(|it| keys.contains(&it.key)) {
+            before.entry(&change.key).or_insert(change.previous.as_ref());
+        }
+    }
+    let (mut present, mut before) = (state.range(keys).peekable(), before.into_iter().peekable());
+    let step = move || {
+        let Some(&(changed, _)) = before.peek() else { return present.next().map(Some) };
+        if let Some(unchanged) = present.next_if(|(key, _)| *key < changed) {
+            return Some(Some(unchanged));
+        }
+        present.next_if(|(key, _)| *key == changed);
+        before.next().map(|(key, record)| record.map(|record| (key, record)))
+    };
+    Ok(iter::from_fn(step).flatten())
+}

@@ -1,0 +1,150 @@
+//! The JSON gateway's paths and encoding: bytes are base64, 64-bit numbers are strings, and defaults are left out.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use prost::Message as _;
+use prost_reflect::{
+    DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor, SerializeOptions,
+};
+use serde_json::{Value, json};
+use tonic::Status;
+
+static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    let descriptors = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+    DescriptorPool::decode(&descriptors[..]).expect("descriptors are made by the build")
+});
+
+/// Each HTTP path after the version, and its gRPC path.
+pub const PATHS: [(&str, &str); 26] = [
+    ("kv/range", "/etcdserverpb.KV/Range"),
+    ("kv/put", "/etcdserverpb.KV/Put"),
+    ("kv/deleterange", "/etcdserverpb.KV/DeleteRange"),
+    ("kv/txn", "/etcdserverpb.KV/Txn"),
+    ("kv/compaction", "/etcdserverpb.KV/Compact"),
+    ("watch", "/etcdserverpb.Watch/Watch"),
+    ("lease/grant", "/etcdserverpb.Lease/LeaseGrant"),
+    ("lease/revoke", "/etcdserverpb.Lease/LeaseRevoke"),
+    ("lease/keepalive", "/etcdserverpb.Lease/LeaseKeepAlive"),
+    ("lease/timetolive", "/etcdserverpb.Lease/LeaseTimeToLive"),
+    ("lease/leases", "/etcdserverpb.Lease/LeaseLeases"),
+    ("kv/lease/revoke", "/etcdserverpb.Lease/LeaseRevoke"),
+    ("kv/lease/timetolive", "/etcdserverpb.Lease/LeaseTimeToLive"),
+    ("kv/lease/leases", "/etcdserverpb.Lease/LeaseLeases"),
+    ("cluster/member/list", "/etcdserverpb.Cluster/MemberList"),
+    ("maintenance/alarm", "/etcdserverpb.Maintenance/Alarm"),
+    ("maintenance/status", "/etcdserverpb.Maintenance/Status"),
+    ("maintenance/defragment", "/etcdserverpb.Maintenance/Defragment"),
+    ("auth/authenticate", "/etcdserverpb.Auth/Authenticate"),
+    ("lock/lock", "/v3lockpb.Lock/Lock"),
+    ("lock/unlock", "/v3lockpb.Lock/Unlock"),
+    ("election/campaign", "/v3electionpb.Election/Campaign"),
+    ("election/proclaim", "/v3electionpb.Election/Proclaim"),
+    ("election/leader", "/v3electionpb.Election/Leader"),
+    ("election/observe", "/v3electionpb.Election/Observe"),
+    ("election/resign", "/v3electionpb.Election/Resign"),
+];
+
+/// A method of the gateway.
+#[derive(Debug, Clone)]
+pub struct Method {
+    /// Its gRPC path.
+    pub path: &'static str,
+    descriptor: MethodDescriptor,
+}
+
+/// What follows the version in a path of the gateway. None: it is another path.
+#[must_use]
+pub fn after_version(path: &str) -> Option<&str> {
+    ["/v3/", "/v3beta/", "/v3alpha/"].into_iter().find_map(|it| path.strip_prefix(it))
+}
+
+/// The body of an error.
+#[must_use]
+pub fn error(status: &Status) -> Value {
+    json!({ "error": status.message(), "code": i32::from(status.code()), "message": status.message() })
+}
+
+impl Method {
+    /// The method at a path after the version.
+    #[must_use]
+    pub fn at(path: &str) -> Option<Self> {
+        let (_, path) = PATHS.into_iter().find(|it| it.0 == path)?;
+        let (service, method) = path[1..].split_once('/')?;
+        let descriptor =
+            POOL.get_service_by_name(service)?.methods().find(|it| it.name() == method)?;
+        Some(Self { path, descriptor })
+    }
+
+    /// Whether it has many responses.
+    #[must_use]
+    pub fn is_stream(&self) -> bool {
+        self.descriptor.is_server_streaming()
+    }
+
+    /// The encoded requests in a body. Fields may have either spelling, and unknown ones are ignored.
+    ///
+    /// # Errors
+    /// When it is not JSON of this method's request.
+    pub fn requests(&self, body: &[u8]) -> Result<Vec<Vec<u8>>, Status> {
+        let options = DeserializeOptions::new().deny_unknown_fields(false);
+        let read = |json: Result<Value, serde_json::Error>| {
+            let input = self.descriptor.input();
+            Ok(DynamicMessage::deserialize_with_options(input, json?, &options)?.encode_to_vec())
+        };
+        let most = if self.descriptor.is_client_streaming() { usize::MAX } else { 1 };
+        let all = serde_json::Deserializer::from_slice(body).into_iter().take(most).map(read);
+        let all: Result<Vec<_>, serde_json::Error> = all.collect();
+        let all = all
+            .map_err(|error| Status::invalid_argument(format!("invalid JSON request: {error}")))?;
+        Ok(if all.is_empty() && most == 1 { vec![Vec::new()] } else { all })
+    }
+
+    /// An encoded response as JSON. That of a stream is a line, and is wrapped in `result`.
+    ///
+    /// # Errors
+    /// When it is not this method's response.
+    pub fn response(&self, encoded: Bytes) -> Result<Vec<u8>, Status> {
+        let internal = |error: &dyn std::error::Error| Status::internal(error.to_string());
+        let message = DynamicMessage::decode(self.descriptor.output(), encoded)
+            .map_err(|it| internal(&it))?;
+        let (before, after) = if self.is_stream() { ("{\"result\":", "}\n") } else { ("", "") };
+        let (mut text, options) =
+            (before.as_bytes().to_vec(), SerializeOptions::new().use_proto_field_name(true));
+        let written =
+            message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options);
+        written.map_err(|it| internal(&it))?;
+        text.extend(after.bytes());
+        Ok(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::etcdserverpb as pb;
+
+    #[test]
+    fn every_method_has_a_path() {
+        let methods: std::collections::BTreeSet<_> =
+            PATHS.iter().map(|it| Method::at(it.0).unwrap().path).collect();
+        assert_eq!(methods.len(), POOL.services().map(|it| it.methods().len()).sum::<usize>());
+    }
+
+    #[test]
+    fn requests_are_lenient_and_responses_have_etcds_spelling() {
+        let range = Method::at("kv/range").unwrap();
+        let body = br#"{"key": "YQ==", "rangeEnd": "Yg==", "limit": "7", "sort_order": "DESCEND", "sort_target": 3, "x": [], "revision": null}"#;
+        let request = pb::RangeRequest::decode(&range.requests(body).unwrap()[0][..]).unwrap();
+        assert_eq!(
+            (&request.range_end[..], request.limit, request.sort_order, request.sort_target),
+            (&b"b"[..], 7, 2, 3)
+        );
+        assert_eq!(range.requests(b" ").unwrap(), [[]]);
+        assert!(range.requests(br#"{"key": "not base64"}"#).is_err());
+        let keep_alive = Method::at("lease/keepalive").unwrap();
+        assert_eq!(keep_alive.requests(br#"{"ID": 1} {"ID": "-2"}"#).unwrap().len(), 2);
+        let response = pb::LeaseKeepAliveResponse { header: None, id: 5, ttl: 0 }.encode_to_vec();
+        assert_eq!(keep_alive.response(response.into()).unwrap(), b"{\"result\":{\"ID\":\"5\"}}\n");
+    }
+}

@@ -1,0 +1,347 @@
+//! The watches of one stream. Each is a cursor into the history, and they are served in turn.
+//!
+//! Invariants: `created` comes first. A revision is split only with `fragment`. The revision in a header is one up to which
+//! that watch has been sent everything, and requested progress is never below an event that was sent before it.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::Bound,
+};
+
+use prost::Message as _;
+use quorate_core::{
+    Change, KeyRange, Revision, State,
+    internal::etcd::{key_value, oldest_start},
+};
+
+use crate::{
+    etcdserverpb::{self as pb, watch_create_request::FilterType},
+    mvccpb::{self, event::EventType},
+    request::{self, WRITE_BYTES_MAX},
+    response::{self, number},
+};
+
+/// The id of a refused watch, and of progress that is for all watches.
+const NO_ID: i64 = -1;
+/// About how many changes one step looks at, so that it does not keep its thread from others.
+const SCANNED_MAX: usize = 8_192;
+/// The size from which a response takes no further revision.
+const RESPONSE_BYTES: usize = 128 << 10;
+
+/// See the module. Each watch holds a `P`, such as its place under a limit.
+#[derive(Debug)]
+pub struct Watches<P> {
+    watches: BTreeMap<i64, (Watch, P)>,
+    /// The next id to try for a watch that names none.
+    free_id: i64,
+    /// The watch that was served last.
+    turn: i64,
+    /// Responses whose headers have only a revision. At most those of one step or request.
+    ready: VecDeque<pb::WatchResponse>,
+    /// Progress was requested at this revision. No watch passes it until that is sent.
+    progress: Option<Revision>,
+}
+
+#[derive(Debug)]
+struct Watch {
+    keys: KeyRange,
+    request: pb::WatchCreateRequest,
+    next: Revision,
+    /// Whether it was sent no event since the last periodic progress.
+    is_quiet: bool,
+}
+
+/// What a stream does next.
+#[derive(Debug, PartialEq)]
+pub enum Step {
+    /// Send this, after completing its header.
+    Send(pb::WatchResponse),
+    /// Nothing matched so far: step again.
+    Again,
+    /// Wait for a newer revision, or a request.
+    Idle,
+}
+
+/// The keys that a request wants to watch.
+#[must_use]
+pub fn keys(request: &pb::WatchCreateRequest) -> KeyRange {
+    let key = if request.key.is_empty() { "\0".into() } else { request.key.clone() };
+    request::keys(key, request.range_end.clone())
+}
+
+fn notice(watch_id: i64, revision: Revision) -> pb::WatchResponse {
+    let header = Some(pb::ResponseHeader { revision: number(revision), ..Default::default() });
+    pb::WatchResponse { header, watch_id, ..Default::default() }
+}
+
+fn compacted(id: i64, state: &State) -> pb::WatchResponse {
+    let compact_revision = number(oldest_start(state));
+    pb::WatchResponse { canceled: true, compact_revision, ..notice(id, state.revision()) }
+}
+
+impl<P> Default for Watches<P> {
+    fn default() -> Self {
+        Self {
+            watches: BTreeMap::new(),
+            free_id: 0,
+            turn: 0,
+            ready: VecDeque::new(),
+            progress: None,
+        }
+    }
+}
+
+impl<P> Watches<P> {
+    /// Whether the next request may be read. Otherwise a client that does not read could make responses pile up.
+    #[must_use]
+    pub fn takes_requests(&self) -> bool {
+        self.ready.is_empty()
+    }
+
+    /// Starts a watch, or refuses it if `place` says why.
+    pub fn create(
+        &mut self,
+        request: pb::WatchCreateRequest,
+        place: Result<P, String>,
+        state: &State,
+    ) {
+        let (keys, now) = (keys(&request), state.revision());
+        let place = place.and_then(|place| match &keys {
+            KeyRange::Bounds { start, end, .. } if !end.is_empty() && start >= end => {
+                Err("mvcc: watcher range is empty".into())
+            }
+            _ if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) => {
+                Err("mvcc: duplicate watch ID provided on the WatchStream".into())
+            }
+            _ => Ok(place),
+        });
+        let place = match place {
+            Ok(place) => place,
+            Err(cancel_reason) => {
+                let refusal = notice(NO_ID, now);
+                let refusal =
+                    pb::WatchResponse { created: true, canceled: true, cancel_reason, ..refusal };
+                return self.ready.push_back(refusal);
+            }
+        };
+        let id = if request.watch_id == 0 { self.take_id() } else { request.watch_id };
+        self.ready.push_back(pb::WatchResponse { created: true, ..notice(id, now) });
+        let next = match request.start_revision {
+            0 => now.next(),
+            start => Revision(u64::try_from(start).unwrap_or(0)),
+        };
+        if next < oldest_start(state) {
+            return self.ready.push_back(compacted(id, state));
+        }
+        self.progress = self.progress.map(|_| now);
+        self.watches.insert(id, (Watch { keys, request, next, is_quiet: true }, place));
+    }
+
+    fn take_id(&mut self) -> i64 {
+        while self.watches.contains_key(&self.free_id) {
+            self.free_id += 1;
+        }
+        self.free_id += 1;
+        self.free_id - 1
+    }
+
+    /// Ends a watch, if there is one with this id.
+    pub fn cancel(&mut self, id: i64, cancel_reason: String, state: &State) {
+        if self.watches.remove(&id).is_some() {
+            let notice = notice(id, state.revision());
+            self.ready.push_back(pb::WatchResponse { canceled: true, cancel_reason, ..notice });
+        }
+    }
+
+    /// Reports progress once every watch has been sent everything up to now.
+    pub fn request_progress(&mut self, state: &State) {
+        self.progress.get_or_insert(state.revision());
+    }
+
+    /// Reports progress to the quiet watches that have asked for it periodically.
+    pub fn notify_progress(&mut self, state: &State) {
+        for (id, (watch, _)) in &mut self.watches {
+            let through = Revision(watch.next.get().saturating_sub(1));
+            let was_quiet = std::mem::replace(&mut watch.is_quiet, true);
+            if watch.request.progress_notify
+                && was_quiet
+                && (1..=state.revision().get()).contains(&through.get())
+            {
+                self.ready.push_back(notice(*id, through));
+            }
+        }
+    }
+
+    /// Each watch's id and keys.
+    pub fn all(&self) -> impl Iterator<Item = (i64, &KeyRange)> {
+        self.watches.iter().map(|(id, (watch, _))| (*id, &watch.keys))
+    }
+
+    /// What comes next. Revisions after `due`, which the state has reached, wait for a later step.
+    pub fn step(&mut self, state: &State, due: Revision) -> Step {
+        let (through, mut scanned) = (self.progress.unwrap_or(due).min(state.revision()), 0);
+        while self.ready.is_empty() && scanned < SCANNED_MAX {
+            let later = self.watches.range((Bound::Excluded(self.turn), Bound::Unbounded));
+            let mut in_turn = later.chain(self.watches.range(..=self.turn));
+            let Some((&id, _)) = in_turn.find(|(_, (watch, _))| watch.next <= through) else {
+                let progress = self.progress.take().map(|revision| notice(NO_ID, revision));
+                return progress.map_or(Step::Idle, Step::Send);
+            };
+            self.turn = id;
+            match self.watches.get_mut(&id).filter(|(it, _)| it.next >= state.history().oldest()) {
+                Some((watch, _)) => self.ready = watch.advance(id, state, through, &mut scanned),
+                None => {
+                    self.watches.remove(&id);
+                    self.ready.push_back(compacted(id, state));
+                }
+            }
+        }
+        self.ready.pop_front().map_or(Step::Again, Step::Send)
+    }
+}
+
+impl Watch {
+    /// Moves on by at least one revision, and returns the responses for that.
+    fn advance(
+        &mut self,
+        id: i64,
+        state: &State,
+        through: Revision,
+        scanned: &mut usize,
+    ) -> VecDeque<pb::WatchResponse> {
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        for event in state.history().from(self.next).take_while(|it| it.revision <= through) {
+            let before = events.len();
+            events.extend(
+                event.changes.iter().filter_map(|it| self.event(it, event.revision, state)),
+            );
+            let added: usize = events[before..].iter().map(mvccpb::Event::encoded_len).sum();
+            if before > 0 && bytes + added > RESPONSE_BYTES {
+                events.truncate(before);
+                break;
+            }
+            (self.next, bytes) = (event.revision.next(), bytes + added);
+            *scanned += event.changes.len().max(1);
+            if *scanned >= SCANNED_MAX {
+                break;
+            }
+        }
+        self.is_quiet &= events.is_empty();
+        let empty = notice(id, Revision(self.next.get() - 1));
+        let (mut responses, mut bytes) = (VecDeque::<pb::WatchResponse>::new(), 0);
+        for event in events {
+            bytes += event.encoded_len();
+            match responses.back_mut() {
+                Some(last) if !self.request.fragment || bytes <= WRITE_BYTES_MAX => {
+                    last.events.push(event)
+                }
+                last => {
+                    last.into_iter().for_each(|it| it.fragment = true);
+                    bytes = event.encoded_len();
+                    responses.push_back(pb::WatchResponse { events: vec![event], ..empty.clone() });
+                }
+            }
+        }
+        responses
+    }
+
+    fn event(&self, change: &Change, revision: Revision, state: &State) -> Option<mvccpb::Event> {
+        let (kind, filter) = match change.current {
+            Some(_) => (EventType::Put, FilterType::Noput),
+            None => (EventType::Delete, FilterType::Nodelete),
+        };
+        if !self.keys.contains(&change.key) || self.request.filters.contains(&filter.into()) {
+            return None;
+        }
+        let shown = |record| response::key_value(key_value(state, &change.key, record));
+        let deleted = || {
+            let (key, mod_revision) = (change.key.bytes.clone(), number(revision));
+            mvccpb::KeyValue { key, mod_revision, ..Default::default() }
+        };
+        Some(mvccpb::Event {
+            r#type: kind.into(),
+            kv: Some(change.current.as_deref().map_or_else(deleted, shown)),
+            prev_kv: change.previous.as_deref().filter(|_| self.request.prev_kv).map(shown),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::{
+        ClusterId, Command, Identity, Key, Operation, Record, RestoreEpoch, Stamp, Transaction,
+        apply,
+    };
+
+    use super::*;
+
+    fn put(state: &mut State, keys: &[&'static str], bytes: usize) {
+        let record = Record::Entry(vec![0; bytes].into());
+        let put = |key: &&'static str| Operation::Put {
+            key: Key::entry(*key),
+            record: record.clone(),
+            return_previous: false,
+        };
+        let transaction =
+            Transaction { success: keys.iter().map(put).collect(), ..Transaction::default() };
+        apply(state, Stamp::at(0), &Command::Transaction(transaction)).outcome.result.unwrap();
+    }
+
+    fn watch(watches: &mut Watches<()>, state: &State, start_revision: i64, fragment: bool) {
+        let (key, range_end) = ("a".into(), "c".into());
+        let request = pb::WatchCreateRequest {
+            key,
+            range_end,
+            start_revision,
+            fragment,
+            ..Default::default()
+        };
+        watches.create(request, Ok(()), state);
+    }
+
+    /// Of each response: `ID@REVISION:EVENTS`, with a `+` if it is continued.
+    fn drain(watches: &mut Watches<()>, state: &State) -> String {
+        let mut all = Vec::new();
+        while let Step::Send(it) = watches.step(state, state.revision()) {
+            let more = if it.fragment { "+" } else { "" };
+            all.push(format!(
+                "{}@{}:{}{more}",
+                it.watch_id,
+                it.header.unwrap().revision,
+                it.events.len()
+            ));
+        }
+        all.join(" ")
+    }
+
+    fn state() -> State {
+        State::new(Identity { cluster_id: ClusterId(1), restore_epoch: RestoreEpoch(0) })
+    }
+
+    #[test]
+    fn requested_progress_follows_all_earlier_events_and_precedes_later_ones() {
+        let (mut state, mut watches) = (state(), Watches::default());
+        for key in ["a", "z"] {
+            put(&mut state, &[key], 1);
+        }
+        for start in [1, 4] {
+            watch(&mut watches, &state, start, false);
+        }
+        watches.request_progress(&state);
+        for key in ["a", "b"] {
+            put(&mut state, &[key], 1);
+        }
+        assert_eq!(drain(&mut watches, &state), "0@2:0 1@2:0 0@2:1 -1@2:0 1@4:1 0@4:2");
+    }
+
+    #[test]
+    fn a_revision_is_split_only_for_a_watch_that_takes_fragments() {
+        let (mut state, mut watches) = (state(), Watches::default());
+        put(&mut state, &["a", "aa", "b"], 700_000);
+        put(&mut state, &["a"], 1);
+        for fragment in [false, true] {
+            watch(&mut watches, &state, 1, fragment);
+        }
+        assert_eq!(drain(&mut watches, &state), "0@2:0 1@2:0 1@1:2+ 1@1:1 0@1:3 1@2:1 0@2:1");
+    }
+}

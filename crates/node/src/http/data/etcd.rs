@@ -1,0 +1,183 @@
+//! etcd's JSON gateway, on the client address. Each request becomes a call of the gRPC services in this process.
+//!
+//! That address takes HTTP/1.1 only for these paths: a foreign web page can send any bytes with it, also those of a gRPC call.
+
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    body::{Body, Bytes},
+    extract::{Request, State},
+    http::{HeaderValue, Method as Verb, StatusCode, Uri, Version, header},
+    middleware::{self, Next},
+    response::{IntoResponse as _, Response},
+};
+use http_body_util::BodyExt as _;
+use quorate_etcd_api::{
+    VERSION,
+    json::{self, Method},
+    unsupported,
+};
+use serde_json::json;
+use tonic::{Code, Status, service::Routes};
+use tower::ServiceExt as _;
+
+use super::{
+    JSON, LARGE,
+    body::Bodies,
+    failure,
+    frames::{Frames, frame},
+};
+use crate::{
+    http::Rules,
+    service::{Context, connection_limit::OtherSide, is_serving, request_memory::Pool},
+};
+
+/// The largest body: the largest write, in base64.
+const BODY_BYTES_MAX: usize = 3 << 20;
+
+struct Gateway {
+    services: Router,
+    context: Context,
+    rules: Rules,
+    bodies: Bodies,
+}
+
+/// The gRPC services, with the gateway in front of them.
+pub(crate) fn with_etcd_gateway(services: Routes, context: &Context, rules: &Rules) -> Routes {
+    let memory = Pool::new(BODY_BYTES_MAX, &context.metrics.shedding);
+    let gateway = Arc::new(Gateway {
+        services: services.into_axum_router(),
+        context: context.clone(),
+        // Whoever reaches this address may use gRPC too.
+        rules: Rules { is_open: true, ..rules.clone() },
+        bodies: Bodies { memory, bytes_max: BODY_BYTES_MAX },
+    });
+    let services = gateway.services.clone();
+    Routes::from(services.layer(middleware::from_fn_with_state(gateway, dispatch))).prepare()
+}
+
+async fn dispatch(State(gateway): State<Arc<Gateway>>, request: Request, next: Next) -> Response {
+    match request.uri().path() {
+        "/version" => {
+            ([JSON], json!({ "etcdserver": VERSION, "etcdcluster": "3.5.0" }).to_string())
+                .into_response()
+        }
+        "/health" => {
+            let (code, health, reason) = match is_serving(&gateway.context.coordinator) {
+                true => (StatusCode::OK, "true", ""),
+                false => (StatusCode::SERVICE_UNAVAILABLE, "false", "RAFT NO LEADER"),
+            };
+            (code, [JSON], json!({ "health": health, "reason": reason }).to_string())
+                .into_response()
+        }
+        path if json::after_version(path).is_some() => {
+            gateway.serve(request).await.unwrap_or_else(|it| refuse(&it))
+        }
+        _ if request.version() == Version::HTTP_2 => next.run(request).await,
+        _ => refuse(&Status::not_found(
+            "this address serves gRPC, and etcd's /v3, /version and /health",
+        )),
+    }
+}
+
+impl Gateway {
+    async fn serve(&self, request: Request) -> Result<Response, Status> {
+        let (mut parts, body) = request.into_parts();
+        let other =
+            parts.extensions.get::<OtherSide>().ok_or_else(|| Status::internal("no connection"))?;
+        self.rules.check(&other.visitor, &parts.uri, &parts.headers)?;
+        // A token is not verified yet, so the body counts against its connection.
+        let (body, reservation) =
+            self.bodies.receive(body, &other.visitor.shown(None, None)).await?;
+        let path = json::after_version(parts.uri.path()).unwrap_or_default();
+        let method = Method::at(path).ok_or_else(|| unsupported(path))?;
+        if parts.method != Verb::POST {
+            let body = json::error(&Status::unimplemented("use POST")).to_string();
+            return Ok((StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "POST"), JSON], body)
+                .into_response());
+        }
+        let frames: Vec<_> = method.requests(&body)?.iter().map(|it| frame(it)).collect();
+        drop(body);
+        parts.uri = Uri::from_static(method.path);
+        parts.headers.remove(header::CONTENT_LENGTH);
+        parts.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        let Ok(response) = self
+            .services
+            .clone()
+            .oneshot(Request::from_parts(parts, Body::from(frames.concat())))
+            .await;
+        drop(reservation);
+        if let Some(status) = failure::of(response.headers()) {
+            return Err(status);
+        }
+        let mut responses =
+            Responses { method, body: response.into_body(), frames: Frames::default() };
+        if !responses.method.is_stream() {
+            return Ok(([JSON], responses.next().await?.unwrap_or_default()).into_response());
+        }
+        // One message in each chunk: some clients parse chunks.
+        let chunks = futures::stream::unfold(Some(responses), |responses| async {
+            let mut responses = responses?;
+            Some(match responses.next().await.transpose()? {
+                Ok(line) => (Ok::<_, Status>(line), Some(responses)),
+                Err(status) => (Ok(stream_error(&status)), None),
+            })
+        });
+        Ok(([JSON], Body::from_stream(chunks)).into_response())
+    }
+}
+
+/// The messages of a gRPC response.
+struct Responses {
+    method: Method,
+    body: Body,
+    frames: Frames,
+}
+
+impl Responses {
+    /// The next one as JSON. A large one is encoded on a blocking thread.
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let internal = |error: &dyn std::error::Error| Status::internal(error.to_string());
+        loop {
+            if let Some(message) = self.frames.next() {
+                let (method, is_large) = (self.method.clone(), message.len() > LARGE);
+                let encode = move || method.response(message).map(|it| Some(it.into()));
+                return match is_large {
+                    true => {
+                        tokio::task::spawn_blocking(encode).await.map_err(|it| internal(&it))?
+                    }
+                    false => encode(),
+                };
+            }
+            let Some(piece) = self.body.frame().await else { return Ok(None) };
+            match piece.map_err(|it| internal(&it))?.into_data() {
+                Ok(data) => self.frames.add(&data),
+                Err(end) => return end.trailers_ref().and_then(failure::of).map_or(Ok(None), Err),
+            }
+        }
+    }
+}
+
+fn http_status(code: Code) -> StatusCode {
+    if code == Code::FailedPrecondition {
+        StatusCode::BAD_REQUEST
+    } else {
+        failure::http_status(code)
+    }
+}
+
+fn refuse(status: &Status) -> Response {
+    (http_status(status.code()), [JSON], json::error(status).to_string()).into_response()
+}
+
+fn stream_error(status: &Status) -> Bytes {
+    let http = http_status(status.code());
+    let error = json!({
+        "grpc_code": i32::from(status.code()),
+        "http_code": http.as_u16(),
+        "message": status.message(),
+        "http_status": http.canonical_reason(),
+    });
+    format!("{}\n", json!({ "error": error })).into()
+}

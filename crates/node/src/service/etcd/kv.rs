@@ -1,0 +1,162 @@
+//! `KV`: reads, writes, transactions and compaction. A transaction that only reads bypasses the log.
+
+use prost::Message as _;
+use quorate_core::{
+    Revision, State,
+    internal::etcd::{self, EtcdCommand, EtcdReply, Op, Txn},
+};
+use quorate_etcd_api::{
+    Error,
+    etcdserverpb::{self as pb, kv_server::Kv, request_op, response_op},
+    request::{self, WRITE_BYTES_MAX},
+    response,
+};
+use quorate_proto::ErrorDetails;
+use tokio::task::spawn_blocking;
+use tonic::{Request, Response, Status, async_trait};
+
+use super::{Etcd, Shared, unexpected_reply};
+use crate::{
+    coordinator::Freshness,
+    overload::cost,
+    service::{caller::Caller, served_body::panicked},
+};
+
+/// A read further back than this many revisions is heavy, since it scans their changes.
+const LIGHT_REVISIONS_MAX: u64 = 16;
+/// So is one of more ranges than this.
+const LIGHT_RANGES_MAX: usize = 8;
+
+impl Shared {
+    /// Runs a transaction. `freshness` counts if it only reads.
+    pub(super) async fn run(
+        &self,
+        txn: Txn,
+        freshness: Freshness,
+        caller: &Caller,
+    ) -> Result<(pb::ResponseHeader, EtcdReply), Status> {
+        if !txn.only_reads() {
+            return self.command(EtcdCommand::Txn(txn), caller).await;
+        }
+        let needs = txn.needs();
+        let mut view = self.view(freshness, caller, &needs).await?;
+        let mut turn = None;
+        if let Some(cost) = heavy(&view.state, &txn) {
+            drop(view);
+            let (newer, taken) = Box::pin(self.reader.take_turn(cost, caller, &needs)).await?;
+            (view, turn) = (newer, Some(taken));
+        }
+        let header = self.header(view.state.revision(), view.term);
+        let read = move || etcd::read(&view.state, &txn);
+        let (reply, _turn) = match turn {
+            None => (read(), None),
+            turn => spawn_blocking(move || (read(), turn)).await.map_err(|_| panicked())?,
+        };
+        Ok((header, reply.map_err(ErrorDetails::from)?))
+    }
+
+    /// Runs one operation.
+    pub(super) async fn single(
+        &self,
+        request: request_op::Request,
+        caller: &Caller,
+    ) -> Result<response_op::Response, Status> {
+        let freshness = match &request {
+            request_op::Request::RequestRange(it) if it.serializable => self.serializable(),
+            request_op::Request::RequestRange(_) => Freshness::Linearizable,
+            write if write.encoded_len() > WRITE_BYTES_MAX => return Err(Error::TooLarge.into()),
+            _ => Freshness::Linearizable,
+        };
+        match self.run(request::single(request)?, freshness, caller).await? {
+            (header, EtcdReply::Txn { mut replies, .. }) => {
+                replies.pop().and_then(|it| response::of(it, header)).ok_or_else(unexpected_reply)
+            }
+            _ => Err(unexpected_reply()),
+        }
+    }
+}
+
+/// The cost of a read that must wait for a turn. None: it is light.
+fn heavy(state: &State, txn: &Txn) -> Option<u64> {
+    let reads = txn.operations().into_iter().filter_map(|op| match op {
+        Op::Range(keys, selection) => Some((keys, selection.revision, selection.limit)),
+        _ => None,
+    });
+    let reads = reads.chain(txn.all_compares().map(|it| (it.keys(), None, 1)));
+    let is_old = |past: Revision| past.get() + LIGHT_REVISIONS_MAX < state.revision().get();
+    let costs = reads.take(LIGHT_RANGES_MAX + 1).enumerate().map(|(at, (keys, past, limit))| {
+        if at == LIGHT_RANGES_MAX || past.is_some_and(is_old) {
+            return Some(cost::READ_MAX);
+        }
+        let returned = usize::try_from(limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
+        cost::heavy_read(state, keys, returned, usize::MAX)
+    });
+    costs.max().flatten()
+}
+
+#[async_trait]
+impl Kv for Etcd {
+    async fn range(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Result<Response<pb::RangeResponse>, Status> {
+        let (request, caller) = self.reader.open(request);
+        match self.single(request_op::Request::RequestRange(request), &caller).await? {
+            response_op::Response::ResponseRange(response) => Ok(Response::new(response)),
+            _ => Err(unexpected_reply()),
+        }
+    }
+
+    async fn put(
+        &self,
+        request: Request<pb::PutRequest>,
+    ) -> Result<Response<pb::PutResponse>, Status> {
+        let (request, caller) = self.writer.open(request);
+        match self.single(request_op::Request::RequestPut(request), &caller).await? {
+            response_op::Response::ResponsePut(response) => Ok(Response::new(response)),
+            _ => Err(unexpected_reply()),
+        }
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+        let (request, caller) = self.writer.open(request);
+        match self.single(request_op::Request::RequestDeleteRange(request), &caller).await? {
+            response_op::Response::ResponseDeleteRange(response) => Ok(Response::new(response)),
+            _ => Err(unexpected_reply()),
+        }
+    }
+
+    async fn txn(
+        &self,
+        request: Request<pb::TxnRequest>,
+    ) -> Result<Response<pb::TxnResponse>, Status> {
+        let (request, caller) = self.writer.open(request);
+        let (bytes, is_serializable) = (request.encoded_len(), request::is_serializable(&request));
+        let max = self.context.coordinator.view().state.settings().transaction_operations_max;
+        let txn = request::txn(request, usize::try_from(max).unwrap_or(usize::MAX))?;
+        if bytes > WRITE_BYTES_MAX && !txn.only_reads() {
+            return Err(Error::TooLarge.into());
+        }
+        let freshness = if is_serializable { self.serializable() } else { Freshness::Linearizable };
+        let (header, reply) = self.run(txn, freshness, &caller).await?;
+        match response::of(reply, header) {
+            Some(response_op::Response::ResponseTxn(response)) => Ok(Response::new(response)),
+            _ => Err(unexpected_reply()),
+        }
+    }
+
+    async fn compact(
+        &self,
+        request: Request<pb::CompactionRequest>,
+    ) -> Result<Response<pb::CompactionResponse>, Status> {
+        let (request, caller) = self.writer.open(request);
+        let to = Revision(u64::try_from(request.revision).unwrap_or(0));
+        let (header, _) = self.command(EtcdCommand::Compact(to), &caller).await?;
+        // It takes no revision for later reads to wait for. It is done, whatever becomes of this read.
+        let _ = self.view(Freshness::Linearizable, &caller, &[]).await;
+        Ok(Response::new(pb::CompactionResponse { header: Some(header) }))
+    }
+}

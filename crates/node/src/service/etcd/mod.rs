@@ -1,0 +1,122 @@
+//! etcd's v3 API. What its requests mean is in `core` and `etcd-api`; here they are authorized, read and committed.
+//!
+//! Invariants: a write whose outcome is unknown is never proposed again. Whoever has had a response from this coordinator
+//! sees that write in its later serializable reads and watches, as with etcd, where the member has applied it by then.
+
+mod cluster;
+mod kv;
+mod lease;
+mod routes;
+mod turns;
+mod watch;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use quorate_core::{
+    Command, Need, Origin, Reply, Revision, Term,
+    internal::etcd::{EtcdCommand, EtcdReply},
+};
+use quorate_etcd_api::{etcdserverpb as pb, response::number};
+use quorate_storage::View;
+use tonic::Status;
+
+pub(super) use self::routes::router;
+use super::{
+    Context,
+    audit::Audit,
+    caller::Caller,
+    read::Reader,
+    sessions::Sessions,
+    write::{Sender, Writer, wrong_reply},
+};
+use crate::{coordinator::Freshness, watch::Watches};
+
+/// All services of the API. A clone is a handle to the same.
+#[derive(Clone)]
+struct Etcd(Arc<Shared>);
+
+struct Shared {
+    context: Context,
+    reader: Reader,
+    writer: Writer,
+    sessions: Sessions,
+    watches: Watches,
+    audit: Audit,
+    /// The highest revision of a write that was answered here.
+    written: AtomicU64,
+    /// The highest term in any header. Clients take a lower one for a stale member.
+    term: AtomicU64,
+}
+
+impl std::ops::Deref for Etcd {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.0
+    }
+}
+
+impl Shared {
+    fn header(&self, revision: Revision, term: Term) -> pb::ResponseHeader {
+        let coordinator = &self.context.coordinator;
+        pb::ResponseHeader {
+            cluster_id: coordinator.cluster_id().get(),
+            member_id: coordinator.member_id().get(),
+            revision: number(revision),
+            raft_term: self.term.fetch_max(term.get(), Ordering::Relaxed).max(term.get()),
+        }
+    }
+
+    fn header_of(&self, view: &View) -> Option<pb::ResponseHeader> {
+        Some(self.header(view.state.revision(), view.term))
+    }
+
+    /// The freshness of a read that needs no quorum.
+    fn serializable(&self) -> Freshness {
+        Freshness::AtLeast(Revision(self.written.load(Ordering::Relaxed)))
+    }
+
+    /// A view for a caller who may see what is needed. Its revision is not 0, which clients take for "none".
+    async fn view(
+        &self,
+        freshness: Freshness,
+        caller: &Caller,
+        needs: &[Need],
+    ) -> Result<Arc<View>, Status> {
+        let view = self.reader.view_at(freshness, caller, needs).await?;
+        if view.state.revision() > Revision(0) {
+            return Ok(view);
+        }
+        Box::pin(self.command(EtcdCommand::Grant { id: 0, ttl_seconds: 0 }, caller)).await?;
+        self.reader.view_at(Freshness::Linearizable, caller, needs).await
+    }
+
+    async fn commit(
+        &self,
+        command: Command,
+        caller: &Caller,
+    ) -> Result<(pb::ResponseHeader, Reply), Status> {
+        let sender = Sender { caller: caller.clone(), call: None, origin: Origin::default() };
+        let (header, reply) = self.writer.commit(command, &sender).await?;
+        self.written.fetch_max(header.revision.get(), Ordering::Relaxed);
+        Ok((self.header(header.revision, header.term), reply))
+    }
+
+    async fn command(
+        &self,
+        command: EtcdCommand,
+        caller: &Caller,
+    ) -> Result<(pb::ResponseHeader, EtcdReply), Status> {
+        match self.commit(Command::Etcd(command), caller).await? {
+            (header, Reply::Etcd(reply)) => Ok((header, reply)),
+            (_, reply) => Err(wrong_reply(&reply)),
+        }
+    }
+}
+
+fn unexpected_reply() -> Status {
+    wrong_reply(&Reply::Done)
+}

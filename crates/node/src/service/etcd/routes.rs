@@ -1,0 +1,118 @@
+//! The routes of the API, and what surrounds each call: etcd's way to send a token, and its errors.
+//!
+//! Errors are translated last, so that the audit log and the metrics have their real causes.
+
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    extract::Request,
+    middleware::{self, Next},
+    response::Response,
+};
+use http::{HeaderValue, header::AUTHORIZATION};
+use quorate_core::internal::etcd::Fault;
+use quorate_etcd_api::{
+    Error,
+    etcdserverpb::{
+        auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
+        lease_server::LeaseServer, maintenance_server::MaintenanceServer,
+        watch_server::WatchServer,
+    },
+    json::PATHS,
+    unsupported,
+    v3electionpb::election_server::ElectionServer,
+    v3lockpb::lock_server::LockServer,
+};
+use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
+use tonic::{Code, Status};
+
+use super::{Etcd, Shared};
+use crate::{
+    service::{
+        Context, admission::AUTHENTICATE, audit::Audit, call::CallLayer, sessions::Sessions,
+    },
+    watch::Watches,
+};
+
+/// The largest message that is read, as in etcd. A write has a lower limit.
+const MESSAGE_BYTES_MAX: usize = 2 << 20;
+/// The same for callers who are not authenticated yet.
+const AUTHENTICATE_BYTES_MAX: usize = 4 << 10;
+
+/// The services, each within `layer`.
+pub(in crate::service) fn router(
+    context: &Context,
+    (sessions, watches, audit): (Sessions, Watches, Audit),
+    mut layer: CallLayer,
+) -> Router {
+    layer.metrics = layer.metrics.with_methods(PATHS.map(|(_, path)| path));
+    let (reader, writer, context) =
+        (sessions.reader.clone(), sessions.writer.clone(), context.clone());
+    let (written, term) = Default::default();
+    let etcd =
+        Etcd(Arc::new(Shared { context, reader, writer, sessions, watches, audit, written, term }));
+    macro_rules! limited {
+        ($server:ident) => {
+            $server::new(etcd.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+        };
+    }
+    Router::new()
+        .route_service("/etcdserverpb.KV/{*method}", limited!(KvServer))
+        .route_service("/etcdserverpb.Watch/{*method}", limited!(WatchServer))
+        .route_service("/etcdserverpb.Lease/{*method}", limited!(LeaseServer))
+        .route_service("/etcdserverpb.Cluster/{*method}", limited!(ClusterServer))
+        .route_service("/etcdserverpb.Maintenance/{*method}", limited!(MaintenanceServer))
+        .route_service("/v3lockpb.Lock/{*method}", limited!(LockServer))
+        .route_service("/v3electionpb.Election/{*method}", limited!(ElectionServer))
+        .route_service(
+            "/etcdserverpb.Auth/{*method}",
+            limited!(AuthServer).max_decoding_message_size(AUTHENTICATE_BYTES_MAX),
+        )
+        .route_layer(layer)
+        .route_layer(middleware::from_fn(surround))
+}
+
+async fn surround(mut request: Request, next: Next) -> Response {
+    let (uri, headers) = (request.uri().clone(), request.headers_mut());
+    let tokens = [headers.remove("token"), headers.remove(AUTHORIZATION)];
+    let token = tokens.into_iter().flatten().find(|it| !it.is_empty());
+    // Clients send their old token with the password.
+    if let Some(token) = token.as_ref().filter(|_| uri.path() != AUTHENTICATE) {
+        let secret = token.as_bytes().strip_prefix(b"Bearer ").unwrap_or(token.as_bytes());
+        let bearer = HeaderValue::from_bytes(&[b"Bearer ", secret].concat());
+        headers.insert(AUTHORIZATION, bearer.unwrap_or_else(|_| token.clone()));
+    }
+    let response = next.run(request).await;
+    let Some(status) = Status::from_header_map(response.headers()) else { return response };
+    let status = match status.code() {
+        Code::Ok => return response,
+        Code::Unimplemented if status.message().is_empty() => unsupported(uri.path()),
+        // No client can recover from these, and etcd's texts would hide the cause.
+        Code::Unauthenticated if status.message().contains("TLS") => status,
+        Code::Unauthenticated if uri.path() == AUTHENTICATE => Error::AuthenticationFailed.into(),
+        Code::Unauthenticated if token.is_none() => Error::NoUser.into(),
+        _ => translate(status),
+    };
+    status.into_http()
+}
+
+/// etcd's error for one of ours, where its clients know one.
+pub(super) fn translate(status: Status) -> Status {
+    let Some(details) = ErrorDetails::from_status(&status) else { return status };
+    let error = match details.reason {
+        _ if details.outcome == WriteOutcome::Unknown => Error::Timeout,
+        Some(Reason::NoQuorum) => Error::NoLeader,
+        Some(Reason::FutureRevision) => Error::Timeout,
+        Some(Reason::Overloaded) => Error::TooManyRequests,
+        Some(Reason::QuotaExceeded) => Error::NoSpace,
+        Some(Reason::SessionExpired) => Error::LeaseNotFound,
+        Some(Reason::PermissionDenied) => Error::PermissionDenied,
+        Some(Reason::Unauthenticated) => Error::InvalidToken,
+        Some(Reason::LimitExceeded) if details.rule.starts_with("limits.request_bytes_max") => {
+            Error::TooLarge
+        }
+        _ => return Fault::of_rule(&details.rule).map_or(status, |it| Error::from(it).into()),
+    };
+    error.into()
+}

@@ -1,0 +1,167 @@
+//! `Watch`: a stream of many watches, each of which counts against `limits.watchers_max`.
+
+use std::time::Duration;
+
+use futures::{FutureExt as _, StreamExt as _, stream::BoxStream};
+use prost::Message as _;
+use quorate_core::{Need, Revision, State};
+use quorate_etcd_api::{
+    etcdserverpb::{self as pb, watch_request::RequestUnion, watch_server::Watch},
+    watch::{self, Step, Watches},
+};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tonic::{Request, Response, Status, Streaming, async_trait};
+
+use super::{Etcd, routes::translate};
+use crate::{
+    identity::Identity,
+    rpc::deadline,
+    service::caller::Caller,
+    watch::{Permit, Ticks},
+};
+
+/// How often quiet watches get progress if they have asked for it, and how soon an expired token is noticed.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+
+struct Stream {
+    etcd: Etcd,
+    identity: Identity,
+    /// None: the client has sent its last one. The watches go on.
+    requests: Option<Streaming<pb::WatchRequest>>,
+    watches: Watches<Permit>,
+    ticks: Ticks,
+    progress: Interval,
+    /// The change of roles and accounts as of which the watches are authorized.
+    authorized_at: Revision,
+}
+
+#[async_trait]
+impl Watch for Etcd {
+    type WatchStream = BoxStream<'static, Result<pb::WatchResponse, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<Streaming<pb::WatchRequest>>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let (requests, Caller { identity, .. }) = self.reader.open(request);
+        let mut progress = interval_at(Instant::now() + PROGRESS_EVERY, PROGRESS_EVERY);
+        progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let stream = Stream {
+            etcd: self.clone(),
+            identity,
+            requests: Some(requests),
+            watches: Watches::default(),
+            ticks: self.watches.ticks(),
+            progress,
+            authorized_at: Revision(0),
+        };
+        let responses = futures::stream::try_unfold(stream, |mut stream| async {
+            Ok::<_, Status>(stream.next().await.map_err(translate)?.map(|it| (it, stream)))
+        });
+        Ok(Response::new(responses.boxed()))
+    }
+}
+
+impl Stream {
+    /// None: there is no watch, and no request can come.
+    async fn next(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
+        loop {
+            let due = self.ticks.revision()?;
+            if self.watches.takes_requests()
+                && let Some(request) =
+                    self.requests.as_mut().and_then(|it| it.next().now_or_never())
+            {
+                self.take(request).await?;
+            }
+            match self.step(due)? {
+                Step::Send(response) => return Ok(Some(response)),
+                Step::Again => tokio::task::yield_now().await,
+                Step::Idle if self.requests.is_none() && self.watches.all().next().is_none() => {
+                    return Ok(None);
+                }
+                Step::Idle => tokio::select! {
+                    biased;
+                    _ = self.progress.tick() => self.watches.notify_progress(&self.etcd.context.coordinator.view().state),
+                    request = async { self.requests.as_mut()?.next().await }, if self.requests.is_some() => {
+                        self.take(request).await?;
+                    }
+                    () = self.ticks.changed() => {}
+                },
+            }
+        }
+    }
+
+    fn step(&mut self, due: Revision) -> Result<Step, Status> {
+        let view = self.etcd.context.coordinator.view();
+        self.authorize(&view.state)?;
+        let mut step = self.watches.step(&view.state, due);
+        if let Step::Send(response) = &mut step {
+            let revision = response.header.map_or(0, |it| it.revision);
+            response.header =
+                Some(pb::ResponseHeader { revision, ..self.etcd.header(due, view.term) });
+            let metrics = &self.etcd.context.metrics.streams;
+            metrics.messages.inc();
+            metrics.changes.inc_by(response.events.len() as u64);
+            metrics.bytes.inc_by(response.encoded_len() as u64);
+            metrics.compacted.inc_by(u64::from(response.compact_revision > 0));
+        }
+        Ok(step)
+    }
+
+    /// Ends the stream of a caller who is no longer authenticated, and the watches that it may no longer have.
+    fn authorize(&mut self, state: &State) -> Result<(), Status> {
+        self.identity.attribution(state)?;
+        if std::mem::replace(&mut self.authorized_at, state.access_changed())
+            != state.access_changed()
+        {
+            let check = |(id, keys): (i64, &quorate_core::KeyRange)| {
+                Some((id, self.identity.check(state, &[Need::read(keys.clone())]).err()?))
+            };
+            for (id, denied) in self.watches.all().filter_map(check).collect::<Vec<_>>() {
+                self.watches.cancel(id, cancel_reason(denied), state);
+            }
+        }
+        Ok(())
+    }
+
+    async fn take(
+        &mut self,
+        request: Option<Result<pb::WatchRequest, Status>>,
+    ) -> Result<(), Status> {
+        let Some(request) = request else {
+            self.requests = None;
+            return Ok(());
+        };
+        let (etcd, request) = (&self.etcd, request?.request_union);
+        let deadline = Instant::now() + deadline::allowed(None, &etcd.context.config.limits);
+        let caller = Caller { identity: self.identity.clone(), deadline };
+        let view = etcd.view(etcd.serializable(), &caller, &[]).await?;
+        match request {
+            Some(RequestUnion::CreateRequest(request)) => {
+                let needs = [Need::read(watch::keys(&request))];
+                let (view, place) = match etcd.view(etcd.serializable(), &caller, &needs).await {
+                    Ok(view) => (view, etcd.watches.admit()),
+                    Err(refused) => (view, Err(refused)),
+                };
+                // It was authorized in that view, and is checked again in the next.
+                self.authorized_at = self.authorized_at.min(view.state.access_changed());
+                if let Err(refused) = &place {
+                    etcd.audit.answered(&self.identity, "/etcdserverpb.Watch/Watch", refused);
+                }
+                self.watches.create(request, place.map_err(cancel_reason), &view.state);
+            }
+            Some(RequestUnion::CancelRequest(it)) => {
+                self.watches.cancel(it.watch_id, String::new(), &view.state)
+            }
+            Some(RequestUnion::ProgressRequest(_)) => self.watches.request_progress(&view.state),
+            None => {}
+        }
+        Ok(())
+    }
+}
+
+/// Go's text for a status, which its client compares.
+fn cancel_reason(status: Status) -> String {
+    let status = translate(status);
+    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
+}

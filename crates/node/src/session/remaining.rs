@@ -1,0 +1,49 @@
+//! Asks the leader how long a session has left, without renewing it.
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use quorate_core::{MemberId, SessionId};
+use quorate_proto::v1;
+
+use super::{Keeper, Parts, keep_alives::unavailable};
+use crate::{
+    consensus::{leader_of, peer::SessionKeeper as _},
+    outcome::Unanswered,
+    transport::{Lane, Peer},
+};
+
+/// See the module.
+pub(crate) struct Remaining {
+    parts: Arc<Parts>,
+    keeper: Keeper,
+    /// The leader that was asked last. A handle is a connection.
+    asked: Mutex<Option<(MemberId, Arc<dyn Peer>)>>,
+}
+
+impl Remaining {
+    pub(super) fn new(parts: Arc<Parts>, keeper: Keeper) -> Self {
+        Self { parts, keeper, asked: Mutex::default() }
+    }
+
+    /// None: its time has not begun, or it has ended.
+    pub(crate) async fn of(&self, session: SessionId) -> Result<Option<Duration>, Unanswered> {
+        let (parts, from) = (&self.parts, *self.parts.raft.node_id());
+        let (leader, address) =
+            leader_of(&parts.raft).ok_or_else(|| unavailable(None, "there is no leader".into()))?;
+        if leader.get() == from {
+            return self.keeper.remaining(session);
+        }
+        let known = self.asked.lock().clone().filter(|(id, _)| *id == leader);
+        let peer =
+            known.map_or_else(|| parts.transport.peer(leader, &address, Lane::Control), |it| it.1);
+        let mut request = v1::RemainingRequest::default();
+        request.header =
+            Some(v1::PeerHeader { cluster_id: parts.cluster.get(), from, to: leader.get() });
+        request.session = Some(session.into());
+        let response = peer.remaining(request).await;
+        *self.asked.lock() = response.is_ok().then_some((leader, peer));
+        let response = response.map_err(|error| unavailable(Some(leader), error.to_string()))?;
+        Ok(response.remaining_ms.map(Duration::from_millis))
+    }
+}
