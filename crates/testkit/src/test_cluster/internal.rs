@@ -40,6 +40,11 @@ impl TestCluster {
         self.places.get_mut(&MemberId(id)).expect("a member").security = security;
     }
 
+    /// Makes the member serve etcd's API from its next start on.
+    pub fn serve_etcd(&mut self, id: u64) {
+        self.places.get_mut(&MemberId(id)).expect("a member").serves_etcd = true;
+    }
+
     /// Reserves addresses for a new member, which joins the others when `restart` starts it.
     pub fn newcomer(&mut self, id: u64) -> Result<Member, TestClusterError> {
         self.reserve(MemberId(id))

@@ -52,6 +52,7 @@ pub(super) struct Place {
     metrics: SocketAddr,
     pub(super) data_dir: PathBuf,
     pub(super) security: Security,
+    pub(super) serves_etcd: bool,
     /// The ports stay its own while it does not run.
     _reserved: [ReservedPort; 3],
 }
@@ -67,6 +68,7 @@ impl Place {
             metrics,
             data_dir: directory.join(format!("node{id}")),
             security: Security::default(),
+            serves_etcd: false,
             _reserved: reserved,
         })
     }

@@ -330,6 +330,7 @@ impl TestCluster {
             let place = self.place(*id)?;
             let mut server = ServerConfig::from(self.config_at(place));
             server.security = place.security.clone();
+            server.etcd = place.serves_etcd;
             let life = Life::begin(server, self.mode, self.links.of(*id));
             starting.push(life.map_err(TestClusterError::io("no thread for a member"))?);
         }
