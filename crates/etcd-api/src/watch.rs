@@ -133,7 +133,7 @@ impl<P> Watches<P> {
         if next < oldest_start(state) {
             return self.ready.push_back(compacted(id, state));
         }
-        self.progress = self.progress.map(|_| now);
+        self.progress = self.progress.map(|_| now).filter(|_| next <= now.next());
         self.watches.insert(id, (Watch { keys, request, next, is_quiet: true }, place));
     }
 
@@ -153,9 +153,12 @@ impl<P> Watches<P> {
         }
     }
 
-    /// Reports progress once every watch has been sent everything up to now.
+    /// Reports progress once every watch has been sent everything up to now. Not while one starts in the future: its client
+    /// would resume before that start.
     pub fn request_progress(&mut self, state: &State) {
-        self.progress.get_or_insert(state.revision());
+        if self.watches.values().all(|(it, _)| it.next <= state.revision().next()) {
+            self.progress.get_or_insert(state.revision());
+        }
     }
 
     /// Reports progress to the quiet watches that have asked for it periodically.
@@ -324,14 +327,17 @@ mod tests {
         for key in ["a", "z"] {
             put(&mut state, &[key], 1);
         }
-        for start in [1, 4] {
+        for start in [1, 3] {
             watch(&mut watches, &state, start, false);
         }
         watches.request_progress(&state);
         for key in ["a", "b"] {
             put(&mut state, &[key], 1);
         }
-        assert_eq!(drain(&mut watches, &state), "0@2:0 1@2:0 0@2:1 -1@2:0 1@4:1 0@4:2");
+        assert_eq!(drain(&mut watches, &state), "0@2:0 1@2:0 0@2:1 -1@2:0 1@4:2 0@4:2");
+        watch(&mut watches, &state, 6, false);
+        watches.request_progress(&state);
+        assert_eq!(drain(&mut watches, &state), "2@4:0", "none before the start of a watch");
     }
 
     #[test]

@@ -163,7 +163,7 @@ impl Node {
             if let Some(exposure) = security.exposure() {
                 tracing::warn!("{exposure}");
             }
-            let environment = Environment::of_secured(&told.config, &security)?;
+            let environment = Environment::of_secured(&told.config, &security, told.etcd)?;
             Ok((security, environment))
         })
         .await?;
@@ -354,10 +354,14 @@ impl Environment {
     /// # Errors
     /// When the data directory cannot be created.
     pub fn of_machine(config: &Config) -> Result<Self, StartError> {
-        Self::of_secured(config, &Security::default())
+        Self::of_secured(config, &Security::default(), false)
     }
 
-    fn of_secured(config: &Config, security: &Security) -> Result<Self, StartError> {
+    fn of_secured(
+        config: &Config,
+        security: &Security,
+        serves_etcd: bool,
+    ) -> Result<Self, StartError> {
         let timing = Timing::of(config.raft.election_max());
         let transport = GrpcTransport::secured(timing, security);
         Ok(Self {
@@ -369,7 +373,7 @@ impl Environment {
             // JavaScript has no larger whole numbers than 53 bits.
             draw_cluster_id: || rand::random::<u64>() >> 11,
             strategies: Strategies::builtin(),
-            checks: Checks::builtin(&config.node.data_dir).with_security(security),
+            checks: Checks::builtin(&config.node.data_dir).with_server(security, serves_etcd),
         })
     }
 }

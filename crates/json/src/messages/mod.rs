@@ -23,7 +23,8 @@ use serde_json::Value;
 pub use self::query::from_query;
 
 /// The services that coordinators serve to each other, and those that workers serve.
-const OTHERS: [&str; 4] = ["RaftService", "ForwardService", "SeedService", "LinkService"];
+const OTHERS: [&str; 5] =
+    ["RaftService", "ForwardService", "SeedService", "DeadlineService", "LinkService"];
 
 /// All methods that clients may call.
 #[derive(Debug, Clone)]

@@ -204,10 +204,11 @@ impl Checks {
         Self(builtin::all(data_dir))
     }
 
-    /// With a look at how connections are secured.
+    /// With those of a coordinator that has sockets: how connections are secured, and what etcd's clients need.
     #[must_use]
-    pub(crate) fn with_security(self, security: &Security) -> Self {
-        self.with(builtin::ConnectionSecurity(security.clone()))
+    pub(crate) fn with_server(self, security: &Security, serves_etcd: bool) -> Self {
+        let checks = self.with(builtin::ConnectionSecurity(security.clone()));
+        if serves_etcd { checks.with(builtin::HistoryShort::default()) } else { checks }
     }
 
     /// With one more. It takes the place of one with the same name.

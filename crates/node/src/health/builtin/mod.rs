@@ -22,6 +22,7 @@
 
 mod age;
 mod connection;
+mod history;
 mod machine;
 mod partition;
 mod pipeline;
@@ -40,7 +41,7 @@ use parking_lot::Mutex;
 use quorate_core::Name;
 
 use self::age::Ages;
-pub(super) use self::security::ConnectionSecurity;
+pub(super) use self::{history::HistoryShort, security::ConnectionSecurity};
 use super::check::{Findings, HealthCheck, HealthContext};
 
 /// All of them.
