@@ -282,6 +282,7 @@ class Nats(Cluster):
 class Quorate(Cluster):
     name = "quorate"
     binary = ""
+    more_listen = ""
 
     def listening(self, number: int) -> list[str]:
         """Where a member is reached by clients and by members, and where its numbers are."""
@@ -297,7 +298,7 @@ class Quorate(Cluster):
         members = f"initial_members = [\n{rows}\n]" if number < 3 else f'join = ["{self.listening(0)[1]}"]'
         config = self.folder / f"node{member}.toml"
         config.write_text(
-            f'[node]\nid = {member}\n[listen]\nclient = "{client}"\npeer = "{peer}"\nmetrics = "{metrics}"\n'
+            f'[node]\nid = {member}\n[listen]\nclient = "{client}"\npeer = "{peer}"\nmetrics = "{metrics}"\n{self.more_listen}'
             f'[cluster]\nname = "compare"\n{members}\n[log]\nfilter = "warn"\n'
             + (self.securing(number) if self.secured else ""))
         return [self.binary, "serve", "--config", str(config), "--data-dir", str(self.folder / f"quorate-data{member}")]
@@ -371,6 +372,19 @@ class WithoutSessions(Quorate):
 
     def bench(self, operation: str) -> list[str]:
         return [*super().bench(operation), "--no-sessions"]
+
+
+class QuorateAsEtcd(Quorate):
+    """Gets the load from etcd's client, through etcd's API."""
+
+    name = "etcd-api"
+    more_listen = "etcd = true\n"
+
+    def bench(self, operation: str) -> list[str]:
+        return [Etcd.loader, operation, "--endpoints", ",".join(self.endpoints), "--value-size", "256", *self.shown()]
+
+    def slowest_ms(self, arguments: list[str], total: int) -> tuple[float, float]:
+        return Cluster.slowest_ms(self, arguments, total)
 
 
 def with_etcd() -> list[type[Cluster]]:
