@@ -3,14 +3,14 @@
 //! ```text
 //! configurations: of one cluster, ids and directories of their own, empty
 //!   -> backup: read whole and checked
-//!   -> state: new cluster id, larger restore epoch, sessions ended
+//!   -> state: new cluster id, larger restore epoch, sessions ended; for etcd's API, a raised revision
 //!   -> each directory
 //! ```
 //!
 //! Invariants: nothing is written before everything was checked; all members are given the same
 //! cluster id, which was never used before, and the same state. Members that are restored apart
-//! from the others must be given the same backup, cluster id and restore epoch. Must not know
-//! about command lines.
+//! from the others must be given the same backup, cluster id and restore epoch, and must all raise
+//! the revision or all keep it; the cluster id is checked against these. Must not know about command lines.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,10 @@ use std::{
     sync::Arc,
 };
 
-use quorate_core::{ClusterId, Identity, Kind, MemberId, RestoreEpoch, Revision};
+use quorate_core::{
+    ClusterId, Identity, Kind, MemberId, RestoreEpoch, Revision,
+    internal::etcd::with_raised_revision,
+};
 use quorate_storage::{
     Backup, BackupError, Disk, Executor, MemberAddress, NodeIdentity, Options, RestoreError,
     SledDisk, SledOptions, backup,
@@ -39,6 +42,13 @@ pub struct Choice {
     pub cluster_id: Option<ClusterId>,
     /// None: the larger one of the backup's + 1 and the seconds since 1970.
     pub restore_epoch: Option<RestoreEpoch>,
+}
+
+/// At which revision the restored cluster continues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Numbering {
+    Kept,
+    Raised,
 }
 
 /// What was restored.
@@ -118,11 +128,37 @@ pub async fn restore(
     configs: &[Config],
     choice: Choice,
 ) -> Result<Restored, RestoreFailure> {
+    restore_with(path, configs, choice, Numbering::Kept).await
+}
+
+/// Like [`restore`], for a cluster that serves etcd's API: it continues a billion revisions after the
+/// backup, so that no client resumes in a different past. Keys keep their revisions.
+///
+/// # Errors
+/// [`RestoreFailure`].
+#[doc(hidden)]
+pub async fn restore_raised(
+    path: &Path,
+    configs: &[Config],
+    choice: Choice,
+) -> Result<Restored, RestoreFailure> {
+    restore_with(path, configs, choice, Numbering::Raised).await
+}
+
+async fn restore_with(
+    path: &Path,
+    configs: &[Config],
+    choice: Choice,
+    numbering: Numbering,
+) -> Result<Restored, RestoreFailure> {
     check_configs(configs)?;
     configs.iter().try_for_each(|config| check_empty(&config.node.data_dir))?;
     let backup = read_backup(path)?;
-    let identity = identity(&backup, choice)?;
-    let (revision, state) = (backup.state.revision(), backup.state.restored(identity));
+    let identity = identity(&backup, choice, numbering)?;
+    let state = match numbering {
+        Numbering::Kept => backup.state.restored(identity),
+        Numbering::Raised => with_raised_revision(backup.state.restored(identity)),
+    };
     let voters = voters(configs);
     let mut written = Vec::new();
     for config in configs {
@@ -138,7 +174,7 @@ pub async fn restore(
     let members: Vec<_> = configs.iter().map(|config| config.node.id).collect();
     let missing = voters.into_keys().filter(|id| !members.contains(id)).collect();
     let (records, accounts) = (state.len(), state.records_of(Kind::Account).count());
-    Ok(Restored { identity, revision, records, accounts, members, missing })
+    Ok(Restored { identity, revision: state.revision(), records, accounts, members, missing })
 }
 
 /// All must be members of one cluster, each with an id and a directory of its own.
@@ -183,7 +219,11 @@ fn check_empty(dir: &Path) -> Result<(), RestoreFailure> {
     }
 }
 
-fn identity(backup: &Backup, choice: Choice) -> Result<Identity, RestoreFailure> {
+fn identity(
+    backup: &Backup,
+    choice: Choice,
+    numbering: Numbering,
+) -> Result<Identity, RestoreFailure> {
     let before = backup.state.identity();
     let smallest = RestoreEpoch(before.restore_epoch.get().saturating_add(1));
     let seconds = RestoreEpoch(SystemClock.unix_ms() / 1_000);
@@ -194,10 +234,20 @@ fn identity(backup: &Backup, choice: Choice) -> Result<Identity, RestoreFailure>
             before.restore_epoch
         )));
     }
-    let drawn_for = fingerprint(backup, restore_epoch);
+    let drawn_for = fingerprint(backup, restore_epoch, numbering);
+    let (other, first_restore) = match numbering {
+        Numbering::Kept => (Numbering::Raised, "raised the revision, but this one would not"),
+        Numbering::Raised => (Numbering::Kept, "kept the revision, but this one would raise it"),
+    };
     let cluster_id = match choice.cluster_id {
         None => draw(drawn_for, before.cluster_id),
         Some(id) if is_drawn_for(id, drawn_for) && id != before.cluster_id => id,
+        Some(id) if is_drawn_for(id, fingerprint(backup, restore_epoch, other)) => {
+            return Err(RestoreFailure::Configuration(format!(
+                "the first restore of cluster {id} {first_restore}: listen.etcd and \
+                 --raise-revision must be the same for all members"
+            )));
+        }
         Some(id) => {
             return Err(RestoreFailure::Configuration(format!(
                 "cluster id {id} was not generated for this backup and restore epoch \
@@ -210,10 +260,11 @@ fn identity(backup: &Backup, choice: Choice) -> Result<Identity, RestoreFailure>
 
 /// The upper part of a new cluster's id, which says of what it was restored: members that are restored
 /// apart from each other must begin with the same state, or they would never agree again.
-fn fingerprint(backup: &Backup, restore_epoch: RestoreEpoch) -> u64 {
+fn fingerprint(backup: &Backup, restore_epoch: RestoreEpoch, numbering: Numbering) -> u64 {
     // 2^64 / the golden ratio: every bit of both numbers reaches the upper half.
     let mixed = backup.state.hash().0 ^ restore_epoch.get().rotate_left(32);
     fingerprint_of(ClusterId(mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
+        ^ u64::from(numbering == Numbering::Raised)
 }
 
 /// What of a fingerprint is in an id that is drawn now.

@@ -25,6 +25,7 @@
 //! | --- | --- |
 //! | none | [`Client::connect`]: shards, routers, singletons, locks and the store, on an existing cluster |
 //! | `coordinator` (default) | `Node`: a coordinator in this process |
+//! | `etcd` | `NodeBuilder::listen_etcd`: the node also serves etcd's v3 API |
 //! | `worker` | the module `worker`: runs the processes of dataflow networks |
 //!
 //! Consensus and keep-alives run on threads of their own, so a host that blocks its runtime does not

@@ -8,6 +8,7 @@ mod cluster;
 mod connection;
 mod health;
 mod history;
+mod import;
 mod kv;
 mod lock;
 mod member;
@@ -42,6 +43,7 @@ pub(crate) use self::{
     connection::{ConnectionCommand, ConnectionList, ConnectionReport},
     health::Events,
     history::History,
+    import::{EtcdSource, ImportCommand, ImportEtcd},
     kv::{KvCommand, KvDelete, KvGet, KvList, KvPut, KvTxn},
     lock::Lock,
     member::{MemberCommand, Rejoin, Replace},
@@ -272,6 +274,9 @@ pub(crate) enum Command {
     /// Save, inspect and restore backups
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Copy the data of another store into a backup
+    #[command(subcommand)]
+    Import(ImportCommand),
     /// List and evict sessions
     #[command(subcommand)]
     Session(SessionCommand),
@@ -304,6 +309,7 @@ impl Command {
                 | Self::Serve(_)
                 | Self::Config(_)
                 | Self::Certificate(_)
+                | Self::Import(_)
                 | Self::Completions { .. }
         )
     }
@@ -436,6 +442,9 @@ mod tests {
             "quorate snapshot save",
             "quorate snapshot restore f",
             "quorate snapshot restore f --config a --cluster-id 0123456789abcdef",
+            "quorate import etcd f",
+            "quorate import etcd f --from a:1 --user root",
+            "quorate import etcd f --from a:1 --etcd-cert c --etcd-key k",
             "quorate nonsense",
         ] {
             let error = parse(line).expect_err(line);

@@ -47,6 +47,9 @@ pub(crate) struct Dev {
     /// Use mutual TLS with generated certificates, and write a profile with your credentials
     #[arg(long)]
     pub(crate) tls: bool,
+    /// Also serve etcd's v3 API on the client ports, for etcdctl and etcd's client libraries
+    #[arg(long)]
+    pub(crate) etcd: bool,
     /// What is logged
     #[command(flatten)]
     pub(crate) logging: Logging,
@@ -69,6 +72,7 @@ Examples:
   quorate dev --processes              print process ids; kill one to see failover
   quorate dev --processes --workers 3  run a sample network; kill a worker to see it recover
   quorate dev --tls                    try mutual TLS, roles and accounts
+  quorate dev --etcd                   try etcdctl, or a program written for etcd
   quorate dev --base-port 0            pick free ports and print them";
 
 /// Runs one coordinator.

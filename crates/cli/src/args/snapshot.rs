@@ -80,6 +80,9 @@ pub(crate) struct SnapshotRestore {
     /// Restore epoch that the first restore printed; only together with --cluster-id
     #[arg(long, value_name = "N", value_parser = values::restore_epoch, requires = "cluster_id")]
     pub(crate) restore_epoch: Option<RestoreEpoch>,
+    /// Continue a billion revisions after the backup, for etcd's clients; listen.etcd implies it
+    #[arg(long)]
+    pub(crate) raise_revision: bool,
 }
 
 const RESTORE_EXAMPLES: &str = "\
@@ -88,6 +91,10 @@ start the members with `quorate serve --config FILE`.
 
 The new cluster has its own cluster id and a higher restore epoch. Sessions of the old cluster
 have ended, partitions have no owners, and clients cannot resume watches of the old cluster.
+
+etcd's clients know no restore epoch. So if the configurations have listen.etcd = true, the
+revision is raised: these clients find their old revision compacted, and read their keys again.
+Use --raise-revision if the API is turned on elsewhere, later, or on only some members.
 
 To restore members on other machines, run the command there with the same backup and with the
 --cluster-id and --restore-epoch that the first restore printed.

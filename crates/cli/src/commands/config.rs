@@ -4,7 +4,7 @@ use std::{iter, path::Path};
 
 use anyhow::Result;
 use quorate_node::{
-    config::{Config, ConfigError, ServerConfig},
+    config::{ConfigError, ServerConfig},
     internal::open_certificates,
 };
 use quorate_tls::internal::Members;
@@ -42,13 +42,13 @@ pub(super) fn load(file: &Path) -> Result<ServerConfig, Failure> {
 ///
 /// # Errors
 /// A usage [`Failure`] that names the file.
-pub(super) fn load_with_id(file: &Path, instead: &str) -> Result<Config, Failure> {
+pub(super) fn load_with_id(file: &Path, instead: &str) -> Result<ServerConfig, Failure> {
     let server = load(file)?;
     if server.seeds.is_some() {
         let message = format!("{}: this command needs node.id, not cluster.seeds", file.display());
         return Err(Failure::usage(message).hint(instead));
     }
-    Ok(server.config)
+    Ok(server)
 }
 
 /// A file whose certificates were checked.

@@ -17,6 +17,7 @@ mod events;
 mod follow;
 mod health;
 mod history;
+mod import;
 mod kv;
 mod lock;
 mod member;
@@ -100,6 +101,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<ExitCode> {
         Command::Quota(command) => quota::run(context, command).await,
         Command::Maintenance { switch } => settings::maintenance(context, switch).await,
         Command::Snapshot(command) => snapshot::run(context, command).await,
+        Command::Import(command) => import::run(context, command).await,
         Command::Session(command) => session::run(context, command).await,
         Command::Role(command) => access::run_role(context, command).await,
         Command::Account(command) => access::run_account(context, command).await,

@@ -13,7 +13,7 @@ use quorate_client::SnapshotDownload;
 use quorate_core::MemberId;
 use quorate_json::time::rfc3339;
 use quorate_node::{
-    config::Config,
+    config::ServerConfig,
     restore::{self, Choice, RestoreFailure, Restored},
     storage::Backup,
 };
@@ -45,18 +45,8 @@ async fn save(context: &Context, args: SnapshotSave) -> Result<()> {
     refuse_existing(&file, force)?;
     let call = context.client()?.save_snapshot().consistency(consistency);
     let opened = call.await.map_err(|error| context.explain(&error))?;
-    let part = beside(&file);
-    let saved = save_to(context, &part, opened.value).await;
-    let finished = saved.and_then(|backup| {
-        refuse_existing(&file, force)?;
-        fs::rename(&part, &file).with_context(|| format!("cannot create {}", file.display()))?;
-        sync_folder(&file)?;
-        Ok(backup)
-    });
-    let backup = finished.inspect_err(|_| {
-        // The error says what happened; that a part of the file stays behind is no other.
-        let _ = fs::remove_file(&part);
-    })?;
+    let write = async |part: &Path, created| save_to(context, part, created, opened.value).await;
+    let backup = create_atomically(&file, force, write).await?;
     let row = row(&file, &backup);
     let line = format!(
         "saved revision {} of cluster {} to {}: {} records, {} bytes",
@@ -65,7 +55,31 @@ async fn save(context: &Context, args: SnapshotSave) -> Result<()> {
     context.output.one(&line, &row)
 }
 
-fn refuse_existing(file: &Path, force: bool) -> Result<()> {
+/// Lets `write` fill, sync and check a private file under a temporary name, then renames it.
+pub(super) async fn create_atomically<T>(
+    file: &Path,
+    force: bool,
+    write: impl AsyncFnOnce(&Path, File) -> Result<T>,
+) -> Result<T> {
+    let part = beside(file);
+    // A leftover would keep its mode. If it cannot be removed, creating the file reports that.
+    let _ = fs::remove_file(&part);
+    let created = File::options().write(true).create_new(true).mode(0o600).open(&part);
+    let created = created.with_context(|| format!("cannot write {}", part.display()))?;
+    let finished = write(&part, created).await.and_then(|written| {
+        refuse_existing(file, force)?;
+        fs::rename(&part, file).with_context(|| format!("cannot create {}", file.display()))?;
+        sync_folder(file)?;
+        Ok(written)
+    });
+    finished.inspect_err(|_| {
+        // The error says what happened; that a part of the file stays behind is no other.
+        let _ = fs::remove_file(&part);
+    })
+}
+
+/// Fails if the file exists and may not be replaced.
+pub(super) fn refuse_existing(file: &Path, force: bool) -> Result<()> {
     if !force && file.symlink_metadata().is_ok() {
         let failure = Failure::rejected(format!("{} already exists", file.display()));
         return Err(failure.hint("replace it with --force").into());
@@ -81,15 +95,20 @@ fn beside(file: &Path) -> PathBuf {
 }
 
 /// Receives a backup, makes it durable and checks what was written.
-async fn save_to(context: &Context, part: &Path, download: SnapshotDownload) -> Result<Backup> {
-    let cannot = || format!("cannot write {}", part.display());
-    // A leftover would keep its mode. If it cannot be removed, creating the file reports that.
-    let _ = fs::remove_file(part);
-    let file = File::options().write(true).create_new(true).mode(0o600).open(part);
-    let file = file.with_context(cannot)?;
+async fn save_to(
+    context: &Context,
+    part: &Path,
+    file: File,
+    download: SnapshotDownload,
+) -> Result<Backup> {
     let (done, total) = (AtomicU64::new(0), download.records());
     let receiving = receive(context, file, part, download, &done);
     while_running("records saved", &done, total, receiving).await?;
+    read_back(part).await
+}
+
+/// Reads and checks the backup that was just written.
+pub(super) async fn read_back(part: &Path) -> Result<Backup> {
     let part = part.to_owned();
     let checked = tokio::task::spawn_blocking(move || restore::read_backup(&part)).await?;
     checked.map_err(|error| {
@@ -163,6 +182,8 @@ struct RestoredRow {
     cluster_id: String,
     restore_epoch: u64,
     revision: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    revision_raised: bool,
     records: usize,
     accounts: usize,
     members: Vec<u64>,
@@ -170,9 +191,15 @@ struct RestoredRow {
 }
 
 async fn restore(context: &Context, args: SnapshotRestore) -> Result<()> {
-    let configs = configs(&args)?;
+    let servers = configs(&args)?;
+    let revision_raised = args.raise_revision || serve_etcd(&servers)?;
+    let configs: Vec<_> = servers.into_iter().map(|server| server.config).collect();
     let choice = Choice { cluster_id: args.cluster_id, restore_epoch: args.restore_epoch };
-    let restored = restore::restore(&args.file, &configs, choice).await;
+    let restored = if revision_raised {
+        restore::restore_raised(&args.file, &configs, choice).await
+    } else {
+        restore::restore(&args.file, &configs, choice).await
+    };
     let restored = restored.map_err(|error| refused(&error))?;
     let Restored { identity, revision, records, accounts, members, missing } = restored;
     let ids = |members: &[MemberId]| members.iter().map(|id| id.get()).collect::<Vec<_>>();
@@ -180,6 +207,7 @@ async fn restore(context: &Context, args: SnapshotRestore) -> Result<()> {
         cluster_id: identity.cluster_id.to_string(),
         restore_epoch: identity.restore_epoch.get(),
         revision: revision.get(),
+        revision_raised,
         records,
         accounts,
         members: ids(&members),
@@ -188,13 +216,14 @@ async fn restore(context: &Context, args: SnapshotRestore) -> Result<()> {
     if !row.missing.is_empty() {
         output::note(&format!(
             "warning: {} not restored yet. Before you start the cluster, restore what is missing from \
-             the same backup, with --cluster-id {} --restore-epoch {}",
+             the same backup, with --cluster-id {} --restore-epoch {}{}",
             named(&row.missing),
             row.cluster_id,
-            row.restore_epoch
+            row.restore_epoch,
+            if revision_raised { " --raise-revision" } else { "" }
         ));
     }
-    let line = format!(
+    let mut line = format!(
         "restored {} at revision {revision} with {records} records: cluster {}, restore \
          epoch {}{}",
         named(&row.members),
@@ -208,7 +237,24 @@ async fn restore(context: &Context, args: SnapshotRestore) -> Result<()> {
             ),
         }
     );
+    if revision_raised {
+        line.push_str("\nraised the revision by a billion, so that etcd's clients cannot resume at an old one");
+    }
     context.output.lines(&line, &row)
+}
+
+/// Whether the members serve etcd's API. They must agree, because all begin with the same state.
+fn serve_etcd(servers: &[ServerConfig]) -> Result<bool, Failure> {
+    let find = |etcd| servers.iter().find(|it| it.etcd == etcd).map(|it| it.config.node.id);
+    match (find(true), find(false)) {
+        (Some(with), Some(without)) => {
+            let message =
+                format!("member {with} has listen.etcd = true, but member {without} does not");
+            Err(Failure::usage(message)
+                .hint("set it in all configurations, or add --raise-revision"))
+        }
+        (with, _) => Ok(with.is_some()),
+    }
 }
 
 fn named(members: &[u64]) -> String {
@@ -217,7 +263,7 @@ fn named(members: &[u64]) -> String {
 }
 
 /// The members' configurations, with their data directories.
-fn configs(args: &SnapshotRestore) -> Result<Vec<Config>> {
+fn configs(args: &SnapshotRestore) -> Result<Vec<ServerConfig>> {
     if !args.data_dir.is_empty() && args.data_dir.len() != args.config.len() {
         let (dirs, configs) = (args.data_dir.len(), args.config.len());
         let message = format!("--config is given {configs} times, but --data-dir {dirs} times");
@@ -228,11 +274,11 @@ fn configs(args: &SnapshotRestore) -> Result<Vec<Config>> {
     let load = |(at, path): (usize, &PathBuf)| {
         let instead =
             "restore with the seeds as cluster.initial_members, then start with this file";
-        let mut config = load_with_id(path, instead)?;
+        let mut server = load_with_id(path, instead)?;
         if let Some(dir) = args.data_dir.get(at) {
-            config.set_data_dir(dir)?;
+            server.config.set_data_dir(dir)?;
         }
-        Ok(config)
+        Ok(server)
     };
     args.config.iter().enumerate().map(load).collect()
 }

@@ -39,6 +39,15 @@ pub(super) struct Layout {
     _reserved: Vec<ReservedPort>,
 }
 
+/// What a new cluster gets, and an existing one must have.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Features {
+    /// Mutual TLS.
+    pub(super) tls: bool,
+    /// etcd's v3 API.
+    pub(super) etcd: bool,
+}
+
 /// One coordinator of a local cluster.
 #[derive(Debug)]
 pub(super) struct Member {
@@ -54,8 +63,13 @@ impl Layout {
     /// Opens the cluster in `dir`, or lays out a new one there, or in a temporary directory.
     ///
     /// # Errors
-    /// A [`Failure`] when a port is in use, or the directory's cluster has other ports or no TLS.
-    pub(super) fn open(dir: Option<&Path>, base_port: Option<u16>, tls: bool) -> Result<Self> {
+    /// A [`Failure`] when a port is in use, or the directory's cluster has other ports or lacks a feature.
+    pub(super) fn open(
+        dir: Option<&Path>,
+        base_port: Option<u16>,
+        features: Features,
+    ) -> Result<Self> {
+        let Features { tls, etcd } = features;
         let (dir, temporary) = match dir {
             Some(dir) => {
                 fs::create_dir_all(dir)
@@ -79,7 +93,7 @@ impl Layout {
                 secured.make(MEMBERS)?;
             }
             for (id, listen) in (1..).zip(&ports) {
-                let mut text = text(id, &dir.join(format!("node{id}")), listen, &ports);
+                let mut text = text(id, &dir.join(format!("node{id}")), listen, &ports, etcd);
                 if tls {
                     text += &security_text(&secured.server(id, MEMBERS));
                 }
@@ -93,6 +107,11 @@ impl Layout {
         if tls && !has_tls {
             let message = format!("the cluster in {} has no TLS", dir.display());
             return Err(Failure::usage(message).hint("start it without --tls").into());
+        }
+        if etcd && !members.iter().all(|member| member.server.etcd) {
+            let message = format!("the cluster in {} does not serve etcd's API", dir.display());
+            let hint = "add the line `etcd = true` below [listen] in its three configuration files";
+            return Err(Failure::usage(message).hint(hint).into());
         }
         let secured = has_tls.then_some(secured);
         let mut layout =
@@ -118,6 +137,19 @@ impl Layout {
     /// Where clients reach the members.
     pub(super) fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(|member| member.config.listen.client.to_string()).collect()
+    }
+
+    /// The URLs at which members serve etcd's API.
+    pub(super) fn etcd_endpoints(&self) -> Vec<String> {
+        let serving = self.members.iter().filter(|member| member.server.etcd);
+        serving
+            .map(|member| format!("{}://{}", self.scheme(), member.config.listen.client))
+            .collect()
+    }
+
+    /// The scheme of its URLs.
+    pub(super) fn scheme(&self) -> &'static str {
+        if self.secured.is_some() { "https" } else { "http" }
     }
 
     /// Removes a temporary directory.
@@ -149,6 +181,7 @@ impl Member {
     pub(super) fn server(&self) -> ServerConfig {
         let mut server = ServerConfig::from(self.config.clone());
         server.security = self.server.security.clone();
+        server.etcd = self.server.etcd;
         server.silence_ms_max = self.server.silence_ms_max;
         server.memory_bytes = self.server.memory_bytes;
         server.webhook_request = self.server.webhook_request.clone();
@@ -187,7 +220,8 @@ fn free_ports(reserved: &mut Vec<ReservedPort>) -> io::Result<Vec<Listen>> {
 }
 
 /// The configuration file of one member.
-fn text(id: u16, data_dir: &Path, listen: &Listen, all: &[Listen]) -> String {
+fn text(id: u16, data_dir: &Path, listen: &Listen, all: &[Listen], etcd: bool) -> String {
+    let etcd = if etcd { "etcd = true\n" } else { "" };
     let data_dir = toml::Value::from(data_dir.display().to_string());
     let Listen { client, peer, metrics } = listen;
     let members: String = (1..)
@@ -200,7 +234,7 @@ fn text(id: u16, data_dir: &Path, listen: &Listen, all: &[Listen]) -> String {
     format!(
         "# Coordinator {id} of a local cluster, written by `quorate dev`.\n\n\
          [node]\nid = {id}\ndata_dir = {data_dir}\n\n\
-         [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\nmetrics = \"{metrics}\"\n\n\
+         [listen]\nclient = \"{client}\"\npeer = \"{peer}\"\nmetrics = \"{metrics}\"\n{etcd}\n\
          [cluster]\nname = \"dev\"\ninitial_members = [\n{members}]\n"
     )
 }
@@ -252,23 +286,37 @@ fn check_free(listen: &Listen) -> Result<()> {
 mod tests {
     use super::*;
 
+    const TLS: Features = Features { tls: true, etcd: false };
+
+    #[test]
+    fn a_directory_keeps_whether_it_serves_etcds_api() {
+        let (etcd, plain) = (Features { tls: false, etcd: true }, Features::default());
+        let [with, without] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        Layout::open(Some(with.path()), Some(0), etcd).unwrap().close().unwrap();
+        let layout = Layout::open(Some(with.path()), None, plain).unwrap();
+        assert!(layout.members.iter().all(|member| member.server().etcd));
+        Layout::open(Some(without.path()), Some(0), plain).unwrap().close().unwrap();
+        let error = Layout::open(Some(without.path()), None, etcd).unwrap_err();
+        assert!(error.to_string().ends_with("does not serve etcd's API"), "{error}");
+    }
+
     #[test]
     fn a_directory_keeps_its_cluster() {
         let dir = tempfile::tempdir().unwrap();
-        let first = Layout::open(Some(dir.path()), Some(0), false).unwrap();
+        let first = Layout::open(Some(dir.path()), Some(0), Features::default()).unwrap();
         assert_eq!(first.members.len(), 3);
         assert!(!first.is_temporary());
         let endpoints = first.endpoints();
         first.close().unwrap();
         assert!(dir.path().join("node1.toml").exists());
 
-        let second = Layout::open(Some(dir.path()), None, false).unwrap();
+        let second = Layout::open(Some(dir.path()), None, Features::default()).unwrap();
         assert_eq!(second.endpoints(), endpoints);
         for member in &second.members {
             assert!(member.config.node.data_dir.ends_with(format!("node{}", member.id())));
             assert_eq!(member.config.cluster.initial_members.len(), 3);
         }
-        let error = Layout::open(Some(dir.path()), Some(0), false).unwrap_err();
+        let error = Layout::open(Some(dir.path()), Some(0), Features::default()).unwrap_err();
         assert!(error.to_string().contains("already has fixed ports"), "{error}");
     }
 
@@ -276,24 +324,24 @@ mod tests {
     fn a_secured_cluster_keeps_its_certificates_wherever_its_directory_is() {
         let parent = tempfile::tempdir().unwrap();
         let [before, after] = ["before", "after"].map(|name| parent.path().join(name));
-        Layout::open(Some(&before), Some(0), true).unwrap().close().unwrap();
+        Layout::open(Some(&before), Some(0), TLS).unwrap().close().unwrap();
         fs::rename(&before, &after).unwrap();
         for tls in [true, false] {
-            let layout = Layout::open(Some(&after), None, tls).unwrap();
+            let layout = Layout::open(Some(&after), None, Features { tls, ..TLS }).unwrap();
             assert!(layout.security().unwrap().is_secured());
             let server = layout.members[2].server();
             assert!(server.security.certificate.ends_with("after/certificates/node3.pem"));
             layout.close().unwrap();
         }
         let plain = parent.path().join("plain");
-        Layout::open(Some(&plain), Some(0), false).unwrap().close().unwrap();
-        let error = Layout::open(Some(&plain), None, true).unwrap_err();
+        Layout::open(Some(&plain), Some(0), Features::default()).unwrap().close().unwrap();
+        let error = Layout::open(Some(&plain), None, TLS).unwrap_err();
         assert!(error.to_string().ends_with("has no TLS"), "{error}");
     }
 
     #[test]
     fn a_temporary_directory_goes_at_the_end() {
-        let layout = Layout::open(None, Some(0), false).unwrap();
+        let layout = Layout::open(None, Some(0), Features::default()).unwrap();
         let dir = layout.dir.clone();
         assert!(dir.join("node3.toml").exists());
         layout.close().unwrap();
@@ -303,10 +351,10 @@ mod tests {
     #[test]
     fn a_port_in_use_is_a_clear_error() {
         let dir = tempfile::tempdir().unwrap();
-        let layout = Layout::open(Some(dir.path()), Some(0), false).unwrap();
+        let layout = Layout::open(Some(dir.path()), Some(0), Features::default()).unwrap();
         let taken = layout.members[1].config.listen.peer;
         let _held = TcpListener::bind(taken).unwrap();
-        let error = Layout::open(Some(dir.path()), None, false).unwrap_err();
+        let error = Layout::open(Some(dir.path()), None, Features::default()).unwrap_err();
         assert_eq!(error.to_string(), format!("address {taken} is already in use"));
     }
 }

@@ -25,7 +25,7 @@ use tokio::time::{self, Instant, MissedTickBehavior};
 use self::{
     coordinators::Coordinators,
     events::leader,
-    layout::Layout,
+    layout::{Features, Layout},
     welcome::Welcome,
     workers::{Counts, Workers, apply_sample},
 };
@@ -65,7 +65,8 @@ pub(crate) async fn run(context: &Context, args: Dev) -> Result<()> {
     let mut stop = StopSignal::install()?;
     let filter = args.logging.log.as_deref().unwrap_or(LOG_DEFAULT);
     logging::install(filter, args.logging.log_format.unwrap_or(LogFormat::Text))?;
-    let layout = Layout::open(args.dir.as_deref(), args.base_port, args.tls)?;
+    let features = Features { tls: args.tls, etcd: args.etcd };
+    let layout = Layout::open(args.dir.as_deref(), args.base_port, features)?;
     let mut coordinators = Coordinators::start(&layout, &args)?;
     let mut workers = Workers::default();
     let result = tokio::select! {

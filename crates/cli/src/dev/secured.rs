@@ -78,6 +78,17 @@ impl Secured {
         Ok(Security::read(Files { ca: self.ca(), own: Some((certificate, key)) })?)
     }
 
+    /// The options with which etcdctl connects as the user.
+    pub(super) fn etcdctl_options(&self) -> String {
+        let (ca, Pair { certificate, key }) = (self.ca(), Pair::of(&self.dir, ADMIN));
+        format!(
+            "--cacert {} --cert {} --key {}",
+            ca.display(),
+            certificate.display(),
+            key.display()
+        )
+    }
+
     /// What a worker is started with.
     pub(super) fn worker_arguments(&self) -> Vec<PathBuf> {
         let Pair { certificate, key } = Pair::of(&self.dir, WORKER);

@@ -22,6 +22,12 @@ pub(super) struct Welcome {
     /// What lets commands in, if the cluster has TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     profile: Option<String>,
+    /// The URLs for etcd's clients.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    etcd_endpoints: Vec<String>,
+    /// etcdctl with the options that reach the cluster.
+    #[serde(skip)]
+    etcdctl: Option<String>,
     /// Where this binary is, if a shell does not find it.
     #[serde(skip)]
     folder_off_path: Option<String>,
@@ -53,7 +59,11 @@ impl Welcome {
         leader_id: u64,
         workers: Vec<(String, u32)>,
     ) -> Self {
-        let scheme = if layout.secured.is_some() { "https" } else { "http" };
+        let (scheme, etcd_endpoints) = (layout.scheme(), layout.etcd_endpoints());
+        let etcdctl = etcd_endpoints.first().map(|url| match &layout.secured {
+            Some(secured) => format!("etcdctl --endpoints {url} {}", secured.etcdctl_options()),
+            None => format!("etcdctl --endpoints {url}"),
+        });
         let line = |member: &super::layout::Member| Line {
             member_id: member.id().get(),
             endpoint: member.config.listen.client.to_string(),
@@ -72,6 +82,8 @@ impl Welcome {
             members: layout.members.iter().map(line).collect(),
             workers: workers.into_iter().map(|(name, pid)| WorkerLine { name, pid }).collect(),
             profile: layout.profile.as_ref().map(|file| file.display().to_string()),
+            etcd_endpoints,
+            etcdctl,
             folder_off_path: folder_off_path(),
         }
     }
@@ -86,6 +98,9 @@ impl Welcome {
             let leads = if *member_id == self.leader_id { "  leads" } else { "" };
             // Writing to a String cannot fail.
             let _ = writeln!(text, "  member {member_id}  {endpoint}  {metrics}{pid}{leads}");
+        }
+        if !self.etcd_endpoints.is_empty() {
+            let _ = writeln!(text, "\netcd's v3 API: {}", self.etcd_endpoints.join(","));
         }
         if !self.workers.is_empty() {
             text.push_str("\nWorkers run the sample network `visits`:\n\n");
@@ -127,7 +142,9 @@ impl Welcome {
             "echo 'visit=0 product=4' | quorate network send visits parse",
         ];
         let more = if self.workers.is_empty() { network } else { sample };
-        steps.extend(cluster.into_iter().chain(more).map(str::to_owned));
+        steps.extend(cluster.map(str::to_owned));
+        steps.extend(self.etcdctl.iter().map(|etcdctl| format!("{etcdctl} get greeting")));
+        steps.extend(more.map(str::to_owned));
         if let Some(WorkerLine { pid, .. }) = self.workers.first() {
             steps.push(format!("kill -9 {pid}    # kill a worker: the others take over"));
         }
@@ -154,11 +171,11 @@ fn folder_off_path() -> Option<String> {
 mod tests {
     use quorate_core::MemberId;
 
-    use super::*;
+    use super::{super::layout::Features, *};
 
     #[test]
     fn it_names_every_member_and_what_to_try() {
-        let layout = Layout::open(None, Some(0), false).unwrap();
+        let layout = Layout::open(None, Some(0), Features { tls: false, etcd: true }).unwrap();
         let pids = [(MemberId(1), 11), (MemberId(2), 22), (MemberId(3), 33)];
         let welcome = Welcome::new(&layout, &pids, 2, Vec::new());
         let text = welcome.text();
@@ -166,6 +183,8 @@ mod tests {
             assert!(text.contains(&endpoint), "{text}");
         }
         assert!(text.contains("kill -9 22 "), "{text}");
+        let etcdctl = format!("etcdctl --endpoints http://{} get greeting", layout.endpoints()[0]);
+        assert!(text.contains(&etcdctl), "{text}");
         assert!(text.contains("removed at the end"), "{text}");
         assert!(text.contains("export QUORATE_ENDPOINTS="), "{text}");
         let json = serde_json::to_value(&welcome).unwrap();

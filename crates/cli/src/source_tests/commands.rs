@@ -22,6 +22,10 @@ pub(super) fn find(cli: &Command, text: &str) -> Vec<String> {
             // A synopsis.
             return None;
         }
+        if before.trim_start() == "from " && rest.starts_with("quorate import ") {
+            // A line of Python.
+            return None;
+        }
         let first = rest.split_whitespace().nth(1)?;
         let is_command = first.starts_with("--") || cli.find_subcommand(first).is_some();
         let starts_word = before.is_empty() || before.ends_with([' ', '\n', '"', '(']);
@@ -99,6 +103,7 @@ fn wrong_commands_are_found_and_refused() {
         ),
         ("Examples:\n  quorate staus\n  quorate kv put a 'b c'   write a key", &[false, true]),
         ("echo a | quorate network send n p > out", &[true]),
+        ("    from quorate import Client", &[]),
         ("quorate cannot start its threads", &[]),
     ] {
         let found = find(&cli, text);

@@ -7,6 +7,7 @@ mod cluster;
 mod definition;
 mod dev;
 mod escapes;
+mod etcd;
 mod files;
 mod follow;
 mod guard;

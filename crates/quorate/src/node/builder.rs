@@ -85,6 +85,13 @@ impl NodeBuilder {
         Self { client: Some(address.to_string()), ..self }
     }
 
+    /// Like [`NodeBuilder::listen_clients`], and that address also serves etcd's v3 API, so programs
+    /// written for etcd use the same keys. There is one client address: the later call sets it.
+    #[cfg(feature = "etcd")]
+    pub fn listen_etcd(self, address: impl ToString) -> Self {
+        self.listen_clients(address).configure(|server| server.etcd = true)
+    }
+
     /// Also serves the web UI, metrics and health probes at this address.
     pub fn listen_http(self, address: impl ToString) -> Self {
         Self { http: Some(address.to_string()), ..self }

@@ -28,6 +28,24 @@ async fn the_peer_server_drops_a_connection_that_ignores_pings() {
 }
 
 #[tokio::test]
+async fn etcd_clients_read_the_keys_of_the_node() {
+    let rig = Rig::new(1);
+    let node = rig.builder(0).listen_etcd("127.0.0.1:0").start().await.unwrap();
+    remote(&node).put("key", "red").await.unwrap();
+    let (address, body) = (node.client_address().unwrap(), r#"{"key": "a2V5"}"#);
+    let request = format!(
+        "POST /v3/kv/range HTTP/1.1\r\nHost: {address}\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.len()
+    );
+    let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    soon("the response", stream.read_to_string(&mut response)).await.unwrap();
+    assert!(response.contains(r#""value":"cmVk""#), "{response}");
+}
+
+#[tokio::test]
 async fn dropping_a_node_frees_its_directory_while_handles_live() {
     let rig = Rig::new(1);
     let node = rig.builder(0).start().await.unwrap();

@@ -97,7 +97,7 @@ impl Machine {
             Failure::usage(format!("{}: {error}", args.config.display()))
         };
         let instead = "with seeds, start the coordinator with an empty data directory: it rejoins";
-        let mut config = load_with_id(&args.config, instead)?;
+        let mut config = load_with_id(&args.config, instead)?.config;
         if let Some(dir) = &args.data_dir {
             config.set_data_dir(dir)?;
         }

@@ -1,0 +1,135 @@
+//! What an import has copied, and what its user must know before the restore.
+
+use std::path::Path;
+
+use quorate_core::{
+    Kind,
+    internal::{etcd::key_value, store_quota},
+};
+use quorate_etcd_api::request::WRITE_BYTES_MAX;
+use quorate_node::storage::Backup;
+use serde::Serialize;
+
+use super::source::Head;
+use crate::output::text::count;
+
+/// The result of an import.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    file: String,
+    bytes: u64,
+    /// The revision that was copied.
+    revision: u64,
+    /// etcd's revision after the copy.
+    latest_revision: u64,
+    keys: u64,
+    /// Left out.
+    leased_keys: u64,
+    /// Above the default of `key_bytes_max` or `value_bytes_max`.
+    keys_above_native_limits: u64,
+    /// Above the largest write that etcd's API takes here.
+    keys_above_request_limit: u64,
+    /// Below `networks/`.
+    network_keys: u64,
+    /// What counts against the store's quota.
+    quota_bytes: u64,
+}
+
+impl Report {
+    /// Of a verified backup of etcd at `copied`.
+    pub(super) fn new(file: &Path, backup: &Backup, copied: Head, latest: Head) -> Self {
+        let (state, settings) = (&backup.state, backup.state.settings());
+        let mut report = Self {
+            file: file.display().to_string(),
+            bytes: backup.bytes,
+            revision: copied.revision,
+            latest_revision: latest.revision,
+            quota_bytes: store_quota(state).used_bytes,
+            ..Self::default()
+        };
+        for entry in state.records_of(Kind::Entry).map(|(key, it)| key_value(state, key, it)) {
+            let (key, value) = (entry.key.len(), entry.value.len());
+            let is_large =
+                key as u64 > settings.key_bytes_max || value as u64 > settings.value_bytes_max;
+            report.keys += 1;
+            report.keys_above_native_limits += u64::from(is_large);
+            report.keys_above_request_limit += u64::from(key + value > WRITE_BYTES_MAX);
+            report.network_keys += u64::from(entry.key.starts_with(b"networks/"));
+        }
+        report.leased_keys = copied.keys - report.keys;
+        report
+    }
+
+    /// The text for people.
+    pub(super) fn text(&self) -> String {
+        let Self { file, bytes, revision, .. } = self;
+        let (keys, quota_mib) = (count(self.keys, "key"), self.quota_bytes.div_ceil(1 << 20));
+        format!(
+            "copied and verified {keys} at revision {revision} to {file}: {bytes} bytes\n\
+             left out: {} with a lease\n\
+             the keys take {quota_mib} MiB of the store's quota\n\
+             create the cluster from it, with listen.etcd = true in each member's configuration:\n  \
+             quorate snapshot restore {} --config node1.toml --config node2.toml --config node3.toml",
+            count(self.leased_keys, "key"),
+            shell_word(file),
+        )
+    }
+
+    /// What may need action, the most important last.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let about_keys = [
+            (
+                self.keys_above_native_limits,
+                "above the setting key_bytes_max or value_bytes_max. These limit only writes of \
+                 Quorate's own clients, not of etcd's; `quorate settings set NAME BYTES` raises them",
+            ),
+            (
+                self.keys_above_request_limit,
+                "of more than 1.5 MiB. etcd's clients can read such values from Quorate, but not write them",
+            ),
+            (
+                self.network_keys,
+                "below networks/, where Quorate keeps the state of dataflow networks. A network \
+                 named NAME owns the keys below networks/NAME/, and may overwrite or delete them",
+            ),
+        ];
+        let found = about_keys.into_iter().filter(|(keys, _)| *keys > 0);
+        let mut warnings: Vec<_> =
+            found.map(|(keys, what)| format!("copied {} {what}", count(keys, "key"))).collect();
+        let Self { revision, latest_revision, .. } = self;
+        if latest_revision != revision {
+            warnings.push(format!(
+                "etcd changed during the copy, from revision {revision} to {latest_revision}, and \
+                 the file LACKS these changes. Before you switch, stop all writers, let their \
+                 leases expire, and import again with --force"
+            ));
+        }
+        warnings
+    }
+}
+
+/// Quotes a path, if a shell would split or expand it.
+fn shell_word(text: &str) -> String {
+    if text.chars().all(|it| it.is_alphanumeric() || "/._-+:=@".contains(it)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revision_that_moved_is_a_warning() {
+        let report = |latest_revision| Report { revision: 7, latest_revision, ..Report::default() };
+        assert!(report(7).warnings().is_empty());
+        assert!(report(9).warnings()[0].contains("from revision 7 to 9"));
+    }
+
+    #[test]
+    fn the_restore_command_can_be_pasted() {
+        let report = Report { file: "ann's etcd".into(), ..Report::default() };
+        assert!(report.text().contains(r"restore 'ann'\''s etcd' --config"), "{}", report.text());
+    }
+}
