@@ -181,7 +181,11 @@ impl Cluster {
         Self::prepare_with(members, settings)?.started().await
     }
 
-    async fn started(mut self) -> Result<Self> {
+    /// Starts all prepared members and waits until they agree on a leader.
+    ///
+    /// # Errors
+    /// When they do not in [`HEALTHY_WITHIN`].
+    pub async fn started(mut self) -> Result<Self> {
         for id in self.ids() {
             self.spawn(id)?;
         }
