@@ -22,7 +22,7 @@ pub(super) fn find(cli: &Command, text: &str) -> Vec<String> {
             // A synopsis.
             return None;
         }
-        if before.trim_start() == "from " && rest.starts_with("quorate import ") {
+        if before.ends_with("from ") && rest.starts_with("quorate import ") {
             // A line of Python.
             return None;
         }
