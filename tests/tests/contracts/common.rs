@@ -1,17 +1,41 @@
 //! What all contracts use: deadlines, a write, and a cluster in which every member serves.
 
-use std::time::Duration;
+use std::{io, sync::Mutex, time::Duration};
 
 use quorate_core::{Command, Key, MemberId, Operation, Record, Transaction};
 use quorate_node::{config::Config, coordinator::Freshness};
 pub(crate) use quorate_testkit::TestCluster;
 use tokio::time::Instant;
+use tracing_subscriber::{EnvFilter, fmt, prelude::*};
 
 /// Generous: no test waits for it unless something is wrong.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
-fn filter() -> tracing_subscriber::EnvFilter {
-    tracing_subscriber::EnvFilter::from_default_env()
+static AUDIT_LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
+
+struct AuditWriter;
+
+impl io::Write for AuditWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        AUDIT_LOG.lock().unwrap().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The refusals that the clusters of this process have logged.
+pub(crate) fn audit_log() -> String {
+    String::from_utf8_lossy(&AUDIT_LOG.lock().unwrap()).into_owned()
+}
+
+fn start_logging() {
+    // Shown by the test runner when a test fails: RUST_LOG=quorate_node=debug tells more.
+    let shown = fmt::layer().with_test_writer().with_filter(EnvFilter::from_default_env());
+    let audit = fmt::layer().with_ansi(false).with_writer(|| AuditWriter);
+    let audit = audit.with_filter(EnvFilter::new("quorate_node::service::audit=warn"));
+    drop(tracing_subscriber::registry().with(shown).with(audit).try_init());
 }
 
 pub(crate) fn deadline() -> Instant {
@@ -31,8 +55,7 @@ pub(crate) async fn start_cluster(size: u64) -> TestCluster {
 }
 
 pub(crate) async fn start_cluster_with(size: u64, change: fn(&mut Config)) -> TestCluster {
-    // Shown by the test runner when a test fails: RUST_LOG=quorate_node=debug tells more.
-    drop(tracing_subscriber::fmt().with_test_writer().with_env_filter(filter()).try_init());
+    start_logging();
     let cluster = TestCluster::start_direct(size, change).await.unwrap();
     wait_until_it_serves(&cluster).await;
     cluster

@@ -72,7 +72,9 @@ async fn reflection_lists_the_services_of_this_address() {
         let name = format!("quorate.v1.{service}Service");
         assert!(names.contains(&name), "{names:?} has no {name}");
     }
-    assert!(names.iter().all(|name| !name.contains("Raft") && !name.contains("Forward")));
+    for of_peers in ["Raft", "Forward", "Seed", "Deadline"] {
+        assert!(names.iter().all(|name| !name.contains(of_peers)), "{names:?}");
+    }
     cluster.shutdown().await;
 }
 

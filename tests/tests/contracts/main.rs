@@ -14,6 +14,7 @@ mod connections;
 mod consistency;
 mod definitions;
 mod errors;
+mod etcd;
 mod http;
 mod interface;
 mod membership;

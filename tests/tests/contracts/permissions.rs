@@ -3,22 +3,26 @@
 //!
 //! A method that is not listed here fails the test, so that nobody adds one without saying what it needs.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use prost::Message;
 use prost_types::FileDescriptorSet;
 use quorate_client::security::Files;
 use quorate_node::config::SecurityMode;
 use quorate_proto::{DESCRIPTORS, v1};
-use tonic::Code;
+use serde_json::{Value, json};
+use tonic::{Code, transport::Channel};
 
 use crate::{
+    access::token,
+    etcd::{self, DENIED, NO_USER, b},
     raw::{call, channel},
     secured::{client, files_of, grant, of_client, secured_cluster},
 };
 
 /// Services of other addresses.
-const ELSEWHERE: [&str; 4] = ["RaftService", "ForwardService", "SeedService", "LinkService"];
+const ELSEWHERE: [&str; 5] =
+    ["RaftService", "ForwardService", "SeedService", "DeadlineService", "LinkService"];
 const PAGE: &str = "../docs/permissions.md";
 const CALLERS: [&str; 4] = ["nobody", "reader", "writer", "alice"];
 
@@ -181,11 +185,73 @@ fn methods() -> Vec<String> {
     methods
 }
 
+/// Each method of etcd's API with what it needs, and a request. Callers have names of their own, so that none waits.
+fn of_etcd(who: &str, password: &str) -> Vec<(&'static str, &'static str, Value)> {
+    let [key, lock, election] = ["k", "lock", "election"].map(|it| b(&format!("{who}/{it}")));
+    let (any, own) = ("an account", "to own the lease");
+    let (queue, read_queue) = ("`write` on `NAME/*`, and to own the lease", "`read` on `NAME/*`");
+    let (lease, leader) = (json!({ "ID": 9 }), json!({ "leader": { "key": key, "rev": 1 } }));
+    let put = json!({ "failure": [{ "request_put": { "key": key } }] });
+    let pair = json!({ "name": "reader", "password": password });
+    vec![
+        ("Auth/Authenticate", "an account's name, and one of its tokens as the password", pair),
+        ("Cluster/MemberList", any, json!({})),
+        ("Election/Campaign", queue, json!({ "name": election })),
+        ("Election/Leader", read_queue, json!({ "name": election })),
+        ("Election/Observe", read_queue, json!({ "name": election })),
+        ("Election/Proclaim", "`write` on the leader's key, and to own the lease", leader.clone()),
+        ("Election/Resign", "`write` on the leader's key", leader),
+        ("KV/Compact", "`write` on all keys", json!({ "revision": 1 })),
+        ("KV/DeleteRange", "`write` on the whole range", json!({ "key": key })),
+        (
+            "KV/Put",
+            "`write` on the key, and to own the lease it sets or keeps",
+            json!({ "key": key }),
+        ),
+        ("KV/Range", "`read` on the whole range", json!({ "key": key })),
+        ("KV/Txn", "`read` on what it compares, and what each operation needs", put),
+        ("Lease/LeaseGrant", any, json!({ "TTL": 60 })),
+        ("Lease/LeaseKeepAlive", own, lease.clone()),
+        (
+            "Lease/LeaseLeases",
+            "an account; if roles limit it, it sees only its own leases",
+            json!({}),
+        ),
+        ("Lease/LeaseRevoke", own, lease.clone()),
+        ("Lease/LeaseTimeToLive", "to own the lease, and `read` on the keys it lists", lease),
+        ("Lock/Lock", queue, json!({ "name": lock })),
+        ("Lock/Unlock", "`write` on the key", json!({ "key": key })),
+        ("Maintenance/Alarm", any, json!({})),
+        ("Maintenance/Defragment", any, json!({})),
+        ("Maintenance/Status", any, json!({})),
+        ("Watch/Watch", "`read` on the whole range", json!({ "create_request": { "key": key } })),
+    ]
+}
+
+async fn etcd_table(channels: &[Channel], password: &str) -> String {
+    let mut lines = BTreeMap::new();
+    for (who, channel) in CALLERS.into_iter().zip(channels) {
+        for (method, needs, request) in of_etcd(who, password) {
+            let cell = match etcd::over_grpc(channel, method, &request, &[]).await {
+                Err(error) if error == NO_USER => "unknown",
+                Err(error) if error.ends_with(DENIED) => "refused",
+                _ => "yes",
+            };
+            let start = || format!("| `{}` | {needs} |", method.replace('/', "."));
+            *lines.entry(method).or_insert_with(start) += &format!(" {cell} |");
+        }
+    }
+    let missing = etcd::methods().find(|method| !lines.contains_key(method));
+    assert_eq!(missing, None, "what does it need? Add a request");
+    lines.into_values().map(|line| line + "\n").collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_call_says_what_it_needs() {
     let dir = tempfile::tempdir().unwrap();
     let clients = ["alice", "reader", "writer"];
-    let cluster = secured_cluster(dir.path(), 1, SecurityMode::Tls, &clients).await;
+    let mut cluster = secured_cluster(dir.path(), 1, SecurityMode::Tls, &clients).await;
+    etcd::turn_on(&mut cluster).await;
     let admin = client(&cluster, of_client(dir.path(), "alice"));
     grant(&admin, "reader", &["read keys:other/*"]).await;
     grant(&admin, "writer", &["write all"]).await;
@@ -219,12 +285,19 @@ async fn every_call_says_what_it_needs() {
         table.push('\n');
     }
     assert!(requests.is_empty(), "there is no such method: {:?}", requests.keys());
+    let password = token(&admin, "reader", "t", Duration::from_secs(3_600)).await.reveal();
+    let etcd_table = etcd_table(&channels, &password).await;
     cluster.shutdown().await;
+    assert_is_documented(5, &table);
+    assert_is_documented(6, &etcd_table);
+}
 
+/// Compares a table with the one on the page that has so many columns.
+fn assert_is_documented(columns: usize, table: &str) {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);
     let text = fs::read_to_string(&page).unwrap();
-    let rule = "| --- | --- | --- | --- | --- |\n";
-    let (head, known) = text.split_once(rule).unwrap();
+    let rule = format!("\n|{}\n", " --- |".repeat(columns));
+    let (head, known) = text.split_once(&rule).unwrap();
     let known: String = known
         .lines()
         .take_while(|line| line.starts_with('|'))

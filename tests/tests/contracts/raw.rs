@@ -63,9 +63,22 @@ impl Decoder for Raw {
 
 /// Sends one message to a method of any shape, and returns the first response.
 pub(crate) async fn call(channel: &Channel, path: &str, message: Vec<u8>) -> Result<Bytes, Status> {
+    call_with(channel, path, message, &[]).await
+}
+
+/// [`call`] with metadata.
+pub(crate) async fn call_with(
+    channel: &Channel,
+    path: &str,
+    message: Vec<u8>,
+    metadata: &[(&'static str, &str)],
+) -> Result<Bytes, Status> {
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await.unwrap();
-    let request = Request::new(tokio_stream::iter([Bytes::from(message)]));
+    let mut request = Request::new(tokio_stream::iter([Bytes::from(message)]));
+    for (name, value) in metadata {
+        request.metadata_mut().insert(*name, value.parse().unwrap());
+    }
     let mut answers = grpc.streaming(request, path.parse().unwrap(), Raw).await?.into_inner();
     let first = timeout(PATIENCE, answers.message()).await.expect("a response in time")?;
     let first = first.unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Certificates for clusters in tests.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_client::{
@@ -94,13 +94,23 @@ pub(crate) async fn ask(
     headers: &[&str],
     body: &str,
 ) -> (u16, String) {
+    ask_at(node.metrics_address(), security, what, headers, body).await
+}
+
+/// [`ask`] for any of its addresses.
+pub(crate) async fn ask_at(
+    address: SocketAddr,
+    security: &Security,
+    what: &str,
+    headers: &[&str],
+    body: &str,
+) -> (u16, String) {
     let mut tcp = HttpConnector::new();
     tcp.set_nodelay(true);
     let mut connector = match security.certificates() {
         None => Connector::plain(tcp),
         Some(it) => Connector::secured(tcp, it.clone(), &Expected::Host, PATIENCE).unwrap(),
     };
-    let address = node.metrics_address();
     let stream = connector.call(format!("http://{address}").parse().unwrap()).await.unwrap();
     let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
     let length = body.len();
@@ -109,8 +119,8 @@ pub(crate) async fn ask(
     );
     let (mut stream, mut answer) = (stream.into_inner(), String::new());
     stream.write_all(request.as_bytes()).await.unwrap();
-    // An event stream does not end, so reading stops after its first data.
-    while !(answer.contains("text/event-stream") && has_event(&answer)) {
+    // A stream does not end, so reading stops after its first data.
+    while !has_event(&answer) && !has_result(&answer) {
         let mut bytes = vec![0; 1 << 16];
         match stream.read(&mut bytes).await.unwrap() {
             0 => break,
@@ -123,7 +133,13 @@ pub(crate) async fn ask(
 
 fn has_event(response: &str) -> bool {
     let first = ["\ndata:", "\nid:"].iter().filter_map(|field| response.find(field)).min();
-    first.is_some_and(|at| response[at..].contains("\n\n"))
+    response.contains("text/event-stream")
+        && first.is_some_and(|at| response[at..].contains("\n\n"))
+}
+
+/// Whether it has a message of a stream of etcd's gateway.
+fn has_result(response: &str) -> bool {
+    response.split_once("\n{\"result\":").is_some_and(|(_, rest)| rest.contains('\n'))
 }
 
 /// A cluster of so many members in one mode, with certificates for them and these clients.

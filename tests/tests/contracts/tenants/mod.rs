@@ -2,8 +2,9 @@
 //! do nothing.
 //!
 //! Every RPC, field of a watch filter and HTTP route needs a row in [`rows`], or the test fails. Each row is sent over
-//! gRPC and over HTTP.
+//! gRPC and over HTTP. [`etcd`] does the same for etcd's API.
 
+mod etcd;
 mod rows;
 mod world;
 

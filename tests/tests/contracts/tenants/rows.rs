@@ -45,6 +45,7 @@ macro_rules! rows {
         vec![$(Row { method: $method, request: json!($request), access: $access }),+]
     };
 }
+pub(super) use rows;
 
 pub(super) fn all(world: &World) -> Vec<Row> {
     let kinds = Kind::ALL.into_iter().flat_map(of_kind);

@@ -12,6 +12,7 @@ use tonic::transport::Channel;
 
 use crate::{
     common::{PATIENCE, TestCluster},
+    etcd,
     raw::{channel, must},
     secured::{client, files_of, grant, of_client, secured_cluster},
 };
@@ -83,14 +84,16 @@ impl Caller {
 impl World {
     pub(super) async fn new(dir: &Path) -> Self {
         let clients = ["alice", "shop", "payroll", "deleted"];
-        let cluster = secured_cluster(dir, 1, SecurityMode::Tls, &clients).await;
+        let mut cluster = secured_cluster(dir, 1, SecurityMode::Tls, &clients).await;
+        etcd::turn_on(&mut cluster).await;
         let admin = client(&cluster, of_client(dir, "alice"));
         for (tenant, worker) in [("shop", "wa"), ("payroll", "wb")] {
             let own = ["keys:{}/*", "networks:{}*", "pools:{}"];
             let own = own.map(|it| format!("admin {}", it.replace("{}", tenant)));
             let worker = format!("admin workers:{worker}");
-            let all = [&own[0], &own[1], &own[2], &worker, "read workers", "write pools:shared"];
-            grant(&admin, tenant, &all).await;
+            let shared = ["read workers", "write pools:shared", "write keys:shared/*"];
+            let all = own.iter().chain([&worker]).map(String::as_str).chain(shared);
+            grant(&admin, tenant, &all.collect::<Vec<_>>()).await;
         }
         grant(&admin, "deleted", &["admin all"]).await;
         let shop = Caller::new(&cluster, dir, "shop").await;
