@@ -157,7 +157,7 @@ fn list() -> anyhow::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(out, "workloads")?;
     for workload in Workload::ALL {
-        writeln!(out, "  {:<10} {}", workload.name(), workload.about())?;
+        writeln!(out, "  {:<13} {}", workload.name(), workload.about())?;
     }
     writeln!(out, "faults (--nemesis, separated by commas)")?;
     for class in FaultClass::ALL {

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     args::RunArgs,
     check::{self, Verdict, convergence},
-    cluster::{Cluster, Plan, monitor::Monitor, node::Program, volume::Data},
+    cluster::{Cluster, Plan, config::Tuning, monitor::Monitor, node::Program, volume::Data},
     history::{KeyId, Start, Step, What, record::Recorder},
     nemesis::{
         self, Ended, Nemesis, ability,
@@ -38,7 +38,7 @@ use crate::{
     workload::{
         Load, Patience,
         bench::{Bench, Habit},
-        client::Client,
+        client::{Api, Client},
         register::Registers,
     },
 };
@@ -307,7 +307,7 @@ async fn make_nemesis(
         spare,
         volume: needs.volume,
         faketime: needs.faketime,
-        raft: needs.raft,
+        tuning: Tuning { raft: needs.raft, serves_etcd: args.workload.api() == Api::Etcd },
     };
     let cluster = Cluster::prepare(&plan).await?;
     let monitor = Monitor::start(&hosts, recorder)?;
@@ -331,6 +331,7 @@ fn habits(args: &RunArgs, seed: u64, nodes: &[MemberId]) -> Vec<Habit> {
             period,
             reads: args.reads,
             answer_within,
+            api: args.workload.api(),
         })
         .collect()
 }

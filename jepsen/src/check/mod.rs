@@ -184,10 +184,14 @@ fn of_workload(lines: &[Line], registers: Vec<Place<'_>>) -> Found {
         _ => None,
     });
     let found = match workload {
-        Some("register") => Ok(Found { findings: order::check(&registers), work: Vec::new() }),
+        Some("register" | "etcd-register") => {
+            Ok(Found { findings: order::check(&registers), work: Vec::new() })
+        }
         Some("set") => set::check(lines, registers),
         Some("append") => append::check(lines, registers),
-        Some("watch") => watch::check(lines, registers),
+        Some("watch") => watch::check(lines, registers, 1),
+        // There, a start in the future waits.
+        Some("etcd-watch") => watch::check(lines, registers, 0),
         Some("lock") => lock::check(lines, registers),
         Some("once") => once::check(lines, registers),
         Some("ownership") => ownership::check(lines, registers),

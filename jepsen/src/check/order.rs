@@ -139,7 +139,7 @@ fn unique_writes(places: &[Place<'_>]) -> Vec<Finding> {
 /// In the order of log indexes, revisions never decrease, and a write's is above all before it.
 fn indexes_agree(answered: &[Answered<'_>]) -> Vec<Finding> {
     let mut by_index: BTreeMap<LogIndex, Vec<&Answered<'_>>> = BTreeMap::new();
-    for one in answered {
+    for one in answered.iter().filter(|one| one.stamp.log_index > LogIndex(0)) {
         by_index.entry(one.stamp.log_index).or_default().push(one);
     }
     let mut highest: Option<&Answered<'_>> = None;
@@ -189,7 +189,7 @@ fn real_time(places: &[Place<'_>]) -> Vec<Finding> {
                 report(earlier, place, what);
             }
             let (index, earlier) = floor.log_index;
-            if stamp.log_index < index {
+            if stamp.log_index > LogIndex(0) && stamp.log_index < index {
                 let own = stamp.log_index;
                 let what = format!("answered at log index {own}, after {index} had been answered");
                 report(earlier, place, what);

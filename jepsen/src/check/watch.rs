@@ -20,8 +20,13 @@ use crate::history::{
 /// That of all keys of the workload.
 const PREFIX: &str = "watch/";
 
-/// All rules, and the order of these operations with others.
-pub(crate) fn check<'a>(lines: &'a [Line], others: Vec<Place<'a>>) -> Result<Found, Malformed> {
+/// All rules, and the order of these operations with others. At least `future` starts must
+/// have been refused for being in the future.
+pub(crate) fn check<'a>(
+    lines: &'a [Line],
+    others: Vec<Place<'a>>,
+    future: u64,
+) -> Result<Found, Malformed> {
     let operations = operations(lines)?;
     let attempts: Vec<Attempt<'_>> = operations.iter().filter_map(attempt).collect();
     let telling = streams::check(lines, PREFIX, PREFIX, &attempts, &others);
@@ -38,7 +43,7 @@ pub(crate) fn check<'a>(lines: &'a [Line], others: Vec<Place<'a>>) -> Result<Fou
         Work { name: "snapshots", done: counts.snapshots, needed: seconds / 5 },
         Work { name: "notices of progress", done: counts.bookmarks, needed: seconds / 2 },
         Work { name: "told that history is lost", done: counts.lost, needed: seconds / 30 },
-        Work { name: "told that a start is in the future", done: counts.future, needed: 1 },
+        Work { name: "told that a start is in the future", done: counts.future, needed: future },
     ];
     Ok(found)
 }

@@ -10,6 +10,15 @@ use quorate_core::MemberId;
 
 use crate::net::{Port, endpoint, secured};
 
+/// What differs from the defaults in one run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Tuning {
+    /// When checkpoints are made.
+    pub(crate) raft: Raft,
+    /// Whether etcd's API is on. Released binaries do not know that setting.
+    pub(crate) serves_etcd: bool,
+}
+
 /// When checkpoints are made, and how much of the log is kept behind them; in log entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Raft {
@@ -27,7 +36,12 @@ impl Raft {
 }
 
 /// The file of a member that founds the cluster; each is on the host of its number.
-pub(crate) fn founder(node: MemberId, founders: &[MemberId], data: &Path, raft: Raft) -> String {
+pub(crate) fn founder(
+    node: MemberId,
+    founders: &[MemberId],
+    data: &Path,
+    tuning: Tuning,
+) -> String {
     let members: String = founders
         .iter()
         .map(|member| {
@@ -38,7 +52,7 @@ pub(crate) fn founder(node: MemberId, founders: &[MemberId], data: &Path, raft: 
             )
         })
         .collect();
-    render(node, node, data, raft, &format!("initial_members = [\n{members}]"))
+    render(node, node, data, tuning, &format!("initial_members = [\n{members}]"))
 }
 
 /// The file of a member on this host that joins the cluster through members on these hosts.
@@ -47,18 +61,19 @@ pub(crate) fn joiner(
     host: MemberId,
     through: &[MemberId],
     data: &Path,
-    raft: Raft,
+    tuning: Tuning,
 ) -> String {
     let peers: Vec<String> =
         through.iter().map(|host| format!("{:?}", endpoint(*host, Port::Peer))).collect();
-    render(member, host, data, raft, &format!("join = [{}]", peers.join(", ")))
+    render(member, host, data, tuning, &format!("join = [{}]", peers.join(", ")))
 }
 
-fn render(member: MemberId, host: MemberId, data: &Path, raft: Raft, cluster: &str) -> String {
-    let Raft { checkpoint, kept, purge } = raft;
+fn render(member: MemberId, host: MemberId, data: &Path, tuning: Tuning, cluster: &str) -> String {
+    let Raft { checkpoint, kept, purge } = tuning.raft;
+    let etcd = if tuning.serves_etcd { "etcd = true\n" } else { "" };
     format!(
         "[node]\nid = {member}\ndata_dir = {data:?}\n\n\
-         [listen]\nclient = \"{}\"\npeer = \"{}\"\nmetrics = \"{}\"\n\n\
+         [listen]\nclient = \"{}\"\npeer = \"{}\"\nmetrics = \"{}\"\n{etcd}\n\
          [cluster]\nname = \"jepsen\"\n{cluster}\n\n\
          [raft]\ncheckpoint_entries = {checkpoint}\nkept_entries = {kept}\npurge_entries = {purge}\n",
         endpoint(host, Port::Client),
@@ -75,7 +90,13 @@ mod tests {
     #[test]
     fn every_member_has_its_own_address() {
         let nodes = [MemberId(1), MemberId(2)];
-        let text = founder(MemberId(2), &nodes, Path::new("/data/2"), Raft::OFTEN);
+        let text = founder(
+            MemberId(2),
+            &nodes,
+            Path::new("/data/2"),
+            Tuning { raft: Raft::OFTEN, serves_etcd: false },
+        );
+        assert!(!text.contains("etcd"), "{text}");
         assert!(text.contains("[node]\nid = 2\ndata_dir = \"/data/2\"\n"), "{text}");
         assert!(text.contains("client = \"10.99.0.2:7102\"\npeer = \"10.99.0.2:7202\""), "{text}");
         assert!(
@@ -88,7 +109,14 @@ mod tests {
     fn one_that_joins_has_the_address_of_its_host() {
         let (member, host) = (MemberId(17), MemberId(3));
         let data = Path::new("/data/3");
-        let text = joiner(member, host, &[MemberId(1), MemberId(2)], data, Raft::ALWAYS);
+        let text = joiner(
+            member,
+            host,
+            &[MemberId(1), MemberId(2)],
+            data,
+            Tuning { raft: Raft::ALWAYS, serves_etcd: true },
+        );
+        assert!(text.contains("etcd = true\n\n[cluster]"), "{text}");
         assert!(text.contains("id = 17\n") && text.contains("peer = \"10.99.0.3:7203\""), "{text}");
         assert!(text.contains("join = [\"10.99.0.1:7201\", \"10.99.0.2:7202\"]"), "{text}");
         assert!(text.contains("checkpoint_entries = 20\n"), "{text}");

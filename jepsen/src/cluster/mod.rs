@@ -25,7 +25,7 @@ use crate::{
     history::{CrashEvent, EndedEvent, What},
     net::tool,
 };
-use config::Raft;
+use config::Tuning;
 use node::{End, Node, Parts, Program};
 use volume::{Data, Volume, VolumeKind};
 use wall::WallClock;
@@ -47,8 +47,8 @@ pub(crate) struct Plan {
     pub(crate) volume: VolumeKind,
     /// The library that shows another time; none: wall clocks are not moved.
     pub(crate) faketime: Option<PathBuf>,
-    /// When checkpoints are made.
-    pub(crate) raft: Raft,
+    /// What differs from the defaults.
+    pub(crate) tuning: Tuning,
 }
 
 /// All coordinators.
@@ -155,7 +155,7 @@ async fn make(plan: &Plan, host: MemberId) -> anyhow::Result<Node> {
         volume: Volume::create(&dir, plan.volume).await?,
         wall: wall(plan.faketime.as_deref(), &dir)?,
         dir,
-        raft: plan.raft,
+        tuning: plan.tuning,
         spare: !plan.founders.contains(&host),
     });
     if plan.program == Program::Coordinator {

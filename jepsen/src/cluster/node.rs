@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use super::{
-    config::{self, Raft},
+    config::{self, Tuning},
     volume::Volume,
     wall::WallClock,
 };
@@ -65,7 +65,7 @@ pub(crate) struct Node {
     pub(crate) wall: Option<WallClock>,
     binary: PathBuf,
     program: Program,
-    raft: Raft,
+    tuning: Tuning,
     state: Mutex<State>,
 }
 
@@ -100,14 +100,14 @@ pub(super) struct Parts {
     pub(super) program: Program,
     pub(super) volume: Volume,
     pub(super) wall: Option<WallClock>,
-    pub(super) raft: Raft,
+    pub(super) tuning: Tuning,
     pub(super) spare: bool,
 }
 
 impl Node {
     /// Not running yet, and without a configuration.
     pub(super) fn new(parts: Parts) -> Self {
-        let Parts { host, dir, binary, program, volume, wall, raft, spare } = parts;
+        let Parts { host, dir, binary, program, volume, wall, tuning, spare } = parts;
         let state = State {
             member: host,
             child: None,
@@ -116,7 +116,7 @@ impl Node {
             may_end: BTreeSet::new(),
             spare,
         };
-        Self { host, dir, volume, wall, binary, program, raft, state: Mutex::new(state) }
+        Self { host, dir, volume, wall, binary, program, tuning, state: Mutex::new(state) }
     }
 
     /// Who it is in the cluster.
@@ -126,13 +126,13 @@ impl Node {
 
     /// Writes its configuration: a founder among `founders`.
     pub(super) fn found(&self, founders: &[MemberId]) -> anyhow::Result<()> {
-        self.configure(&config::founder(self.host, founders, &self.volume.data(), self.raft))
+        self.configure(&config::founder(self.host, founders, &self.volume.data(), self.tuning))
     }
 
     /// Becomes a new member, with nothing, that joins through these hosts. Must not run.
     pub(crate) fn become_new(&self, member: MemberId, hosts: &[MemberId]) -> anyhow::Result<()> {
         self.volume.wipe()?;
-        let text = config::joiner(member, self.host, hosts, &self.volume.data(), self.raft);
+        let text = config::joiner(member, self.host, hosts, &self.volume.data(), self.tuning);
         self.configure(&text)?;
         let mut state = self.lock();
         state.member = member;

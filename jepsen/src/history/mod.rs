@@ -290,7 +290,7 @@ pub(crate) struct Stamp {
     pub(crate) term: Term,
     /// The revision read at or made.
     pub(crate) revision: Revision,
-    /// The log entry read at or made.
+    /// The log entry read at or made; 0: the interface does not tell.
     pub(crate) log_index: LogIndex,
 }
 

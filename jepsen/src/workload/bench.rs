@@ -24,7 +24,7 @@ use tonic::transport::Channel;
 
 use super::{
     Patience,
-    client::{Client, Reads},
+    client::{Api, Client, Reads},
 };
 use crate::{
     history::{Event, Process, Stage, Stamp, Step, Value, What, record::Recorder},
@@ -71,6 +71,8 @@ pub(crate) struct Habit {
     pub(crate) reads: Reads,
     /// How long it waits for an answer.
     pub(crate) answer_within: Duration,
+    /// The interface that it calls.
+    pub(crate) api: Api,
 }
 
 impl Bench {
@@ -105,6 +107,11 @@ impl Bench {
     /// How long clients wait for an answer.
     pub(crate) fn answer_within(&self) -> Duration {
         self.habits.first().map_or(Duration::from_secs(3), |habit| habit.answer_within)
+    }
+
+    /// The interface that clients call.
+    pub(crate) fn api(&self) -> Api {
+        self.habits.first().map_or(Api::Native, |habit| habit.api)
     }
 
     /// A connection to a coordinator.
@@ -228,9 +235,9 @@ impl Actor {
 
     /// One that does a single operation at a coordinator.
     pub(crate) fn onlooker(bench: &Bench, node: MemberId) -> Self {
-        let reads = Reads::Linearizable;
+        let (reads, api) = (Reads::Linearizable, Api::Native);
         let (period, answer_within) = (Duration::ZERO, Duration::ZERO);
-        Self::new(bench, &Habit { node, seed: 0, period, reads, answer_within }, Some(node))
+        Self::new(bench, &Habit { node, seed: 0, period, reads, answer_within, api }, Some(node))
     }
 
     /// After an operation: becomes another process if nobody knows what came of it, and waits until

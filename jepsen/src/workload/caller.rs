@@ -49,7 +49,7 @@ pub(crate) fn spawn<C: Caller>(
 
 async fn keep_calling<C: Caller>(caller: Arc<C>, habit: Habit, stop: CancellationToken) {
     let mut actor = Actor::new(caller.bench(), &habit, Some(habit.node));
-    let mut client = Client::new(habit.node, habit.reads, habit.answer_within);
+    let mut client = Client::of(&habit);
     while !stop.is_cancelled() {
         let call = caller.draw(&mut actor.rng);
         let step = caller.call(&mut client, &actor, call).await;

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use tonic::{Request, Status, transport::Channel};
 use tonic_types::StatusExt;
 
+use super::{bench::Habit, etcd};
 use crate::{
     history::{Answer, Call, KeyId, Seen, Stamp, Step, Value},
     net::{Port, endpoint, secured},
@@ -36,20 +37,35 @@ pub(crate) enum Reads {
     Local,
 }
 
+/// The interface through which a workload's own clients call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Api {
+    /// Quorate's.
+    Native,
+    /// etcd's v3 API.
+    Etcd,
+}
+
 /// A connection to one coordinator, made when needed.
 pub(crate) struct Client {
     node: MemberId,
     address: String,
     reads: Reads,
-    answer_within: Duration,
-    store: Option<StoreServiceClient<Channel>>,
+    pub(super) answer_within: Duration,
+    pub(super) api: Api,
+    channel: Option<Channel>,
 }
 
 impl Client {
     /// Not connected yet.
     pub(crate) fn new(node: MemberId, reads: Reads, answer_within: Duration) -> Self {
         let address = endpoint(node, Port::Client);
-        Self { node, address, reads, answer_within, store: None }
+        Self { node, address, reads, answer_within, api: Api::Native, channel: None }
+    }
+
+    /// One with a habit. Only its calls on registers and its writes of keys can use etcd's API.
+    pub(crate) fn of(habit: &Habit) -> Self {
+        Self { api: habit.api, ..Self::new(habit.node, habit.reads, habit.answer_within) }
     }
 
     /// One that does not wait long for an answer.
@@ -66,6 +82,9 @@ impl Client {
     pub(crate) async fn call(&mut self, key: KeyId, call: Call) -> Step {
         let (reads, within) = (self.reads, self.answer_within);
         let effect = if call == Call::Read { Effect::None } else { Effect::Write };
+        if self.api == Api::Etcd {
+            return self.ask_over(effect, |it| etcd::call(it, key, call, reads, within)).await;
+        }
         self.ask(
             effect,
             |mut store| async move { send(&mut store, key, call, reads, within).await },
@@ -82,20 +101,32 @@ impl Client {
     where
         F: Future<Output = Result<(A, Stamp), Unanswered>>,
     {
-        let store = match self.connected().await {
-            Ok(store) => store,
+        self.ask_over(effect, |channel| send(StoreServiceClient::new(channel))).await
+    }
+
+    /// The same for any service.
+    pub(super) async fn ask_over<A, F>(
+        &mut self,
+        effect: Effect,
+        send: impl FnOnce(Channel) -> F,
+    ) -> Step<A>
+    where
+        F: Future<Output = Result<(A, Stamp), Unanswered>>,
+    {
+        let channel = match self.connected().await {
+            Ok(channel) => channel,
             Err(error) => return Step::Fail { error: format!("not connected: {error}") },
         };
-        match timeout(self.answer_within, send(store)).await {
+        match timeout(self.answer_within, send(channel)).await {
             Ok(Ok((answer, stamp))) => Step::Ok { answer, stamp },
             Ok(Err(unanswered)) => {
                 if !unanswered.by_the_server {
-                    self.store = None;
+                    self.channel = None;
                 }
                 unanswered.step(effect)
             }
             Err(_) => {
-                self.store = None;
+                self.channel = None;
                 Unanswered { error: "timeout".to_owned(), not_applied: false, by_the_server: false }
                     .step(effect)
             }
@@ -125,14 +156,12 @@ impl Client {
         ReadOptions { consistency: consistency(self.reads).into(), min_revision: 0 }
     }
 
-    async fn connected(&mut self) -> anyhow::Result<StoreServiceClient<Channel>> {
-        if let Some(store) = &self.store {
-            return Ok(store.clone());
+    async fn connected(&mut self) -> anyhow::Result<Channel> {
+        if let Some(channel) = &self.channel {
+            return Ok(channel.clone());
         }
         let channel = timeout(CONNECT_WITHIN, secured::connect(&self.address)).await??;
-        let store = StoreServiceClient::new(channel);
-        self.store = Some(store.clone());
-        Ok(store)
+        Ok(self.channel.insert(channel).clone())
     }
 }
 
@@ -148,10 +177,10 @@ pub(crate) enum Effect {
 /// A request without an answer, and what that proves.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Unanswered {
-    error: String,
-    not_applied: bool,
+    pub(super) error: String,
+    pub(super) not_applied: bool,
     /// The coordinator itself said so: the connection is fine.
-    by_the_server: bool,
+    pub(super) by_the_server: bool,
 }
 
 impl Unanswered {
@@ -225,7 +254,8 @@ const fn consistency(reads: Reads) -> Consistency {
     }
 }
 
-fn deadline<T>(message: T, within: Duration) -> Request<T> {
+/// A request with a deadline.
+pub(super) fn deadline<T>(message: T, within: Duration) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(within);
     request

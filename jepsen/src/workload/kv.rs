@@ -15,7 +15,8 @@ use tonic::{Request, transport::Channel};
 
 use super::{
     bench::{Actor, Bench, Habit},
-    client::{Client, Effect, Unanswered, entry, select_entry, stamp},
+    client::{Api, Client, Effect, Unanswered, entry, select_entry, stamp},
+    etcd,
 };
 use crate::history::{
     Stamp, Step, What,
@@ -34,7 +35,7 @@ pub(crate) async fn writer(
     stop: CancellationToken,
 ) {
     let mut actor = Actor::new(&bench, &habit, Some(habit.node));
-    let mut client = Client::new(habit.node, habit.reads, habit.answer_within);
+    let mut client = Client::of(&habit);
     while !stop.is_cancelled() {
         let call = draw(&bench, &mut actor.rng, prefixes, keys_per_prefix);
         let step = run(&bench, &mut client, &actor, call).await;
@@ -73,6 +74,10 @@ fn draw(bench: &Bench, rng: &mut StdRng, prefixes: &[&str], keys_per_prefix: u32
 
 async fn send(client: &mut Client, call: &KvCall) -> Step<KvAnswer> {
     match call {
+        KvCall::Write { puts, deletes } if client.api == Api::Etcd => {
+            let within = client.answer_within;
+            client.ask_over(Effect::Write, |it| etcd::write(it, puts, deletes, within)).await
+        }
         KvCall::Write { puts, deletes } => {
             let puts = puts.iter().map(|(key, value)| {
                 let value = value.to_string().into_bytes().into();

@@ -11,6 +11,7 @@ pub(crate) mod bench;
 pub(crate) mod caller;
 pub(crate) mod client;
 pub(crate) mod connection;
+mod etcd;
 pub(crate) mod facts;
 pub(crate) mod kv;
 pub(crate) mod lock;
@@ -33,6 +34,7 @@ use allocation::Allocations;
 use append::Appends;
 use backup::Backups;
 use bench::Bench;
+use client::Api;
 use connection::Connections;
 use lock::Locks;
 use messages::Messages;
@@ -79,7 +81,7 @@ impl Patience {
 
 /// A workload, as the command line names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "snake_case")]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Workload {
     /// Reads, writes and compare-and-swaps on registers.
     Register,
@@ -105,11 +107,15 @@ pub(crate) enum Workload {
     Messages,
     /// Fenced counters in copies of a sharded service.
     Shards,
+    /// `register` through etcd's API.
+    EtcdRegister,
+    /// `watch` through etcd's API.
+    EtcdWatch,
 }
 
 impl Workload {
     /// All workloads.
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 14] = [
         Self::Register,
         Self::Set,
         Self::Append,
@@ -122,6 +128,8 @@ impl Workload {
         Self::Backup,
         Self::Messages,
         Self::Shards,
+        Self::EtcdRegister,
+        Self::EtcdWatch,
     ];
 
     /// As the command line names it.
@@ -139,12 +147,19 @@ impl Workload {
             Self::Backup => "backup",
             Self::Messages => "messages",
             Self::Shards => "shards",
+            Self::EtcdRegister => "etcd-register",
+            Self::EtcdWatch => "etcd-watch",
         }
     }
 
     /// What runs on the hosts.
     pub(crate) const fn program(self) -> Program {
         if matches!(self, Self::Shards) { Program::Service } else { Program::Coordinator }
+    }
+
+    /// The interface that its clients call.
+    pub(crate) const fn api(self) -> Api {
+        if matches!(self, Self::EtcdRegister | Self::EtcdWatch) { Api::Etcd } else { Api::Native }
     }
 
     /// Whether it runs under a class of faults.
@@ -159,10 +174,10 @@ impl Workload {
     /// The clients of a run.
     pub(crate) fn load(self, registers: &Arc<Registers>, bench: &Arc<Bench>) -> Box<dyn Load> {
         match self {
-            Self::Register => Box::new(registers.clone()),
+            Self::Register | Self::EtcdRegister => Box::new(registers.clone()),
             Self::Set => Box::new(Sets::new(bench.clone())),
             Self::Append => Box::new(Appends::new(bench.clone())),
-            Self::Watch => Box::new(Watching::new(bench.clone())),
+            Self::Watch | Self::EtcdWatch => Box::new(Watching::new(bench.clone())),
             Self::Lock => Box::new(Locks::new(bench.clone())),
             Self::Once => Box::new(Once::new(bench.clone())),
             Self::Ownership => Box::new(Ownership::new(bench.clone())),
@@ -201,6 +216,8 @@ impl Workload {
             Self::Ownership => "workers that come and go, the partitions that they own",
             Self::Backup => "backups during writes, each restored and read",
             Self::Shards => "fenced counters in copies of the example service, founded from seeds",
+            Self::EtcdRegister => "`register` through etcd's API",
+            Self::EtcdWatch => "`watch` through etcd's API",
             Self::Messages => {
                 "messages through a network whose workers are struck and whose partitions move"
             }

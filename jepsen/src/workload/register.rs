@@ -116,7 +116,7 @@ impl Group {
     async fn client(self: Arc<Self>, habit: Habit, stop: CancellationToken) {
         let bench = &self.registers.bench;
         let mut actor = Actor::new(bench, &habit, Some(habit.node));
-        let mut client = Client::new(habit.node, habit.reads, habit.answer_within);
+        let mut client = Client::of(&habit);
         while !stop.is_cancelled() {
             let (key, call) = self.draw(&mut actor.rng);
             let step = self.registers.run_one(&mut client, actor.process, key, call).await;

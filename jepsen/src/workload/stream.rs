@@ -30,14 +30,14 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-use super::{Patience, bench::Bench};
+use super::{Patience, bench::Bench, client::Api, etcd};
 use crate::history::{
     Seen, Value, What,
     stream::{Asked, Change, Held, StreamEvent, StreamId, StreamStart, StreamStep, Told},
 };
 
 /// How often quiet streams are to say how far they are.
-const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+pub(super) const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 
 /// How long a stream may be silent, although it says how far it is.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -78,6 +78,29 @@ pub(crate) struct Outcome {
     pub(crate) token: Option<ResumeToken>,
     /// The reason that the coordinator named.
     pub(crate) reason: Option<String>,
+}
+
+/// The steps of a message, and where the stream stands after it.
+pub(super) type Message = (Vec<StreamStep>, Option<ResumeToken>);
+
+/// What comes over one connection.
+enum Messages {
+    Native(Streaming<WatchResponse>),
+    Etcd(etcd::Watch),
+}
+
+impl Messages {
+    /// The next message, or how the stream has ended.
+    async fn next(&mut self) -> Result<Message, Told> {
+        let message = match self {
+            Self::Native(responses) => responses.message().await.map_err(|it| ended(&it))?,
+            Self::Etcd(watch) => return watch.next().await,
+        };
+        let message = message.ok_or_else(|| ended(&Status::unavailable("it ended")))?;
+        let events = message.events.into_iter().map(WatchEvent::try_from);
+        let steps: Result<_, _> = events.map(|event| event.map(|it| step(&it))).collect();
+        Ok((steps.map_err(|it| malformed(it.to_string()))?, message.resume.map(ResumeToken::from)))
+    }
 }
 
 impl Streams {
@@ -138,13 +161,19 @@ impl Streams {
         outcome
     }
 
-    async fn open(&self, node: MemberId, wish: &Wish) -> Result<Streaming<WatchResponse>, Status> {
+    async fn open(&self, node: MemberId, wish: &Wish) -> Result<Messages, Status> {
         let channel = self.bench.connect(node).await;
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
-        let mut service = WatchServiceClient::new(channel);
-        let opened = timeout(self.bench.answer_within(), service.watch(request(wish)));
-        let opened = opened.await.map_err(|_| Status::deadline_exceeded("timeout"))?;
-        Ok(opened?.into_inner())
+        let opened = timeout(self.bench.answer_within(), async {
+            match self.bench.api() {
+                Api::Native => {
+                    let opened = WatchServiceClient::new(channel).watch(request(wish)).await;
+                    opened.map(|it| Messages::Native(it.into_inner()))
+                }
+                Api::Etcd => etcd::Watch::open(channel, &wish.asked).await.map(Messages::Etcd),
+            }
+        });
+        opened.await.map_err(|_| Status::deadline_exceeded("timeout"))?
     }
 
     async fn listen(
@@ -152,7 +181,7 @@ impl Streams {
         id: StreamId,
         node: MemberId,
         wish: &Wish,
-        mut messages: Streaming<WatchResponse>,
+        mut messages: Messages,
         outcome: &mut Outcome,
     ) -> Told {
         let until = wish.lasts.map(|lasts| Instant::now() + lasts);
@@ -162,21 +191,13 @@ impl Streams {
                 () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {
                     return Told::Left;
                 }
-                message = timeout(SILENCE_MAX, messages.message()) => message,
+                message = timeout(SILENCE_MAX, messages.next()) => message,
             };
-            let message = match message {
+            let (steps, token) = match message {
                 Err(_) => return ended(&Status::deadline_exceeded("silent")),
-                Ok(Err(status)) => return ended(&status),
-                Ok(Ok(None)) => return ended(&Status::unavailable("it ended")),
-                Ok(Ok(Some(message))) => message,
+                Ok(Err(end)) => return end,
+                Ok(Ok(message)) => message,
             };
-            let token = message.resume.map(ResumeToken::from);
-            let events = message.events.into_iter().map(WatchEvent::try_from);
-            let events: Vec<WatchEvent> = match events.collect() {
-                Ok(events) => events,
-                Err(error) => return malformed(error.to_string()),
-            };
-            let steps = events.iter().map(step).collect();
             let resume = token.map(|token| token.revision);
             self.tell(id, Told::Message { steps, resume });
             if let Some(token) = token {
@@ -295,7 +316,8 @@ fn filter(prefix: &str) -> Filter {
     Filter { kinds: vec![Kind::Entry], key_prefix, ..Filter::default() }
 }
 
-fn ended(status: &Status) -> Told {
+/// The end of a stream with an error.
+pub(super) fn ended(status: &Status) -> Told {
     let details = ErrorDetails::from_status(status);
     let reason = details.as_ref().and_then(|details| details.reason);
     let reason = reason.map(|reason| reason.as_str().to_owned());

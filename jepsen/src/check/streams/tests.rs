@@ -83,7 +83,7 @@ fn snapshot(history: &mut History, stream: u64, revision: u64, records: Vec<Held
 }
 
 fn findings(history: &History) -> Vec<Finding> {
-    watch::check(&history.lines, Vec::new()).unwrap().findings
+    watch::check(&history.lines, Vec::new(), 1).unwrap().findings
 }
 
 #[track_caller]
