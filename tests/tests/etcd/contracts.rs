@@ -79,7 +79,7 @@ async fn unsupported_methods_name_the_command_to_use() -> Result<()> {
         let status =
             Status::from_header_map(channel.call(request).await?.headers()).context(method)?;
         assert_eq!(status.code(), Code::Unimplemented, "{method}");
-        assert!(status.message().ends_with(&format!("use `quorate {command}`")), "{status}");
+        assert!(status.message().contains(&format!("see `quorate {command}")), "{status}");
         let help: Vec<_> = command.split(' ').chain(["--help"]).collect();
         assert_eq!(quorate(&cluster, &help)?.code, 0, "no such command: {command}");
     }

@@ -107,7 +107,7 @@ async fn the_gateway_serves_keys_watches_and_errors_as_json() -> Result<()> {
             "is a future revision",
         ),
         ("POST /v3/kv/put", "{", 400, 3, ""),
-        ("POST /v3/cluster/member/add", "{}", 501, 12, "use `quorate member add`"),
+        ("POST /v3/cluster/member/add", "{}", 501, 12, "see `quorate member add --help`"),
         ("GET /v3/kv/range", "", 405, 12, "use POST"),
     ] {
         let (observed, error) = call(request, body).await?;

@@ -1,7 +1,8 @@
 //! Draws the requests of the differential test from a seed.
 //!
-//! It avoids the differences that docs/etcd.md lists: no request has two faults, no valid transaction could put a key twice or
-//! put and delete it, nothing compacts revision 0, and a limit comes with an explicit order unless the sort is by key.
+//! It avoids the differences that docs/etcd.md lists: no request has two faults that etcd checks in another order, no
+//! valid transaction could put a key twice or put and delete it, nothing compacts revision 0, and a limit comes with
+//! an explicit order unless the sort is by key.
 
 use bytes::Bytes;
 use quorate_etcd_api::etcdserverpb::{
@@ -174,7 +175,7 @@ impl Generator {
             (may_fail && self.percent(12), may_fail && self.percent(12));
         let value = if ignore_value { Bytes::new() } else { self.bytes(&VALUES) };
         let lease = match !ignore_lease && self.percent(40) {
-            true if may_fail => self.lease(),
+            true if may_fail && !ignore_value => self.lease(),
             true => self.live_lease(),
             false => 0,
         };

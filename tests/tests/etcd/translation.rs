@@ -38,7 +38,7 @@ impl Translation {
 
     /// Notes the numbers that a response introduces.
     pub(crate) fn learn(&mut self, request: &Request, response: &Response, changed_keys: bool) {
-        self.latest = response.revision();
+        self.latest = self.latest.max(response.revision());
         if changed_keys {
             self.revisions.push(self.latest);
         }
@@ -133,10 +133,14 @@ impl Translation {
         match &mut response {
             Response::Kv(it) => self.receive_operation(it),
             Response::Done(header) => self.receive_header(header),
-            Response::Grant(pb::LeaseGrantResponse { header, id, .. })
-            | Response::Renew(pb::LeaseKeepAliveResponse { header, id, .. }) => {
-                self.receive_header(header);
-                self.receive_lease(id);
+            Response::Grant(it) => {
+                self.receive_header(&mut it.header);
+                self.receive_lease(&mut it.id);
+            }
+            Response::Renew(it) => {
+                // It has the revision of the follower, which may not have applied the last write yet.
+                it.header = None;
+                self.receive_lease(&mut it.id);
             }
             Response::TimeToLive(it) => {
                 self.receive_header(&mut it.header);
