@@ -65,17 +65,17 @@ impl From<Fault> for Error {
 
 /// The beginnings of the gRPC and HTTP paths that are not served, with what to use instead.
 const INSTEAD: [(&str, &str, &str); 11] = [
-    ("Cluster/MemberAdd", "cluster/member/add", "quorate member add"),
-    ("Cluster/MemberRemove", "cluster/member/remove", "quorate member remove"),
-    ("Cluster/MemberPromote", "cluster/member/promote", "quorate member promote"),
-    ("Cluster/", "cluster/", "quorate member"),
-    ("Maintenance/MoveLeader", "maintenance/transfer-leadership", "quorate member transfer"),
-    ("Maintenance/Snapshot", "maintenance/snapshot", "quorate snapshot save"),
+    ("Cluster/MemberAdd", "cluster/member/add", "quorate member add --help"),
+    ("Cluster/MemberRemove", "cluster/member/remove", "quorate member remove --help"),
+    ("Cluster/MemberPromote", "cluster/member/promote", "quorate member promote --help"),
+    ("Cluster/", "cluster/", "quorate member --help"),
+    ("Maintenance/MoveLeader", "maintenance/transfer-leadership", "quorate member transfer --help"),
+    ("Maintenance/Snapshot", "maintenance/snapshot", "quorate snapshot save --help"),
     ("Maintenance/Hash", "maintenance/hash", "quorate status"),
-    ("Maintenance/Alarm", "maintenance/alarm", "quorate quota set"),
-    ("Auth/User", "auth/user/", "quorate account"),
-    ("Auth/Role", "auth/role/", "quorate role"),
-    ("Auth/", "auth/", "quorate account"),
+    ("Maintenance/Alarm", "maintenance/alarm", "quorate quota set --help"),
+    ("Auth/User", "auth/user/", "quorate account --help"),
+    ("Auth/Role", "auth/role/", "quorate role --help"),
+    ("Auth/", "auth/", "quorate account --help"),
 ];
 
 /// The error for a method that is not served, given its gRPC path or its HTTP path after the version.
@@ -84,7 +84,7 @@ pub fn unsupported(path: &str) -> Status {
     let method = path.strip_prefix("/etcdserverpb.").unwrap_or(path);
     let instead =
         INSTEAD.iter().find(|(grpc, http, _)| method.starts_with(grpc) || method.starts_with(http));
-    let hint = instead.map_or("see docs/etcd.md".to_owned(), |it| format!("use `{}`", it.2));
+    let hint = instead.map_or("see docs/etcd.md".to_owned(), |it| format!("see `{}`", it.2));
     let method: String = method.chars().take(100).collect();
     Status::unimplemented(format!("Quorate does not serve etcd's {method}: {hint}"))
 }

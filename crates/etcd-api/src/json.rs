@@ -140,7 +140,7 @@ mod tests {
             (&request.range_end[..], request.limit, request.sort_order, request.sort_target),
             (&b"b"[..], 7, 2, 3)
         );
-        assert_eq!(range.requests(b" ").unwrap(), [[]]);
+        assert_eq!(range.requests(b" ").unwrap(), [[0_u8; 0]]);
         assert!(range.requests(br#"{"key": "not base64"}"#).is_err());
         let keep_alive = Method::at("lease/keepalive").unwrap();
         assert_eq!(keep_alive.requests(br#"{"ID": 1} {"ID": "-2"}"#).unwrap().len(), 2);

@@ -10,17 +10,29 @@ pub mod watch;
 mod error;
 
 pub use error::{Error, unsupported};
+pub use generated::{etcdserverpb, mvccpb, v3electionpb, v3lockpb};
 
 /// What clients are told. Patroni parses it as integers, and kube-apiserver decides by it whether to ask for progress.
 pub const VERSION: &str = "3.5.13";
 
-macro_rules! packages {
-    ($($name:ident)+) => {$(
-        #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic, clippy::restriction, reason = "generated")]
-        pub mod $name {
-            include!(concat!(env!("OUT_DIR"), "/", stringify!($name), ".rs"));
-        }
-    )+};
+#[expect(
+    missing_docs,
+    clippy::allow_attributes,
+    clippy::allow_attributes_without_reason,
+    clippy::too_many_lines,
+    reason = "generated from `proto/etcd`"
+)]
+mod generated {
+    pub mod etcdserverpb {
+        tonic::include_proto!("etcdserverpb");
+    }
+    pub mod mvccpb {
+        tonic::include_proto!("mvccpb");
+    }
+    pub mod v3electionpb {
+        tonic::include_proto!("v3electionpb");
+    }
+    pub mod v3lockpb {
+        tonic::include_proto!("v3lockpb");
+    }
 }
-
-packages! { etcdserverpb mvccpb v3electionpb v3lockpb }

@@ -138,8 +138,7 @@ impl Translation {
                 self.receive_lease(&mut it.id);
             }
             Response::Renew(it) => {
-                // It has the revision of the follower, which may not have applied the last write yet.
-                it.header = None;
+                self.receive_header(&mut it.header);
                 self.receive_lease(&mut it.id);
             }
             Response::TimeToLive(it) => {

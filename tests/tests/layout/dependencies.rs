@@ -8,6 +8,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 /// Dependencies that only generated code names.
 const GENERATED: &[(&str, &str)] = &[
     ("quorate-proto", "tonic-prost"),
+    ("quorate-etcd-api", "tonic-prost"),
     ("quorate-compare-etcd", "prost"),
     ("quorate-compare-etcd", "tonic-prost"),
 ];

@@ -140,8 +140,7 @@ impl Command {
                 (loads.iter().map(|(id, _)| Need::of(Write, id.subject())).collect(), vec![])
             }
             Self::ReportThroughput { seen } => {
-                let of = seen.iter().map(|(id, _)| Need::of(Write, Key::partition(id)));
-                (of.collect(), vec![])
+                (seen.iter().map(|(id, _)| Need::of(Write, Key::partition(id))).collect(), vec![])
             }
             Self::PutPool { name, pool: _ } | Self::DeletePool { name } => {
                 one(Admin, Key::pool(name))
@@ -159,7 +158,6 @@ impl Command {
             Self::SetAccess(_) => (vec![Need::of_area(Admin, Area::Access)], vec![]),
             Self::SetQuota(command) => (vec![Need::of_area(Admin, command.id.area())], vec![]),
             Self::Evict(Eviction::Worker(name)) => one(Admin, Key::worker(name)),
-            // Apply checks whose leases these are.
             Self::Etcd(command) => (command.needs(), vec![]),
             // The rest is what coordinators do automatically.
             Self::Evict(Eviction::Session(_))
@@ -180,6 +178,7 @@ impl Command {
 }
 
 impl EtcdCommand {
+    /// Apply checks whose leases it uses.
     fn needs(&self) -> Vec<Need> {
         match self {
             Self::Txn(txn) => txn.needs(),

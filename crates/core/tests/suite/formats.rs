@@ -8,6 +8,7 @@
 mod access;
 mod connections;
 mod definition;
+mod etcd;
 mod eviction;
 mod pools;
 mod quota;
@@ -442,6 +443,7 @@ fn stored_bytes_stay_the_same() {
     definition::add(&mut golden);
     quota::add(&mut golden);
     eviction::add(&mut golden);
+    etcd::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {

@@ -81,11 +81,9 @@ pub(crate) fn routes_with(
 ) -> Routes {
     let Context { coordinator, config, metrics, tasks, shutdown } = context;
     let limits = &config.limits;
-    let bytes_max = limits.request_bytes_max;
     let following = metrics.leaders.clone().follow(coordinator.clone(), shutdown.clone());
     tasks.spawn(coordinator.lasting("changes of leader", shutdown, following));
-    let reader = Reader::new(context);
-    let writer = Writer::new(context);
+    let (reader, writer) = (Reader::new(context), Writer::new(context));
     let memory = RequestMemory::new(limits, &metrics.shedding);
     let watches = start_watches(context);
     let audit = Audit::default();
@@ -123,7 +121,9 @@ pub(crate) fn routes_with(
     let connections = Connections { reader, writer };
 
     let shared = (sessions.clone(), watches.clone(), audit.clone());
-    let large = network_bytes_max(limits);
+    let layer = call_layer(context, audit, memory);
+    let etcd = serves_etcd.then(|| etcd_router(context, shared, layer.clone()));
+    let (bytes_max, large) = (limits.request_bytes_max, network_bytes_max(limits));
     let routes = Routes::new(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
         .add_service(WatchServer::new(watches))
         .add_service(SessionServiceServer::new(sessions).max_decoding_message_size(bytes_max))
@@ -139,15 +139,8 @@ pub(crate) fn routes_with(
         .add_service(QuotaServiceServer::new(quotas).max_decoding_message_size(bytes_max))
         .add_service(SenderServiceServer::new(senders).max_decoding_message_size(bytes_max))
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
-    let routes = add_reflection(add_health(routes, context));
-    let layer = call_layer(context, audit, memory);
-    let router = routes.into_axum_router().layer(layer.clone());
-    Routes::from(if serves_etcd {
-        router.merge(etcd_router(context, shared, layer))
-    } else {
-        router
-    })
-    .prepare()
+    let router = add_reflection(add_health(routes, context)).into_axum_router().layer(layer);
+    Routes::from(etcd.into_iter().fold(router, axum::Router::merge)).prepare()
 }
 
 fn call_layer(context: &Context, audit: Audit, memory: RequestMemory) -> CallLayer {

@@ -69,7 +69,7 @@ impl Shared {
             session = newest.filter(|it| Some(*it) != tried);
             is_alive = self.is_renewed(session, &caller).await?;
         }
-        let view = self.context.coordinator.view();
+        let view = self.view(self.serializable(), &caller, &[]).await?;
         let renewed = session.filter(|_| is_alive).and_then(|it| view.state.session(it));
         let ttl = renewed.map_or(0, |it| seconds(it.ttl_ms).max(1));
         Ok(pb::LeaseKeepAliveResponse { header: self.header_of(&view), id, ttl })
@@ -118,7 +118,12 @@ impl Lease for Etcd {
         let ((requests, Caller { identity, .. }), etcd) = (self.reader.open(request), self.clone());
         let responses = requests.map(move |request| {
             let (etcd, identity) = (etcd.clone(), identity.clone());
-            async move { etcd.renew(request?.id, identity).await }
+            async move {
+                let renewed = etcd.renew(request?.id, identity.clone()).await;
+                renewed.inspect_err(|it| {
+                    etcd.audit.answered(&identity, "/etcdserverpb.Lease/LeaseKeepAlive", it)
+                })
+            }
         });
         let responses = self.sessions.serve_stream(responses);
         Ok(Response::new(responses.map(|it| it.map_err(translate)).boxed()))

@@ -85,16 +85,11 @@ impl Drop for Abandon {
     }
 }
 
-/// The contender that has its turn, now or at a past revision.
-fn first(
-    state: &State,
-    queue: &KeyRange,
-    revision: Option<Revision>,
-) -> Result<Option<KeyValue>, Status> {
+/// Reads the contender that has its turn, now or at a past revision.
+fn first(queue: &KeyRange, revision: Option<Revision>) -> Txn {
     let mut selection = Selection::default();
     (selection.revision, selection.sort, selection.limit) = (revision, SortField::Created, 1);
-    let txn = Txn::new(vec![], vec![Op::Range(queue.clone(), selection)], vec![]);
-    Ok(found(etcd::read(state, &txn).map_err(ErrorDetails::from)?))
+    Txn::new(vec![], vec![Op::Range(queue.clone(), selection)], vec![])
 }
 
 /// The key that the first read of a transaction has found.
@@ -199,9 +194,8 @@ impl Etcd {
                 ticks.changed().await;
                 continue;
             };
-            if let Some(leader) =
-                first(state, queue, Some(at))?.filter(|it| Some(it) != last.as_ref())
-            {
+            let reply = etcd::read(state, &first(queue, Some(at))).map_err(ErrorDetails::from)?;
+            if let Some(leader) = found(reply).filter(|it| Some(it) != last.as_ref()) {
                 *last = Some(leader.clone());
                 let (header, kv) =
                     (Some(self.header(at, view.term)), Some(response::key_value(leader)));
@@ -275,12 +269,10 @@ impl Election for Etcd {
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<election::LeaderResponse>, Status> {
         let (request, caller) = self.reader.open(request);
-        let queue = queue(&request.name);
-        let view =
-            self.view(Freshness::Linearizable, &caller, &[Need::read(queue.clone())]).await?;
-        let leader = first(&view.state, &queue, None)?.ok_or(Error::ElectionNoLeader)?;
-        let (header, kv) = (self.header_of(&view), Some(response::key_value(leader)));
-        Ok(Response::new(election::LeaderResponse { header, kv }))
+        let txn = first(&queue(&request.name), None);
+        let (header, reply) = self.run(txn, Freshness::Linearizable, &caller).await?;
+        let kv = Some(response::key_value(found(reply).ok_or(Error::ElectionNoLeader)?));
+        Ok(Response::new(election::LeaderResponse { header: Some(header), kv }))
     }
 
     type ObserveStream = BoxStream<'static, Result<election::LeaderResponse, Status>>;
@@ -291,15 +283,14 @@ impl Election for Etcd {
     ) -> Result<Response<Self::ObserveStream>, Status> {
         let (request, caller) = self.reader.open(request);
         let (queue, permit) = (queue(&request.name), self.watches.admit()?);
-        let view =
-            self.view(Freshness::Linearizable, &caller, &[Need::read(queue.clone())]).await?;
-        let leader = first(&view.state, &queue, None)?;
-        let header = self.header_of(&view);
+        let (header, reply) =
+            self.run(first(&queue, None), Freshness::Linearizable, &caller).await?;
+        let next = Revision(header.revision.cast_unsigned()).next();
+        let (header, leader) = (Some(header), found(reply));
         let present = leader
             .clone()
             .map(|it| Ok(election::LeaderResponse { header, kv: Some(response::key_value(it)) }));
-        let observer =
-            (self.clone(), queue, caller, (view.state.revision().next(), leader), permit);
+        let observer = (self.clone(), queue, caller, (next, leader), permit);
         let later = futures::stream::try_unfold(observer, |mut it| async move {
             let response = it.0.next_leader(&it.1, &mut it.3, &it.2).await.map_err(translate)?;
             Ok(Some((response, it)))
