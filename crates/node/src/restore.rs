@@ -21,8 +21,8 @@ use std::{
 };
 
 use quorate_core::{
-    ClusterId, Identity, Kind, MemberId, RestoreEpoch, Revision,
-    internal::etcd::with_raised_revision,
+    ClusterId, Command, Identity, Kind, MemberId, RestoreEpoch, Revision, Stamp, State,
+    Transaction, apply, internal::etcd::with_raised_revision,
 };
 use quorate_storage::{
     Backup, BackupError, Disk, Executor, MemberAddress, NodeIdentity, Options, RestoreError,
@@ -145,6 +145,15 @@ pub async fn restore_raised(
     restore_with(path, configs, choice, Numbering::Raised).await
 }
 
+/// Moves the state's clock to the restore epoch, a Unix time that all members agree on. With the backup's time, the first write
+/// would drop the raised revision from the history for its age, and watches could not resume there.
+fn at_restore(mut state: State) -> State {
+    let seconds = u32::try_from(state.identity().restore_epoch.get()).unwrap_or(0);
+    let nothing = Command::Transaction(Transaction::default());
+    apply(&mut state, Stamp::at(u64::from(seconds) * 1_000), &nothing);
+    state
+}
+
 async fn restore_with(
     path: &Path,
     configs: &[Config],
@@ -157,7 +166,7 @@ async fn restore_with(
     let identity = identity(&backup, choice, numbering)?;
     let state = match numbering {
         Numbering::Kept => backup.state.restored(identity),
-        Numbering::Raised => with_raised_revision(backup.state.restored(identity)),
+        Numbering::Raised => with_raised_revision(at_restore(backup.state.restored(identity))),
     };
     let voters = voters(configs);
     let mut written = Vec::new();

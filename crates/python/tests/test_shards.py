@@ -126,7 +126,7 @@ async def main():
         print("blocking")
         # Keeps the GIL while it reads standard input.
         ctypes.PyDLL(None).getchar()
-        print("resumed:", shard.is_owned, held.is_held)
+        print(f"resumed: {shard.is_owned} {held.is_held}")
         try:
             await held.transaction([], [quorate.Step.put("late", "write")])
         except quorate.Rejected:

@@ -25,7 +25,11 @@ use crate::{
 async fn the_api_is_off_by_default() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let api = Api(cluster.coordinator(MemberId(1)).channel());
-    assert_eq!(api.put("a", "1", 0).await.unwrap_err().code(), Code::Unimplemented);
+    let status = api.put("a", "1", 0).await.unwrap_err();
+    assert!(
+        status.code() == Code::Unimplemented && status.message().contains("listen.etcd"),
+        "{status}"
+    );
     let version =
         crate::gateway::exchange(cluster.endpoint(MemberId(1)), "GET /version", "", "").await;
     assert!(version.is_err(), "{version:?}");
@@ -180,5 +184,24 @@ async fn a_lease_counts_down_on_a_follower_and_outlives_the_leader_with_its_watc
     let events: Vec<_> =
         events.map(|it| format!("{:?} {:?}", it.r#type(), it.kv.unwrap().key)).collect();
     assert_eq!(events, [r#"Put b"leased""#, r#"Put b"later""#, r#"Delete b"leased""#]);
+    Ok(())
+}
+
+/// Go's client gives a watch up at etcd's "no leader", and resumes it after any other `UNAVAILABLE`.
+#[tokio::test]
+async fn a_graceful_stop_ends_a_watch_so_that_its_client_resumes() -> Result<()> {
+    let (mut cluster, id, api) = start(1, "").await?;
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(everything()));
+    let requests = futures::stream::iter([pb::WatchRequest { request_union }]);
+    let mut responses =
+        pb::watch_client::WatchClient::new(api.0).watch(requests).await?.into_inner();
+    assert!(responses.message().await?.context("no response")?.created);
+    let stop = tokio::task::spawn_blocking(move || cluster.stop(id, Duration::from_secs(60)));
+    let status = responses.message().await.unwrap_err();
+    assert_eq!(
+        (status.code(), status.message()),
+        (Code::Unavailable, "this coordinator is shutting down")
+    );
+    assert!(stop.await??.success());
     Ok(())
 }

@@ -124,6 +124,7 @@ fn an_imported_etcd_is_restored_with_its_revisions() {
     let restored = Cluster::start_with(&["--dir", &dir.to_string()]);
     let etcd = Etcd::of(&restored);
     assert!(etcd.all().kvs == before.kvs);
+    etcd.put(b"first write", b"", 0).unwrap();
     let event = etcd.watch_put("small/1", raised).events.remove(0);
     assert_eq!(event.kv.unwrap().version, 3);
     assert!(etcd.watch_put("small/1", revision).compact_revision > RAISE);

@@ -22,7 +22,7 @@ use quorate_proto::{
         worker_service_server::{self, WorkerServiceServer},
     },
 };
-use tonic::service::Routes;
+use tonic::{Status, service::Routes};
 
 #[cfg(feature = "etcd")]
 use super::etcd::router as etcd_router;
@@ -122,7 +122,7 @@ pub(crate) fn routes_with(
 
     let shared = (sessions.clone(), watches.clone(), audit.clone());
     let layer = call_layer(context, audit, memory);
-    let etcd = serves_etcd.then(|| etcd_router(context, shared, layer.clone()));
+    let etcd = if serves_etcd { etcd_router(context, shared, layer.clone()) } else { etcd_off() };
     let (bytes_max, large) = (limits.request_bytes_max, network_bytes_max(limits));
     let routes = Routes::new(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
         .add_service(WatchServer::new(watches))
@@ -140,7 +140,7 @@ pub(crate) fn routes_with(
         .add_service(SenderServiceServer::new(senders).max_decoding_message_size(bytes_max))
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
     let router = add_reflection(add_health(routes, context)).into_axum_router().layer(layer);
-    Routes::from(etcd.into_iter().fold(router, axum::Router::merge)).prepare()
+    Routes::from(router.merge(etcd)).prepare()
 }
 
 fn call_layer(context: &Context, audit: Audit, memory: RequestMemory) -> CallLayer {
@@ -153,7 +153,18 @@ fn call_layer(context: &Context, audit: Audit, memory: RequestMemory) -> CallLay
 /// The configuration cannot turn it on without the feature.
 #[cfg(not(feature = "etcd"))]
 fn etcd_router(_: &Context, _: (Sessions, Watches, Audit), _: CallLayer) -> axum::Router {
-    axum::Router::new()
+    etcd_off()
+}
+
+/// Tells etcd's clients why they are not served.
+fn etcd_off() -> axum::Router {
+    let why =
+        "this coordinator does not serve etcd's API: set listen.etcd = true on every coordinator";
+    let refuse = move || async move { Status::unimplemented(why).into_http::<axum::body::Body>() };
+    let services = ["KV", "Watch", "Lease", "Cluster", "Maintenance", "Auth"];
+    services.into_iter().fold(axum::Router::new(), |router, service| {
+        router.route(&format!("/etcdserverpb.{service}/{{*method}}"), axum::routing::any(refuse))
+    })
 }
 
 fn start_watches(context: &Context) -> Watches {

@@ -142,7 +142,7 @@ class Message:
     def forget(self) -> None:
         """Deletes the value of the message's key. Its timers stay."""
     def set_timer(self, name: str, after: float | timedelta | None = None, *, at: float | datetime | None = None) -> None:
-        """Sets or resets a timer of the message's key: `after` seconds or a `timedelta`, or `at` a `time.time()` or a `datetime`."""
+        """Sets or resets a timer of its key: `after` seconds or a `timedelta`, or `at` a `time.time()` or a `datetime`."""
     def cancel_timer(self, name: str) -> None:
         """Cancels a timer of the message's key, if it is set."""
     def answer(self, data: object) -> None:

@@ -147,7 +147,7 @@ impl Message {
         self.outcome.lock().saved = Some(None);
     }
 
-    /// Sets or resets a timer of the message's key: `after` seconds or a `timedelta`, or `at` a `time.time()` or a `datetime`.
+    /// Sets or resets a timer of its key: `after` seconds or a `timedelta`, or `at` a `time.time()` or a `datetime`.
     #[pyo3(signature = (name, after = None, *, at = None))]
     fn set_timer(
         &self,

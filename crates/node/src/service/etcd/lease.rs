@@ -1,21 +1,23 @@
-//! `Lease`: sessions under their lease ids. Only the account that was granted a lease may use it.
+//! `Lease`: sessions under their lease ids. Only the account that was granted a lease may use it. An administrator of
+//! the members may also inspect and revoke it, since a TTL can be centuries.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream::BoxStream};
 use quorate_core::{
-    Command, KeyRange, Kind, Need, SessionId,
+    Area, Command, KeyRange, Kind, Need, Origin, Right, SessionId, State,
     internal::etcd::{EtcdCommand, EtcdReply, lease_id, leases, session_of_lease},
 };
 use quorate_etcd_api::{
     Error,
     etcdserverpb::{self as pb, lease_server::Lease},
 };
+use quorate_proto::ErrorDetails;
 use quorate_storage::View;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
-use super::{Etcd, Shared, routes::translate, unexpected_reply};
+use super::{Etcd, Shared, routes::translate_end, unexpected_reply};
 use crate::{
     coordinator::Freshness,
     identity::Identity,
@@ -42,7 +44,7 @@ impl Shared {
         })
     }
 
-    /// The session of a lease of this caller, in a linearizable view.
+    /// The session of a lease that this caller owns or administers, in a linearizable view.
     async fn find(
         &self,
         id: i64,
@@ -50,7 +52,9 @@ impl Shared {
     ) -> Result<(Arc<View>, Option<SessionId>), Status> {
         let view = self.view(Freshness::Linearizable, caller, &[]).await?;
         let session = session_of_lease(&view.state, id);
-        owns_sessions(&caller.identity, &view.state, session.as_slice())?;
+        if !session.is_some_and(|it| administers(caller, &view.state, it)) {
+            owns_sessions(&caller.identity, &view.state, session.as_slice())?;
+        }
         Ok((view, session))
     }
 
@@ -85,6 +89,14 @@ impl Shared {
     }
 }
 
+/// Whether a session is another account's lease, and the caller an administrator. Not for other sessions: their holders rely
+/// on the whole TTL.
+fn administers(caller: &Caller, state: &State, session: SessionId) -> bool {
+    owns_sessions(&caller.identity, state, &[session]).is_err()
+        && caller.identity.check(state, &[Need::of_area(Right::Admin, Area::Members)]).is_ok()
+        && leases(state).any(|it| it == session)
+}
+
 fn seconds(ms: u64) -> i64 {
     (ms / 1_000).cast_signed()
 }
@@ -104,7 +116,20 @@ impl Lease for Etcd {
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
         let (request, caller) = self.writer.open(request);
-        let id = self.find(request.id, &caller).await?.1.ok_or(Error::LeaseNotFound)?;
+        let (view, session) = self.find(request.id, &caller).await?;
+        let id = session.ok_or(Error::LeaseNotFound)?;
+        if administers(&caller, &view.state, id) {
+            // As this coordinator: apply lets no account close the session of another.
+            let by = caller.identity.account().map_or("an administrator", |it| it.as_str());
+            let origin = Origin::new("", &format!("revoked by {by}"));
+            let request = quorate_core::Request { origin, ..Command::CloseSession { id }.into() };
+            let committed = self.context.coordinator.propose(request, caller.deadline).await;
+            let committed = committed.map_err(|it| status::write(&it))?;
+            committed.outcome.result.map_err(ErrorDetails::from)?;
+            let header = self.acknowledge(committed.outcome.revision, committed.term);
+            return Ok(Response::new(pb::LeaseRevokeResponse { header: Some(header) }));
+        }
+        drop(view);
         let (header, _) = self.commit(Command::CloseSession { id }, &caller).await?;
         Ok(Response::new(pb::LeaseRevokeResponse { header: Some(header) }))
     }
@@ -126,7 +151,7 @@ impl Lease for Etcd {
             }
         });
         let responses = self.sessions.serve_stream(responses);
-        Ok(Response::new(responses.map(|it| it.map_err(translate)).boxed()))
+        Ok(Response::new(responses.map(|it| it.map_err(translate_end)).boxed()))
     }
 
     async fn lease_time_to_live(

@@ -70,6 +70,12 @@ impl Shared {
         }
     }
 
+    /// The header of a write.
+    fn acknowledge(&self, revision: Revision, term: Term) -> pb::ResponseHeader {
+        self.written.fetch_max(revision.get(), Ordering::Relaxed);
+        self.header(revision, term)
+    }
+
     fn header_of(&self, view: &View) -> Option<pb::ResponseHeader> {
         Some(self.header(view.state.revision(), view.term))
     }
@@ -101,8 +107,7 @@ impl Shared {
     ) -> Result<(pb::ResponseHeader, Reply), Status> {
         let sender = Sender { caller: caller.clone(), call: None, origin: Origin::default() };
         let (header, reply) = self.writer.commit(command, &sender).await?;
-        self.written.fetch_max(header.revision.get(), Ordering::Relaxed);
-        Ok((self.header(header.revision, header.term), reply))
+        Ok((self.acknowledge(header.revision, header.term), reply))
     }
 
     async fn command(

@@ -97,6 +97,12 @@ async fn surround(mut request: Request, next: Next) -> Response {
     status.into_http()
 }
 
+/// The same for the end of a stream. One that can go on elsewhere keeps our text: Go's client takes "no leader" as final.
+pub(super) fn translate_end(status: Status) -> Status {
+    let reason = ErrorDetails::from_status(&status).and_then(|it| it.reason);
+    if reason == Some(Reason::NoQuorum) { status } else { translate(status) }
+}
+
 /// etcd's error for one of ours, where its clients know one.
 pub(super) fn translate(status: Status) -> Status {
     let Some(details) = ErrorDetails::from_status(&status) else { return status };

@@ -22,7 +22,7 @@ use quorate_proto::ErrorDetails;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 
-use super::{Etcd, routes::translate};
+use super::{Etcd, routes::translate_end};
 use crate::{coordinator::Freshness, rpc::deadline, service::caller::Caller};
 
 /// The TTL of the lease that a contender without one gets, in seconds.
@@ -292,7 +292,8 @@ impl Election for Etcd {
             .map(|it| Ok(election::LeaderResponse { header, kv: Some(response::key_value(it)) }));
         let observer = (self.clone(), queue, caller, (next, leader), permit);
         let later = futures::stream::try_unfold(observer, |mut it| async move {
-            let response = it.0.next_leader(&it.1, &mut it.3, &it.2).await.map_err(translate)?;
+            let response =
+                it.0.next_leader(&it.1, &mut it.3, &it.2).await.map_err(translate_end)?;
             Ok(Some((response, it)))
         });
         Ok(Response::new(futures::stream::iter(present).chain(later).boxed()))

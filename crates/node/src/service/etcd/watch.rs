@@ -12,8 +12,12 @@ use quorate_etcd_api::{
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
-use super::{Etcd, routes::translate};
+use super::{
+    Etcd,
+    routes::{translate, translate_end},
+};
 use crate::{
+    coordinator::Freshness,
     identity::Identity,
     rpc::deadline,
     service::caller::Caller,
@@ -43,12 +47,17 @@ impl Watch for Etcd {
         &self,
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let (requests, Caller { identity, .. }) = self.reader.open(request);
+        let requires_leader = request.metadata().get("hasleader").is_some_and(|it| it == "true");
+        let (requests, caller) = self.reader.open(request);
+        if requires_leader && !*self.context.coordinator.in_contact().borrow() {
+            // It waits for an election, and fails with "no leader".
+            self.view(Freshness::Linearizable, &caller, &[]).await?;
+        }
         let mut progress = interval_at(Instant::now() + PROGRESS_EVERY, PROGRESS_EVERY);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stream = Stream {
             etcd: self.clone(),
-            identity,
+            identity: caller.identity,
             requests: Some(requests),
             watches: Watches::default(),
             ticks: self.watches.ticks(),
@@ -56,7 +65,7 @@ impl Watch for Etcd {
             authorized_at: Revision(0),
         };
         let responses = futures::stream::try_unfold(stream, |mut stream| async {
-            Ok::<_, Status>(stream.next().await.map_err(translate)?.map(|it| (it, stream)))
+            Ok::<_, Status>(stream.next().await.map_err(translate_end)?.map(|it| (it, stream)))
         });
         Ok(Response::new(responses.boxed()))
     }

@@ -147,6 +147,20 @@ async fn tenants_are_apart_and_strangers_can_do_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_administrator_revokes_the_lease_of_another_account() {
+    let dir = tempfile::tempdir().unwrap();
+    let world = World::new(dir.path()).await;
+    move_in(&world).await;
+    let address = world.cluster.node(1).client_address().to_string();
+    let channel = channel(address, files_of(dir.path(), "alice")).await;
+    for method in ["Lease/LeaseTimeToLive", "Lease/LeaseRevoke"] {
+        etcd::over_grpc(&channel, method, &json!({ "ID": FOREIGN_LEASE }), &[]).await.unwrap();
+    }
+    assert!(!leases(&world, &world.payroll).await.contains(&FOREIGN_LEASE));
+    world.cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_watch_ends_with_its_role_and_refusals_are_audited() {
     let dir = tempfile::tempdir().unwrap();
     let world = World::new(dir.path()).await;
