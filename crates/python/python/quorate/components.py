@@ -144,9 +144,7 @@ def component_of(function: Callable[..., Any]) -> Component:
     component = getattr(function, _ATTRIBUTE, None)
     # Other decorators and subclasses take over the mark of what they change.
     if not isinstance(component, Component) or component.function is not function:
-        raise TypeError(
-            f"{function!r} is not a component: make @quorate.process or @quorate.source its outermost decorator"
-        )
+        raise TypeError(f"{function!r} is not a component: make @quorate.process or @quorate.source its outermost decorator")
     return component
 
 

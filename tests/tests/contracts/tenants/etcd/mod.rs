@@ -156,7 +156,8 @@ async fn an_administrator_revokes_the_lease_of_another_account() {
     for method in ["Lease/LeaseTimeToLive", "Lease/LeaseRevoke"] {
         etcd::over_grpc(&channel, method, &json!({ "ID": FOREIGN_LEASE }), &[]).await.unwrap();
     }
-    assert!(!leases(&world, &world.payroll).await.contains(&FOREIGN_LEASE));
+    let left = must(&world.payroll, "Lease/LeaseTimeToLive", json!({ "ID": FOREIGN_LEASE })).await;
+    assert_eq!(left["TTL"], "-1");
     world.cluster.shutdown().await;
 }
 
