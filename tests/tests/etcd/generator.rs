@@ -151,8 +151,9 @@ impl Generator {
         let (key, range_end) = self.keys(&KEYS);
         let (sort_order, sort_target) = (self.pick(&[0, 0, 1, 2]), self.pick(&[0, 0, 1, 2, 3, 4]));
         let may_limit = sort_order != 0 || sort_target == 0;
-        let revision = self.revision_or_none(40);
-        let is_there = revision <= 0 || (self.floor..=self.now).contains(&revision);
+        // Within a transaction, etcd takes a negative one for compacted.
+        let revision = self.revision_or_none(40).max(0);
+        let is_there = revision == 0 || (self.floor..=self.now).contains(&revision);
         pb::RangeRequest {
             key,
             range_end,
