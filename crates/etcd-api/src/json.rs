@@ -8,6 +8,7 @@ use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor, SerializeOptions,
 };
 use serde_json::{Value, json};
+use serde_path_to_error::Track;
 use tonic::Status;
 
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
@@ -89,12 +90,18 @@ impl Method {
     pub fn requests(&self, body: &[u8]) -> Result<Vec<Vec<u8>>, Status> {
         let options = DeserializeOptions::new().deny_unknown_fields(false);
         let read = |json: Result<Value, serde_json::Error>| {
-            let input = self.descriptor.input();
-            Ok(DynamicMessage::deserialize_with_options(input, json?, &options)?.encode_to_vec())
+            let (json, mut track) = (json.map_err(|it| it.to_string())?, Track::new());
+            let json = serde_path_to_error::Deserializer::new(json, &mut track);
+            let message =
+                DynamicMessage::deserialize_with_options(self.descriptor.input(), json, &options);
+            message.map(|it| it.encode_to_vec()).map_err(|error| match track.path() {
+                path if path.iter().len() == 0 => error.to_string(),
+                path => format!("{path}: {error}"),
+            })
         };
         let most = if self.descriptor.is_client_streaming() { usize::MAX } else { 1 };
         let all = serde_json::Deserializer::from_slice(body).into_iter().take(most).map(read);
-        let all: Result<Vec<_>, serde_json::Error> = all.collect();
+        let all: Result<Vec<_>, String> = all.collect();
         let all = all
             .map_err(|error| Status::invalid_argument(format!("invalid JSON request: {error}")))?;
         Ok(if all.is_empty() && most == 1 { vec![Vec::new()] } else { all })
@@ -141,7 +148,9 @@ mod tests {
             (&b"b"[..], 7, 2, 3)
         );
         assert_eq!(range.requests(b" ").unwrap(), [[0_u8; 0]]);
-        assert!(range.requests(br#"{"key": "not base64"}"#).is_err());
+        let nested = br#"{"success": [{"request_put": {"key": "not base64"}}]}"#;
+        let error = Method::at("kv/txn").unwrap().requests(nested).unwrap_err();
+        assert!(error.message().contains("success[0].request_put.key: invalid base64"), "{error}");
         let keep_alive = Method::at("lease/keepalive").unwrap();
         assert_eq!(keep_alive.requests(br#"{"ID": 1} {"ID": "-2"}"#).unwrap().len(), 2);
         let response = pb::LeaseKeepAliveResponse { header: None, id: 5, ttl: 0 }.encode_to_vec();

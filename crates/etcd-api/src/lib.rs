@@ -8,6 +8,8 @@ pub mod response;
 pub mod watch;
 
 mod error;
+#[cfg(test)]
+mod fuzz;
 
 pub use error::{Error, unsupported};
 pub use generated::{etcdserverpb, mvccpb, v3electionpb, v3lockpb};

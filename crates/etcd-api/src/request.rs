@@ -18,8 +18,8 @@ use crate::{
     },
 };
 
-/// The largest write: etcd's default. It replaces the store's limits on keys and values.
-pub const WRITE_BYTES_MAX: usize = 3 << 19;
+/// The default limit of a write, as in etcd. It replaces the store's limits on keys and values.
+pub const WRITE_BYTES_DEFAULT: usize = 3 << 19;
 /// How deep transactions may be nested.
 const DEPTH_MAX: usize = 16;
 

@@ -17,7 +17,7 @@ use quorate_core::{
 use crate::{
     etcdserverpb::{self as pb, watch_create_request::FilterType},
     mvccpb::{self, event::EventType},
-    request::{self, WRITE_BYTES_MAX},
+    request::{self, WRITE_BYTES_DEFAULT},
     response::{self, number},
 };
 
@@ -235,7 +235,7 @@ impl Watch {
         for event in events {
             bytes += event.encoded_len();
             match responses.back_mut() {
-                Some(last) if !self.request.fragment || bytes <= WRITE_BYTES_MAX => {
+                Some(last) if !self.request.fragment || bytes <= WRITE_BYTES_DEFAULT => {
                     last.events.push(event)
                 }
                 last => {

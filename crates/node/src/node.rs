@@ -197,12 +197,13 @@ impl Node {
 
     async fn start_replica(
         replica: Replica,
-        ServerConfig { http, etcd, silence_ms_max, webhook_request, memory_bytes, .. }: ServerConfig,
+        server: ServerConfig,
         security: Security,
         listeners: Sockets,
         services: Handle,
     ) -> Result<Self, StartError> {
-        let addresses = Addresses::of(&listeners)?;
+        let (addresses, etcd) = (Addresses::of(&listeners)?, server.etcd_limits());
+        let ServerConfig { http, silence_ms_max, webhook_request, memory_bytes, .. } = server;
         let (stop_clients, stop_peers) = (CancellationToken::new(), CancellationToken::new());
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];
 

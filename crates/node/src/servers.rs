@@ -20,7 +20,7 @@ use tonic::{
 
 use crate::{
     activity::Panics,
-    config::{self, Config},
+    config::{self, Config, EtcdLimits},
     coordinator::Coordinator,
     http::{self, Gateway, Rules, Shown, Site},
     metrics::{CertificateCollector, Metrics, StateCollector, StorageCollector},
@@ -67,7 +67,8 @@ pub(crate) struct Servers {
     site: Site,
     /// Where the page is. Empty: only this machine can reach it.
     page: String,
-    serves_etcd: bool,
+    /// None: etcd's API is not served.
+    etcd: Option<EtcdLimits>,
     tasks: Tasks,
 }
 
@@ -76,7 +77,7 @@ impl Servers {
     pub(crate) fn new(
         config: &Config,
         security: Security,
-        (http, rules, serves_etcd): (SocketAddr, &config::Http, bool),
+        (http, rules, etcd): (SocketAddr, &config::Http, Option<EtcdLimits>),
         storage: Arc<StorageMetrics>,
         tasks: Tasks,
     ) -> Result<Self, prometheus::Error> {
@@ -91,15 +92,7 @@ impl Servers {
             rules: Arc::new(rules_of(config, http, rules)),
         };
         let page = page(config, http, security.certificate().is_some());
-        Ok(Self {
-            config: Arc::new(config.clone()),
-            security,
-            metrics,
-            site,
-            page,
-            serves_etcd,
-            tasks,
-        })
+        Ok(Self { config: Arc::new(config.clone()), security, metrics, site, page, etcd, tasks })
     }
 
     /// Serves metrics and health until `stop`, also before there is a coordinator.
@@ -166,7 +159,7 @@ impl Servers {
             shutdown: stop.clone(),
         };
         let vitals = Vitals::new(coordinator, self.config.node.data_dir.clone(), self.page.clone());
-        let routes = routes_with(&context, vitals.clone(), &self.security, self.serves_etcd);
+        let routes = routes_with(&context, vitals.clone(), &self.security, self.etcd);
         let bytes_max = network_bytes_max(&self.config.limits);
         let gateway =
             Gateway::new(routes.clone(), vitals.clone(), bytes_max, &self.metrics.shedding);
@@ -184,12 +177,12 @@ impl Servers {
         );
         let served = routes.clone();
         #[cfg(feature = "etcd")]
-        let served = match self.serves_etcd {
-            true => http::with_etcd_gateway(served, &context, &self.site.rules),
-            false => served,
+        let served = match self.etcd {
+            Some(limits) => http::with_etcd_gateway(served, &context, &self.site.rules, limits),
+            None => served,
         };
         let server = Server::builder()
-            .accept_http1(self.serves_etcd)
+            .accept_http1(self.etcd.is_some())
             .max_concurrent_streams(CallPlaces::streams(self.config.limits.connection_streams_max))
             .http2_max_pending_accept_reset_streams(Some(CANCELLED_MAX))
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))

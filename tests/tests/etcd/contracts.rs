@@ -14,12 +14,17 @@ use tonic::{
     Code, Status,
     body::Body,
     codegen::{Service as _, http},
+    transport::Endpoint,
 };
 
 use crate::{
     Api, eventually, start,
     watches::{Watches, everything},
 };
+
+fn logs_refusal(cluster: &Cluster, id: MemberId, cause: &str) -> bool {
+    cluster.log(id).lines().any(|it| it.contains("a call was refused") && it.contains(cause))
+}
 
 #[tokio::test]
 async fn the_api_is_off_by_default() -> Result<()> {
@@ -101,6 +106,7 @@ async fn a_quota_is_reported_as_lack_of_space_and_metrics_count_each_method() ->
         (full.code(), full.message()),
         (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded")
     );
+    assert!(logs_refusal(&cluster, id, "quota"));
     api.kv().delete_range(pb::DeleteRangeRequest { key: "a".into(), ..Default::default() }).await?;
     api.put("b", &value, 0).await?;
     api.grant(0, 60).await?;
@@ -117,6 +123,42 @@ async fn a_quota_is_reported_as_lack_of_space_and_metrics_count_each_method() ->
         );
         eventually(&name, async || Ok(cluster.metric(id, &name).await? == count)).await?;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_limit_of_a_write_can_be_raised() -> Result<()> {
+    let limits = "[limits]\nrequest_bytes_max = 8000000\netcd_write_bytes_max = 6000000\n";
+    let (cluster, id, api) = start(3, limits).await?;
+    api.put("grpc", &"x".repeat(5_900_000), 0).await?;
+    let json = format!(r#"{{"key":"YQ==","value":"{}"}}"#, "A".repeat(7_800_000));
+    let (code, put) =
+        crate::gateway::exchange(cluster.endpoint(id), "POST /v3/kv/put", "", &json).await?;
+    assert_eq!(code, 200, "{put}");
+    for bytes in [6_000_001, 7_000_000] {
+        let refused = api.put("large", &"x".repeat(bytes), 0).await.unwrap_err();
+        assert_eq!(refused.message(), "etcdserver: request is too large");
+    }
+    assert!(api.list("large").await?.is_empty());
+    assert!(logs_refusal(&cluster, id, "limits.etcd_write_bytes_max = 6000000"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_slow_reader_delays_no_write_and_is_told_where_its_events_end() -> Result<()> {
+    let (cluster, id, api) = start(1, "").await?;
+    quorate(&cluster, &["settings", "set", "history_bytes_max", "1048576"])?.json()?;
+    let own = Endpoint::from_shared(format!("http://{}", cluster.endpoint(id)))?.connect().await?;
+    let mut slow = Watches::open(&Api(own)).await?;
+    let (value, mut written) = ("x".repeat(100_000), Vec::new());
+    for _ in 0..150 {
+        written.push(api.put("a", &value, 0).await?);
+    }
+    let end = slow.notice().await?;
+    let events = slow.finish().await?.into_values().flatten();
+    let seen: Vec<_> = events.map(|it| it.kv.unwrap().mod_revision).collect();
+    assert!(written.starts_with(&seen), "{seen:?}");
+    assert!(end.canceled && end.compact_revision > written[seen.len()], "{end:?}");
     Ok(())
 }
 

@@ -6,12 +6,8 @@ use std::{fs, path::Path};
 use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 
 /// Dependencies that only generated code names.
-const GENERATED: &[(&str, &str)] = &[
-    ("quorate-proto", "tonic-prost"),
-    ("quorate-etcd-api", "tonic-prost"),
-    ("quorate-compare-etcd", "prost"),
-    ("quorate-compare-etcd", "tonic-prost"),
-];
+const GENERATED: &[(&str, &str)] =
+    &[("quorate-proto", "tonic-prost"), ("quorate-etcd-api", "tonic-prost")];
 
 pub(crate) fn violations(root: &Path) -> Vec<String> {
     let metadata = MetadataCommand::new()

@@ -33,7 +33,7 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) raft: FileRaft,
     #[serde(default)]
-    limits: Limits,
+    pub(super) limits: FileLimits,
     #[serde(default)]
     storage: Storage,
     #[serde(default)]
@@ -95,20 +95,19 @@ fn address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SocketAddr>, D::
     text.parse().map(Some).map_err(|_| D::Error::custom(rule()))
 }
 
-/// Defines `[raft]` as a file has it: the fields of [`Raft`], and one that came after its release.
-macro_rules! file_raft {
-    (millis: $($millis:ident),*; numbers: $($number:ident: $type:ty),*) => {
+/// Defines a section as a file has it: the fields of its released struct, and those that came later.
+macro_rules! file_section {
+    ($file:ident for $section:ident { $($later:tt)* } millis: $($millis:ident),*; numbers: $($number:ident: $type:ty),*) => {
         #[derive(Debug, Default, Deserialize)]
         #[serde(deny_unknown_fields, default)]
-        pub(super) struct FileRaft {
-            $(#[serde(deserialize_with = "some_millis")] $millis: Option<u64>,)*
-            #[serde(deserialize_with = "some_millis")]
-            pub(super) silence_ms_max: Option<u64>,
+        pub(super) struct $file {
             $($number: Option<$type>,)*
+            $(#[serde(deserialize_with = "some_millis")] $millis: Option<u64>,)*
+            $($later)*
         }
 
-        impl From<FileRaft> for Raft {
-            fn from(file: FileRaft) -> Self {
+        impl From<$file> for $section {
+            fn from(file: $file) -> Self {
                 let default = Self::default();
                 Self {
                     $($millis: file.$millis.unwrap_or(default.$millis),)*
@@ -119,11 +118,25 @@ macro_rules! file_raft {
     };
 }
 
-file_raft! {
+file_section! {
+    FileRaft for Raft {
+        #[serde(deserialize_with = "some_millis")]
+        pub(super) silence_ms_max: Option<u64>,
+    }
     millis: heartbeat_ms, election_ms_min, election_ms_max, install_idle_ms_max;
     numbers: payload_entries_max: u64, payload_bytes_max: u64, batch_commands_max: usize,
         batch_bytes_max: usize, checkpoint_entries: u64, checkpoint_bytes: u64, kept_entries: u64,
         purge_entries: u64
+}
+
+file_section! {
+    FileLimits for Limits {
+        pub(super) etcd_write_bytes_max: Option<usize>,
+    }
+    millis: snapshot_idle_ms_max, deadline_ms_default, deadline_ms_max;
+    numbers: request_bytes_max: usize, response_bytes_max: usize, proposals_max: usize,
+        watchers_max: usize, snapshots_max: usize, plans_max: usize, connection_streams_max: u32,
+        connections_max: usize
 }
 
 /// Fields of this coordinator's own beside settings of the cluster.
@@ -207,7 +220,7 @@ impl From<File> for Config {
             advertise: file.advertise,
             cluster: Cluster { name, initial_members, join },
             raft: file.raft.into(),
-            limits: file.limits,
+            limits: file.limits.into(),
             storage: file.storage,
             log: file.log,
             metrics: file.metrics,

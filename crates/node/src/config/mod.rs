@@ -40,6 +40,7 @@ pub use section::{
 };
 pub use security::{NameSource, Security, SecurityMode};
 pub use seeds::Seeds;
+pub(crate) use server::EtcdLimits;
 pub use server::ServerConfig;
 pub use validate::Problem;
 pub(crate) use validate::is_address;
@@ -167,7 +168,7 @@ impl Config {
     }
 
     /// Refuses a file that asks for what only a [`ServerConfig`] holds: security, seeds, a shorter silence,
-    /// webhook options, a memory budget.
+    /// webhook options, a memory budget, etcd's API.
     fn alone(read: ServerConfig) -> Result<Self, ConfigError> {
         let mut check = validate::Check::default();
         if let Some(mode) = read.security.mode {
@@ -191,6 +192,7 @@ impl Config {
         }
         let rule = "absent for a program that reads a Config: it should read a ServerConfig";
         check.require(read.seeds.is_none(), "cluster.seeds", rule, "[...]");
+        check.require(!read.etcd, "listen.etcd", rule, true);
         let memory_bytes = read.memory_bytes.unwrap_or(0);
         check.require(read.memory_bytes.is_none(), "node.memory_bytes", rule, memory_bytes);
         let is_absent = read.webhook_request == quorate_http::RequestOptions::default();

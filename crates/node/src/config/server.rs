@@ -30,6 +30,9 @@ pub struct ServerConfig {
     pub http: Http,
     /// `listen.etcd`: whether the client address also serves etcd's v3 API. Needs the cargo feature `etcd`.
     pub etcd: bool,
+    /// `limits.etcd_write_bytes_max`: the largest write through etcd's API, at most `limits.request_bytes_max`.
+    /// None: 1.5 MiB, as in etcd.
+    pub etcd_write_bytes_max: Option<usize>,
     /// `raft.silence_ms_max`: how long a leader may be silent before its followers ask for votes, milliseconds.
     /// From three heartbeats to `raft.election_ms_min`, which it is when None.
     pub silence_ms_max: Option<u64>,
@@ -42,6 +45,25 @@ pub struct ServerConfig {
     pub memory_bytes: Option<u64>,
 }
 
+/// The configured limits of etcd's API.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct EtcdLimits {
+    #[cfg_attr(not(feature = "etcd"), expect(dead_code, reason = "only the API reads it"))]
+    write_bytes_max: Option<usize>,
+}
+
+#[cfg(feature = "etcd")]
+impl EtcdLimits {
+    pub(crate) fn write_bytes_max(self) -> usize {
+        self.write_bytes_max.unwrap_or(quorate_etcd_api::request::WRITE_BYTES_DEFAULT)
+    }
+
+    /// The largest message that is read. As in etcd, there is room above the largest write.
+    pub(crate) fn message_bytes_max(self) -> usize {
+        self.write_bytes_max() + (512 << 10)
+    }
+}
+
 impl From<Config> for ServerConfig {
     fn from(config: Config) -> Self {
         Self {
@@ -49,6 +71,7 @@ impl From<Config> for ServerConfig {
             security: Security::default(),
             http: Http::default(),
             etcd: false,
+            etcd_write_bytes_max: None,
             silence_ms_max: None,
             webhook_request: RequestOptions::default(),
             seeds: None,
@@ -82,6 +105,7 @@ impl ServerConfig {
         let (http, silence_ms_max) = (file.http(), file.raft.silence_ms_max);
         let (webhook_request, seeds) = (file.webhook_request(), file.seeds()?);
         let (memory_bytes, etcd) = (file.memory_bytes(), file.etcd());
+        let etcd_write_bytes_max = file.limits.etcd_write_bytes_max;
         let mut config = Config::from(file);
         config.node.data_dir =
             home::expand("node.data_dir", &config.node.data_dir, home.as_deref())?;
@@ -90,6 +114,7 @@ impl ServerConfig {
             security,
             http,
             etcd,
+            etcd_write_bytes_max,
             silence_ms_max,
             webhook_request,
             seeds,
@@ -107,6 +132,11 @@ impl ServerConfig {
         Self::from_toml_with(&super::text_of(path)?, environment::variables()?)
     }
 
+    /// None: it does not serve etcd's API.
+    pub(crate) fn etcd_limits(&self) -> Option<EtcdLimits> {
+        self.etcd.then_some(EtcdLimits { write_bytes_max: self.etcd_write_bytes_max })
+    }
+
     /// Checks every rule.
     ///
     /// # Errors
@@ -119,6 +149,16 @@ impl ServerConfig {
         }
         if let Some(bytes) = self.memory_bytes {
             check.within("node.memory_bytes", bytes, 64 << 20..=1 << 50);
+        }
+        if let Some(bytes) = self.etcd_write_bytes_max {
+            let most = self.config.limits.request_bytes_max;
+            let rule = format!("from 1024 to limits.request_bytes_max, which is {most}");
+            check.require(
+                (1 << 10..=most).contains(&bytes),
+                "limits.etcd_write_bytes_max",
+                rule,
+                bytes,
+            );
         }
         let is_built = cfg!(feature = "etcd") || !self.etcd;
         check.require(is_built, "listen.etcd", "needs a build with the cargo feature `etcd`", true);

@@ -143,6 +143,18 @@ fn the_silence_of_a_leader_is_read_and_checked() {
     assert!(unknown.ends_with("it should read a ServerConfig"), "{unknown}");
 }
 
+#[test]
+fn the_largest_etcd_write_fits_into_a_request() {
+    let (text, _) = shipped("node1.toml");
+    let set = |value: &str| [("QUORATE_LIMITS_ETCD_WRITE_BYTES_MAX".to_owned(), value.to_owned())];
+    let read = |value| ServerConfig::from_toml_with(&text, set(value));
+    assert_eq!(read("4194304").unwrap().etcd_write_bytes_max, Some(4 << 20));
+    let error = read("4194305").unwrap_err().to_string();
+    assert!(error.ends_with("to limits.request_bytes_max, which is 4194304"), "{error}");
+    let on = [("QUORATE_LISTEN_ETCD".to_owned(), "true".to_owned())];
+    assert!(Config::from_toml_with(&text, on).unwrap_err().to_string().contains("listen.etcd"));
+}
+
 fn is_field(name: &str) -> bool {
     name.chars().all(|c| c.is_ascii_lowercase() || c == '_')
 }

@@ -78,7 +78,8 @@ impl Start<'_> {
         if let Ok(result) = tokio::time::timeout(SOON, &mut discovery).await {
             return result;
         }
-        let http = (Addresses::of(self.sockets)?.metrics, &self.server.http, self.server.etcd);
+        let http =
+            (Addresses::of(self.sockets)?.metrics, &self.server.http, self.server.etcd_limits());
         let servers =
             Servers::new(&self.server.config, self.security.clone(), http, storage, tasks);
         let servers = servers.map_err(metrics_error)?;

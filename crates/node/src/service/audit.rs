@@ -53,13 +53,16 @@ impl Audit {
 
     /// Logs that a call was refused because of who made it. Other failures are no business of this.
     pub(super) fn answered(&self, who: &Identity, path: &str, status: &Status) {
-        if !matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) {
-            return;
+        if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) {
+            self.refused(who, path, status.message());
         }
+    }
+
+    /// Logs a refusal, such as one whose cause the caller is not told.
+    pub(super) fn refused(&self, who: &Identity, call: &str, why: &str) {
         if let Some(left_out) = self.0.refused.lock().take(Instant::now()) {
             let account = who.account().map_or("", |account| account.as_str());
-            let (call, why): (String, _) =
-                (path.chars().take(TEXT_MAX).collect(), status.message());
+            let call: String = call.chars().take(TEXT_MAX).collect();
             let from = who.from().map(tracing::field::display);
             tracing::warn!(account, from, call, why, left_out, "a call was refused");
         }

@@ -44,7 +44,7 @@ impl<S> Layer<S> for CallLayer {
     type Service = Called<S>;
 
     fn layer(&self, inner: S) -> Called<S> {
-        Called { inner, layer: self.clone() }
+        Called { inner, layer: Arc::new(self.clone()) }
     }
 }
 
@@ -52,7 +52,8 @@ impl<S> Layer<S> for CallLayer {
 #[derive(Clone)]
 pub(super) struct Called<S> {
     inner: S,
-    layer: CallLayer,
+    /// The router clones its services several times for each call.
+    layer: Arc<CallLayer>,
 }
 
 impl CallLayer {

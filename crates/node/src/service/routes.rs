@@ -35,6 +35,7 @@ use super::{
     write::Writer,
 };
 use crate::{
+    config::EtcdLimits,
     security::Security,
     vitals::Vitals,
     watch::{WatchServer, Watches},
@@ -69,7 +70,7 @@ const HEALTH_BYTES_MAX: usize = 1 << 10;
 pub fn client_routes(context: &Context) -> Routes {
     let data_dir = context.config.node.data_dir.clone();
     let vitals = Vitals::new(&context.coordinator, data_dir, String::new());
-    routes_with(context, vitals, &Security::default(), false)
+    routes_with(context, vitals, &Security::default(), None)
 }
 
 /// As [`client_routes`], of a coordinator that has a page, and may serve etcd's API.
@@ -77,7 +78,7 @@ pub(crate) fn routes_with(
     context: &Context,
     vitals: Vitals,
     security: &Security,
-    serves_etcd: bool,
+    etcd: Option<EtcdLimits>,
 ) -> Routes {
     let Context { coordinator, config, metrics, tasks, shutdown } = context;
     let limits = &config.limits;
@@ -122,7 +123,7 @@ pub(crate) fn routes_with(
 
     let shared = (sessions.clone(), watches.clone(), audit.clone());
     let layer = call_layer(context, audit, memory);
-    let etcd = if serves_etcd { etcd_router(context, shared, layer.clone()) } else { etcd_off() };
+    let etcd = etcd.map_or_else(etcd_off, |it| etcd_router(context, it, shared, layer.clone()));
     let (bytes_max, large) = (limits.request_bytes_max, network_bytes_max(limits));
     let routes = Routes::new(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
         .add_service(WatchServer::new(watches))
@@ -152,7 +153,12 @@ fn call_layer(context: &Context, audit: Audit, memory: RequestMemory) -> CallLay
 
 /// The configuration cannot turn it on without the feature.
 #[cfg(not(feature = "etcd"))]
-fn etcd_router(_: &Context, _: (Sessions, Watches, Audit), _: CallLayer) -> axum::Router {
+fn etcd_router(
+    _: &Context,
+    _: EtcdLimits,
+    _: (Sessions, Watches, Audit),
+    _: CallLayer,
+) -> axum::Router {
     etcd_off()
 }
 

@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_core::internal::etcd::{Compare, EtcdCommand, EtcdReply, Op, Operand, Relation, Txn};
 use quorate_node::{
     Coordinator,
     coordinator::{Committed, Fate, Freshness, Unanswered},
@@ -46,7 +47,7 @@ pub(super) async fn call(
         let Some(member) = members.any(&mut random) else { continue };
         let asked = draw(number, &mut writes, &guesses, &mut random);
         let began = story.now();
-        let end = ask(&member.coordinator, &asked).await;
+        let end = ask(&member.coordinator, &asked, writes % 3 == 0).await;
         learn(&asked, &end, &guesses);
         story.call(number, member.coordinator.member_id(), began, asked, end);
     }
@@ -84,9 +85,9 @@ fn learn(asked: &Asked, end: &End, guesses: &Guesses) {
     }
 }
 
-async fn ask(coordinator: &Coordinator, asked: &Asked) -> End {
+async fn ask(coordinator: &Coordinator, asked: &Asked, through_etcd: bool) -> End {
     let deadline = Instant::now() + CALL_MAX;
-    let Some(command) = command(asked) else {
+    let Some(command) = (if through_etcd { etcd_command(asked) } else { command(asked) }) else {
         return match coordinator.read(Freshness::Linearizable, deadline).await {
             Ok(view) => End::Done {
                 revision: view.state.revision(),
@@ -118,12 +119,30 @@ pub(super) fn command(asked: &Asked) -> Option<Command> {
     Some(Command::Transaction(transaction))
 }
 
+/// The same write or swap as a command of etcd's API.
+fn etcd_command(asked: &Asked) -> Option<Command> {
+    let (key, value) = (asked.key().bytes.clone(), Some(asked.value()?.clone()));
+    let mut txn = Txn::new(
+        vec![],
+        vec![Op::Put { key, value, lease: Some(0), return_previous: false }],
+        vec![],
+    );
+    if let Asked::Swap { key, expected, .. } = asked {
+        let (keys, value) = (KeyRange::Single(key.clone()), Operand::Value(expected.clone()));
+        txn.compares.push(Compare::new(keys, Relation::Equal, value));
+    }
+    Some(Command::Etcd(EtcdCommand::Txn(txn)))
+}
+
 /// What the end of a write proves.
 pub(super) fn end(answer: Result<Committed, Unanswered>) -> End {
     match answer {
         Ok(Committed { outcome, .. }) => match outcome.result {
             Ok(Reply::Transaction(reply)) => {
                 End::Done { revision: outcome.revision, seen: None, swapped: reply.succeeded }
+            }
+            Ok(Reply::Etcd(EtcdReply::Txn { succeeded, .. })) => {
+                End::Done { revision: outcome.revision, seen: None, swapped: succeeded }
             }
             _ => End::Refused,
         },

@@ -1,13 +1,12 @@
 //! Single gRPC calls, to either store. None: the call failed.
 
 use bytes::Bytes;
+use quorate_etcd_api::etcdserverpb::{self as etcd, kv_client::KvClient};
 use quorate_proto::v1::{self, store_service_client::StoreServiceClient};
 use tonic::transport::Channel;
 use tonic_health::pb::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
-
-use crate::etcd::{self, kv_client::KvClient};
 
 /// Who is called.
 #[derive(Debug, Clone, Copy)]
@@ -21,7 +20,9 @@ impl Store {
     pub(crate) async fn put(self, channel: Channel, key: Bytes, value: Bytes) -> Option<i64> {
         match self {
             Self::Etcd => {
-                let answer = KvClient::new(channel).put(etcd::PutRequest { key, value }).await;
+                let answer = KvClient::new(channel)
+                    .put(etcd::PutRequest { key, value, ..Default::default() })
+                    .await;
                 Some(answer.ok()?.into_inner().header?.revision)
             }
             Self::Quorate => {
@@ -37,7 +38,7 @@ impl Store {
     pub(crate) async fn get(self, channel: Channel, key: Bytes) -> Option<Bytes> {
         match self {
             Self::Etcd => {
-                let request = etcd::RangeRequest { key, range_end: Bytes::new() };
+                let request = etcd::RangeRequest { key, ..Default::default() };
                 let answer = KvClient::new(channel).range(request).await;
                 Some(answer.ok()?.into_inner().kvs.pop()?.value)
             }

@@ -12,6 +12,7 @@ use std::{
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
+use quorate_etcd_api::etcdserverpb::{DeleteRangeRequest, kv_client::KvClient};
 use tokio::{task::JoinSet, time::timeout};
 use tonic::transport::Channel;
 
@@ -19,7 +20,6 @@ use crate::{
     Load, Measured,
     call::{Store, is_serving},
     connection::connect,
-    etcd::{DeleteRangeRequest, kv_client::KvClient},
     payload::{Payload, all_keys, key},
 };
 
@@ -89,7 +89,9 @@ pub(crate) async fn clean(load: &Load, channel: &Channel) -> Result<()> {
         return Ok(());
     }
     let (key, range_end) = all_keys();
-    KvClient::new(channel.clone()).delete_range(DeleteRangeRequest { key, range_end }).await?;
+    KvClient::new(channel.clone())
+        .delete_range(DeleteRangeRequest { key, range_end, prev_kv: false })
+        .await?;
     Ok(())
 }
 

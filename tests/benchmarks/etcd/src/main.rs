@@ -20,12 +20,6 @@ use serde_json::{Value, json};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The part of etcd's interface that the load needs.
-#[expect(unreachable_pub, clippy::allow_attributes_without_reason, reason = "generated")]
-mod etcd {
-    tonic::include_proto!("etcdserverpb");
-}
-
 /// Puts the load of `quorate bench` on etcd.
 #[derive(Debug, Parser)]
 struct Arguments {

@@ -3,6 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_etcd_api::{
+    etcdserverpb::{
+        WatchCreateRequest, WatchRequest, WatchResponse, watch_client::WatchClient,
+        watch_request::RequestUnion,
+    },
+    mvccpb::event::EventType,
+};
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 use tonic::{
     Streaming,
@@ -13,10 +20,6 @@ use tonic::{
 use crate::{
     Load, Measured,
     connection::connect,
-    etcd::{
-        WatchCreateRequest, WatchRequest, WatchResponse, event::EventType,
-        watch_client::WatchClient, watch_request::RequestUnion,
-    },
     load::{clean, measured, writes},
     payload::{Payload, all_keys},
 };
@@ -59,7 +62,7 @@ struct Watcher {
 impl Watcher {
     async fn start(channel: &Channel, start_revision: i64) -> Result<Self> {
         let (key, range_end) = all_keys();
-        let create = WatchCreateRequest { key, range_end, start_revision };
+        let create = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let request_union = Some(RequestUnion::CreateRequest(create));
         let (requests, receiver) = mpsc::channel(1);
         requests.send(WatchRequest { request_union }).await?;

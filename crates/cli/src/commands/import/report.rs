@@ -6,7 +6,7 @@ use quorate_core::{
     Kind,
     internal::{etcd::key_value, store_quota},
 };
-use quorate_etcd_api::request::WRITE_BYTES_MAX;
+use quorate_etcd_api::request::WRITE_BYTES_DEFAULT;
 use quorate_node::storage::Backup;
 use serde::Serialize;
 
@@ -27,7 +27,7 @@ pub(super) struct Report {
     leased_keys: u64,
     /// Above the default of `key_bytes_max` or `value_bytes_max`.
     keys_above_native_limits: u64,
-    /// Above the largest write that etcd's API takes here.
+    /// Above the default of `limits.etcd_write_bytes_max`.
     keys_above_request_limit: u64,
     /// Below `networks/`.
     network_keys: u64,
@@ -53,7 +53,7 @@ impl Report {
                 key as u64 > settings.key_bytes_max || value as u64 > settings.value_bytes_max;
             report.keys += 1;
             report.keys_above_native_limits += u64::from(is_large);
-            report.keys_above_request_limit += u64::from(key + value > WRITE_BYTES_MAX);
+            report.keys_above_request_limit += u64::from(key + value > WRITE_BYTES_DEFAULT);
             report.network_keys += u64::from(entry.key.starts_with(b"networks/"));
         }
         report.leased_keys = copied.keys - report.keys;
@@ -85,7 +85,8 @@ impl Report {
             ),
             (
                 self.keys_above_request_limit,
-                "of more than 1.5 MiB. etcd's clients can read such values from Quorate, but not write them",
+                "of more than 1.5 MiB. To let etcd's clients write such values, raise limits.etcd_write_bytes_max \
+                 in each member's configuration",
             ),
             (
                 self.network_keys,

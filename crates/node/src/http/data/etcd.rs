@@ -29,12 +29,10 @@ use super::{
     frames::{Frames, frame},
 };
 use crate::{
+    config::EtcdLimits,
     http::Rules,
     service::{Context, connection_limit::OtherSide, is_serving, request_memory::Pool},
 };
-
-/// The largest body: the largest write, in base64.
-const BODY_BYTES_MAX: usize = 3 << 20;
 
 struct Gateway {
     services: Router,
@@ -44,14 +42,21 @@ struct Gateway {
 }
 
 /// The gRPC services, with the gateway in front of them.
-pub(crate) fn with_etcd_gateway(services: Routes, context: &Context, rules: &Rules) -> Routes {
-    let memory = Pool::new(BODY_BYTES_MAX, &context.metrics.shedding);
+pub(crate) fn with_etcd_gateway(
+    services: Routes,
+    context: &Context,
+    rules: &Rules,
+    limits: EtcdLimits,
+) -> Routes {
+    // Room for base64.
+    let bytes_max = limits.message_bytes_max() * 3 / 2;
+    let memory = Pool::new(bytes_max, &context.metrics.shedding);
     let gateway = Arc::new(Gateway {
         services: services.into_axum_router(),
         context: context.clone(),
         // Whoever reaches this address may use gRPC too.
         rules: Rules { is_open: true, ..rules.clone() },
-        bodies: Bodies { memory, bytes_max: BODY_BYTES_MAX },
+        bodies: Bodies { memory, bytes_max },
     });
     let services = gateway.services.clone();
     Routes::from(services.layer(middleware::from_fn_with_state(gateway, dispatch))).prepare()

@@ -6,10 +6,8 @@ use quorate_core::{
     internal::etcd::{self, EtcdCommand, EtcdReply, Op, Txn},
 };
 use quorate_etcd_api::{
-    Error,
     etcdserverpb::{self as pb, kv_server::Kv, request_op, response_op},
-    request::{self, WRITE_BYTES_MAX},
-    response,
+    request, response,
 };
 use quorate_proto::ErrorDetails;
 use tokio::task::spawn_blocking;
@@ -36,7 +34,8 @@ impl Shared {
         caller: &Caller,
     ) -> Result<(pb::ResponseHeader, EtcdReply), Status> {
         if !txn.only_reads() {
-            return self.command(EtcdCommand::Txn(txn), caller).await;
+            // Its future is large, and reads would pay for moving it.
+            return Box::pin(self.command(EtcdCommand::Txn(txn), caller)).await;
         }
         let needs = txn.needs();
         let mut view = self.view(freshness, caller, &needs).await?;
@@ -64,8 +63,10 @@ impl Shared {
         let freshness = match &request {
             request_op::Request::RequestRange(it) if it.serializable => self.serializable(),
             request_op::Request::RequestRange(_) => Freshness::Linearizable,
-            write if write.encoded_len() > WRITE_BYTES_MAX => return Err(Error::TooLarge.into()),
-            _ => Freshness::Linearizable,
+            write => {
+                self.check_write_size(write.encoded_len(), caller)?;
+                Freshness::Linearizable
+            }
         };
         match self.run(request::single(request)?, freshness, caller).await? {
             (header, EtcdReply::Txn { mut replies, .. }) => {
@@ -137,8 +138,8 @@ impl Kv for Etcd {
         let (bytes, is_serializable) = (request.encoded_len(), request::is_serializable(&request));
         let max = self.context.coordinator.view().state.settings().transaction_operations_max;
         let txn = request::txn(request, usize::try_from(max).unwrap_or(usize::MAX))?;
-        if bytes > WRITE_BYTES_MAX && !txn.only_reads() {
-            return Err(Error::TooLarge.into());
+        if !txn.only_reads() {
+            self.check_write_size(bytes, &caller)?;
         }
         let freshness = if is_serializable { self.serializable() } else { Freshness::Linearizable };
         let (header, reply) = self.run(txn, freshness, &caller).await?;

@@ -19,7 +19,8 @@ use quorate_core::{
     Command, Need, Origin, Reply, Revision, Term,
     internal::etcd::{EtcdCommand, EtcdReply},
 };
-use quorate_etcd_api::{etcdserverpb as pb, response::number};
+use quorate_etcd_api::{Error, etcdserverpb as pb, response::number};
+use quorate_proto::{ErrorDetails, Reason};
 use quorate_storage::View;
 use tonic::Status;
 
@@ -32,7 +33,10 @@ use super::{
     sessions::Sessions,
     write::{Sender, Writer, wrong_reply},
 };
-use crate::{coordinator::Freshness, watch::Watches};
+use crate::{config::EtcdLimits, coordinator::Freshness, watch::Watches};
+
+/// The call's name in the log of refusals, where the method is not known.
+const WRITE: &str = "a write through etcd's API";
 
 /// All services of the API. A clone is a handle to the same.
 #[derive(Clone)]
@@ -40,6 +44,7 @@ struct Etcd(Arc<Shared>);
 
 struct Shared {
     context: Context,
+    limits: EtcdLimits,
     reader: Reader,
     writer: Writer,
     sessions: Sessions,
@@ -100,13 +105,29 @@ impl Shared {
         self.reader.view_at(Freshness::Linearizable, caller, needs).await
     }
 
+    fn check_write_size(&self, bytes: usize, caller: &Caller) -> Result<(), Status> {
+        let most = self.limits.write_bytes_max();
+        if bytes <= most {
+            return Ok(());
+        }
+        let why = format!("{bytes} bytes exceed limits.etcd_write_bytes_max = {most}");
+        self.audit.refused(&caller.identity, WRITE, &why);
+        Err(Error::TooLarge.into())
+    }
+
     async fn commit(
         &self,
         command: Command,
         caller: &Caller,
     ) -> Result<(pb::ResponseHeader, Reply), Status> {
         let sender = Sender { caller: caller.clone(), call: None, origin: Origin::default() };
-        let (header, reply) = self.writer.commit(command, &sender).await?;
+        let (header, reply) = self.writer.commit(command, &sender).await.inspect_err(|it| {
+            // etcd's error does not say which quota is full.
+            if ErrorDetails::from_status(it).and_then(|it| it.reason) == Some(Reason::QuotaExceeded)
+            {
+                self.audit.refused(&caller.identity, WRITE, it.message());
+            }
+        })?;
         Ok((self.acknowledge(header.revision, header.term), reply))
     }
 

@@ -2,14 +2,9 @@
 //!
 //! Errors are translated last, so that the audit log and the metrics have their real causes.
 
-use std::sync::Arc;
+use std::{convert::Infallible, sync::Arc};
 
-use axum::{
-    Router,
-    extract::Request,
-    middleware::{self, Next},
-    response::Response,
-};
+use axum::{Router, body::Body, extract::Request, response::Response};
 use http::{HeaderValue, header::AUTHORIZATION};
 use quorate_core::internal::etcd::Fault;
 use quorate_etcd_api::{
@@ -26,54 +21,69 @@ use quorate_etcd_api::{
 };
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
 use tonic::{Code, Status};
+use tower::{Layer as _, Service, service_fn, util::MapResponse};
 
 use super::{Etcd, Shared};
 use crate::{
+    config::EtcdLimits,
     service::{
         Context, admission::AUTHENTICATE, audit::Audit, call::CallLayer, sessions::Sessions,
     },
     watch::Watches,
 };
 
-/// The largest message that is read, as in etcd. A write has a lower limit.
-const MESSAGE_BYTES_MAX: usize = 2 << 20;
-/// The same for callers who are not authenticated yet.
+/// The largest message of a caller who is not authenticated yet.
 const AUTHENTICATE_BYTES_MAX: usize = 4 << 10;
 
 /// The services, each within `layer`.
 pub(in crate::service) fn router(
     context: &Context,
+    limits: EtcdLimits,
     (sessions, watches, audit): (Sessions, Watches, Audit),
     mut layer: CallLayer,
 ) -> Router {
     layer.metrics = layer.metrics.with_methods(PATHS.map(|(_, path)| path));
     let (reader, writer, context) =
         (sessions.reader.clone(), sessions.writer.clone(), context.clone());
+    // Request memory is reserved only for messages within the general limit.
+    let bytes_max = limits.message_bytes_max().min(context.config.limits.request_bytes_max);
     let (written, term) = Default::default();
-    let etcd =
-        Etcd(Arc::new(Shared { context, reader, writer, sessions, watches, audit, written, term }));
-    macro_rules! limited {
-        ($server:ident) => {
-            $server::new(etcd.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
-        };
+    let etcd = Etcd(Arc::new(Shared {
+        context,
+        limits,
+        reader,
+        writer,
+        sessions,
+        watches,
+        audit,
+        written,
+        term,
+    }));
+    macro_rules! served {
+        ($server:ident, $bytes_max:expr) => {{
+            let server = $server::new(etcd.clone()).max_decoding_message_size($bytes_max);
+            let server = MapResponse::new(server, |it: http::Response<_>| it.map(Body::new));
+            // One service, since the router boxes and clones each of its own layers for every call.
+            let called = layer.layer(server);
+            service_fn(move |request| surround(request, called.clone()))
+        }};
     }
     Router::new()
-        .route_service("/etcdserverpb.KV/{*method}", limited!(KvServer))
-        .route_service("/etcdserverpb.Watch/{*method}", limited!(WatchServer))
-        .route_service("/etcdserverpb.Lease/{*method}", limited!(LeaseServer))
-        .route_service("/etcdserverpb.Cluster/{*method}", limited!(ClusterServer))
-        .route_service("/etcdserverpb.Maintenance/{*method}", limited!(MaintenanceServer))
-        .route_service("/v3lockpb.Lock/{*method}", limited!(LockServer))
-        .route_service("/v3electionpb.Election/{*method}", limited!(ElectionServer))
-        .route_service(
-            "/etcdserverpb.Auth/{*method}",
-            limited!(AuthServer).max_decoding_message_size(AUTHENTICATE_BYTES_MAX),
-        )
-        .route_layer(layer)
-        .route_layer(middleware::from_fn(surround))
+        .route_service("/etcdserverpb.KV/{*method}", served!(KvServer, bytes_max))
+        .route_service("/etcdserverpb.Watch/{*method}", served!(WatchServer, bytes_max))
+        .route_service("/etcdserverpb.Lease/{*method}", served!(LeaseServer, bytes_max))
+        .route_service("/etcdserverpb.Cluster/{*method}", served!(ClusterServer, bytes_max))
+        .route_service("/etcdserverpb.Maintenance/{*method}", served!(MaintenanceServer, bytes_max))
+        .route_service("/v3lockpb.Lock/{*method}", served!(LockServer, bytes_max))
+        .route_service("/v3electionpb.Election/{*method}", served!(ElectionServer, bytes_max))
+        .route_service("/etcdserverpb.Auth/{*method}", served!(AuthServer, AUTHENTICATE_BYTES_MAX))
 }
 
-async fn surround(mut request: Request, next: Next) -> Response {
+/// `next` must always be ready.
+async fn surround(
+    mut request: Request,
+    mut next: impl Service<Request, Response = Response, Error = Infallible>,
+) -> Result<Response, Infallible> {
     let (uri, headers) = (request.uri().clone(), request.headers_mut());
     let tokens = [headers.remove("token"), headers.remove(AUTHORIZATION)];
     let token = tokens.into_iter().flatten().find(|it| !it.is_empty());
@@ -83,10 +93,10 @@ async fn surround(mut request: Request, next: Next) -> Response {
         let bearer = HeaderValue::from_bytes(&[b"Bearer ", secret].concat());
         headers.insert(AUTHORIZATION, bearer.unwrap_or_else(|_| token.clone()));
     }
-    let response = next.run(request).await;
-    let Some(status) = Status::from_header_map(response.headers()) else { return response };
+    let response = next.call(request).await?;
+    let Some(status) = Status::from_header_map(response.headers()) else { return Ok(response) };
     let status = match status.code() {
-        Code::Ok => return response,
+        Code::Ok => return Ok(response),
         Code::Unimplemented if status.message().is_empty() => unsupported(uri.path()),
         // No client can recover from these, and etcd's texts would hide the cause.
         Code::Unauthenticated if status.message().contains("TLS") => status,
@@ -94,7 +104,7 @@ async fn surround(mut request: Request, next: Next) -> Response {
         Code::Unauthenticated if token.is_none() => Error::NoUser.into(),
         _ => translate(status),
     };
-    status.into_http()
+    Ok(status.into_http())
 }
 
 /// The same for the end of a stream. One that can go on elsewhere keeps our text: Go's client takes "no leader" as final.

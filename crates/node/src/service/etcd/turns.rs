@@ -13,12 +13,10 @@ use quorate_core::{
 use quorate_etcd_api::{
     Error,
     etcdserverpb::{self as pb, request_op},
-    request::WRITE_BYTES_MAX,
     response::{self, number},
     v3electionpb::{self as election, election_server::Election},
     v3lockpb::{self as lock, lock_server::Lock},
 };
-use quorate_proto::ErrorDetails;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 
@@ -27,6 +25,8 @@ use crate::{coordinator::Freshness, rpc::deadline, service::caller::Caller};
 
 /// The TTL of the lease that a contender without one gets, in seconds.
 const DEFAULT_TTL: i64 = 60;
+/// How many revisions an observer may lag. It bounds the scan for the next change of its election.
+const LAG_MAX: u64 = 10_000;
 
 /// A contender's key, and the revision that created it.
 #[derive(Clone)]
@@ -92,6 +92,10 @@ fn first(queue: &KeyRange, revision: Option<Revision>) -> Txn {
     Txn::new(vec![], vec![Op::Range(queue.clone(), selection)], vec![])
 }
 
+fn is_compacted(state: &State, revision: Revision) -> bool {
+    revision < etcd::oldest_start(state).min(state.revision())
+}
+
 /// The key that the first read of a transaction has found.
 fn found(reply: EtcdReply) -> Option<KeyValue> {
     let EtcdReply::Txn { replies, .. } = reply else { return None };
@@ -108,9 +112,7 @@ impl Etcd {
         election::CampaignRequest { name, mut lease, value }: election::CampaignRequest,
         caller: Caller,
     ) -> Result<(pb::ResponseHeader, Place, i64), Status> {
-        if name.len() + value.len() > WRITE_BYTES_MAX {
-            return Err(Error::TooLarge.into());
-        }
+        self.check_write_size(name.len() + value.len(), &caller)?;
         let (queue, _permit) = (queue(&name), self.watches.admit()?);
         let needs = [Need::read(queue.clone())];
         self.view(self.serializable(), &caller, &needs).await?;
@@ -180,26 +182,36 @@ impl Etcd {
             let state = &view.state;
             caller.identity.check(state, &[Need::read(queue.clone())])?;
             // A slow reader, or a compaction, skips to the present.
-            let mut events = state.history().from(*next);
-            let at = match *next < etcd::oldest_start(state) {
-                true => Some(state.revision()),
-                false => events
+            let now = state.revision();
+            let oldest = etcd::oldest_start(state).max(Revision(now.get().saturating_sub(LAG_MAX)));
+            let changed = || {
+                let mut events = state.history().from(*next);
+                events
                     .find(|it| it.changes.iter().any(|it| queue.contains(&it.key)))
-                    .map(|it| it.revision),
+                    .map(|it| it.revision)
             };
-            drop(events);
-            *next = at.unwrap_or(state.revision()).next().max(*next);
+            let at = if *next < oldest { Some(now) } else { changed() };
+            drop(view);
             let Some(at) = at else {
-                drop(view);
+                *next = now.next().max(*next);
                 ticks.changed().await;
                 continue;
             };
-            let reply = etcd::read(state, &first(queue, Some(at))).map_err(ErrorDetails::from)?;
+            let deadline = Instant::now() + deadline::allowed(None, &self.context.config.limits);
+            let caller = Caller { deadline, ..caller.clone() };
+            let (header, reply) =
+                match self.run(first(queue, Some(at)), Freshness::Local, &caller).await {
+                    Err(_) if is_compacted(&self.context.coordinator.view().state, at) => continue,
+                    read => read?,
+                };
+            *next = at.next().max(*next);
             if let Some(leader) = found(reply).filter(|it| Some(it) != last.as_ref()) {
                 *last = Some(leader.clone());
-                let (header, kv) =
-                    (Some(self.header(at, view.term)), Some(response::key_value(leader)));
-                return Ok(election::LeaderResponse { header, kv });
+                let header = Some(pb::ResponseHeader { revision: number(at), ..header });
+                return Ok(election::LeaderResponse {
+                    header,
+                    kv: Some(response::key_value(leader)),
+                });
             }
         }
     }
@@ -251,9 +263,7 @@ impl Election for Etcd {
     ) -> Result<Response<election::ProclaimResponse>, Status> {
         let (election::ProclaimRequest { leader, value }, caller) = self.writer.open(request);
         let election::LeaderKey { key, rev, lease, .. } = leader.ok_or(Error::MissingLeaderKey)?;
-        if key.len() + value.len() > WRITE_BYTES_MAX {
-            return Err(Error::TooLarge.into());
-        }
+        self.check_write_size(key.len() + value.len(), &caller)?;
         let txn = Place { key: key.clone(), created: rev }.guard(put(&key, value, lease));
         // An absent key has the revision 0.
         match if rev > 0 { Some(self.run(txn, Freshness::Local, &caller).await?) } else { None } {
