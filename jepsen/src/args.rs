@@ -3,6 +3,7 @@
 //! Owns names, defaults and the choice of the binary under test. Must not know how a run is made.
 
 use std::{
+    num::NonZeroUsize,
     path::{Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -150,6 +151,9 @@ pub(crate) struct MatrixArgs {
     /// Seeds the first run; each further one has the next number [default: random].
     #[arg(long)]
     pub(crate) seed: Option<u64>,
+    /// How many runs go on at once. Each has its own network, but they share the CPU and the disk.
+    #[arg(long, value_name = "N", default_value_t = NonZeroUsize::MIN)]
+    pub(crate) jobs: NonZeroUsize,
     /// Succeed even if this machine has to skip some runs.
     #[arg(long)]
     pub(crate) allow_skips: bool,

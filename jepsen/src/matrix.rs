@@ -1,4 +1,4 @@
-//! Every workload under every class of faults, one run after the other.
+//! Every workload under every class of faults.
 //!
 //! Owns which runs are still to be made, the file of results (one JSON object a line, so that a
 //! matrix can be made over many starts) and the table made from it. Each run is this program again:
@@ -10,13 +10,16 @@ use std::{
     fs::{self, File, OpenOptions},
     io::Write,
     path::{Path, PathBuf},
+    pin::pin,
     process::Stdio,
 };
 
 use anyhow::Context;
+use futures::{StreamExt as _, stream};
 use rustix::process::{Signal, kill_process};
 use serde::{Deserialize, Serialize};
 use tokio::process::{Child, Command};
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     args::MatrixArgs,
@@ -80,32 +83,40 @@ pub(crate) async fn run(args: &MatrixArgs) -> anyhow::Result<Outcome> {
     let mut entries = read(&file)?;
     let cells = cells(&args.workloads(), &args.nemeses());
     eprintln!("{} runs, results in {}", cells.len(), file.display());
-    let mut signals = Signals::new()?;
+    let (mut signals, stop) = (Signals::new()?, CancellationToken::new());
     let mut skipped: Vec<(FaultClass, String)> = Vec::new();
     for nemesis in args.nemeses() {
         if let Err(why) = ability::find(nemesis).await {
             skipped.push((nemesis, why));
         }
     }
-    for (number, cell) in cells.iter().enumerate() {
-        let standing = standing(*cell, args, &entries, &skipped);
-        if !is_due(&standing, args.again) {
-            continue;
-        }
-        eprintln!("run {} of {}: {}", number + 1, cells.len(), cell.name());
-        let store = fresh_store(&file, *cell);
-        let Some(entry) = one(args, *cell, seed + number as u64, &store, &mut signals).await?
-        else {
-            eprintln!(
-                "interrupted; the same command goes on from here: --resume {}",
-                file.display()
-            );
-            break;
+    let mut due: Vec<_> = cells.iter().copied().enumerate().collect();
+    due.retain(|(_, cell)| is_due(&standing(*cell, args, &entries, &skipped), args.again));
+    let runs = stream::iter(due).take_until(stop.cancelled()).map(async |(number, cell)| {
+        let name = format!("run {} of {}: {}", number + 1, cells.len(), cell.name());
+        eprintln!("{name}");
+        let entry = one(args, cell, seed + number as u64, &fresh_store(&file, cell), &stop).await?;
+        anyhow::Ok(entry.inspect(|entry| eprintln!("{name}: {}", entry.verdict)))
+    });
+    let (mut runs, mut failure) = (pin!(runs.buffer_unordered(args.jobs.get())), None);
+    loop {
+        let ended = tokio::select! {
+            ended = runs.next() => ended,
+            () = signals.next() => {
+                eprintln!("interrupted; the same command goes on from here: --resume {}", file.display());
+                stop.cancel();
+                continue;
+            }
         };
-        eprintln!("run {} of {}: {}: {}", number + 1, cells.len(), cell.name(), entry.verdict);
-        append(&file, &entry)?;
-        entries.push(entry);
+        let Some(ended) = ended else { break };
+        let record = |entry: Entry| append(&file, &entry).map(|()| entries.push(entry));
+        // The other runs are stopped and awaited first.
+        if let Err(error) = ended.and_then(|entry| entry.map_or(Ok(()), record)) {
+            failure.get_or_insert(error);
+            stop.cancel();
+        }
     }
+    failure.map_or(Ok(()), Err)?;
     let whole: Vec<(Cell, Standing)> =
         cells.iter().map(|cell| (*cell, standing(*cell, args, &entries, &skipped))).collect();
     let table = table(args, &whole);
@@ -160,7 +171,7 @@ async fn one(
     cell: Cell,
     seed: u64,
     store: &Path,
-    signals: &mut Signals,
+    stop: &CancellationToken,
 ) -> anyhow::Result<Option<Entry>> {
     let own = std::env::current_exe().context("find the program itself")?;
     let mut command = Command::new(own);
@@ -178,7 +189,7 @@ async fn one(
     tokio::pin!(output);
     let said = tokio::select! {
         said = &mut output => said?,
-        () = signals.next() => {
+        () = stop.cancelled() => {
             if let Some(pid) = pid {
                 kill_process(pid, Signal::TERM).context("stop a run")?;
             }
@@ -252,9 +263,10 @@ fn append(file: &Path, entry: &Entry) -> anyhow::Result<()> {
 /// The whole as Markdown: a file of its own, with nothing of this machine or this build in it.
 fn table(args: &MatrixArgs, whole: &[(Cell, Standing)]) -> String {
     let (time, nodes, only) = (args.time, args.nodes, args.only());
+    let jobs = if args.jobs.get() > 1 { format!(" --jobs {}", args.jobs) } else { String::new() };
     let mut text = format!(
         "# Every workload under every class of faults\n\n\
-         Made by `quorate-jepsen matrix --time {time} --nodes {nodes}{only}`: {nodes} coordinators, faults for {time} s a run.\n\
+         Made by `quorate-jepsen matrix --time {time} --nodes {nodes}{only}{jobs}`: {nodes} coordinators, faults for {time} s a run.\n\
          [README.md](README.md) describes workloads, faults and verdicts.\n\n{}\n\n\
          | workload | faults of | operations | faults | leader changes | verdict |\n\
          | --- | --- | ---: | ---: | ---: | --- |\n",
