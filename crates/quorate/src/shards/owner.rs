@@ -132,12 +132,18 @@ impl<'a> Holder<'a> {
     async fn register(&mut self) -> Result<(), Error> {
         let Owner { client, definition, profile: WorkerProfile { address, .. }, .. } = self.owner;
         let (set, mut log) = (&definition.name, LogLimit::default());
-        let give_up_at = Instant::now() + client.session_ttl * PREVIOUS_RUN_TTLS;
+        let patience = client.session_ttl * PREVIOUS_RUN_TTLS;
+        let mut give_up_at = Instant::now() + patience;
         loop {
             match self.ownership.next().await {
                 Ok(event) => {
                     self.handle(event);
                     return Ok(());
+                }
+                // The outage that ended its own session has also prolonged the previous run's.
+                Err(error) if error.reason() == Some(Reason::SessionExpired) => {
+                    tracing::warn!(%set, %error, "the session ended before it was registered; opening another");
+                    give_up_at = Instant::now() + patience;
                 }
                 Err(error) if error.reason() != Some(Reason::AlreadyExists) => {
                     return Err(error.into());

@@ -4,6 +4,7 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use futures::future::try_join_all;
 use quorate::{Client, Node, NodeBuilder, ShardEvent, Shards, config::ReservedPort};
+use quorate_proto::v1::{self, session_service_client::SessionServiceClient};
 use tempfile::TempDir;
 
 /// Long enough for a loaded machine.
@@ -61,6 +62,24 @@ pub(crate) fn remote(node: &Node) -> Client {
 
 pub(crate) async fn serve(client: &Client, count: u32, copy: usize) -> Shards {
     client.shards("carts", count).serve_at(format!("copy{copy}:80")).await.unwrap()
+}
+
+/// Ends the session of a worker that waits for its name, as an outage does, and waits until it has another.
+pub(crate) async fn end_waiting_session(node: &Node) {
+    let waiting = async || loop {
+        let sessions = node.client().list_sessions().await.unwrap().value;
+        if let Some(it) = sessions.iter().find(|it| it.held == 0 && it.label.starts_with("worker "))
+        {
+            break it.id;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    let session = Some(soon("a worker waits", waiting()).await.into());
+    let address = format!("http://{}", node.client_address().unwrap());
+    let channel = tonic::transport::Endpoint::from_shared(address).unwrap().connect_lazy();
+    let request = v1::CloseSessionRequest { session, ..Default::default() };
+    SessionServiceClient::new(channel).close(request).await.unwrap();
+    soon("it has another session", waiting()).await;
 }
 
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {

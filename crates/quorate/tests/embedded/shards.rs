@@ -8,7 +8,7 @@ use quorate::{
     store::{KeyRange, Kind, Name, Reason, Record},
 };
 
-use crate::rig::{Rig, TTL, even, event, remote, serve, single, soon, until};
+use crate::rig::{Rig, TTL, end_waiting_session, even, event, remote, serve, single, soon, until};
 
 async fn gained(shards: &mut Shards) -> Shard {
     match event(shards).await {
@@ -187,6 +187,19 @@ async fn two_live_processes_cannot_serve_at_one_address() {
         1,
         "the first is still there"
     );
+}
+
+#[tokio::test]
+async fn a_copy_that_waits_for_its_address_outlives_its_own_session() {
+    let (_rig, node) = single().await;
+    let (client, restarted) = (node.client(), remote(&node));
+    let previous = serve(&client, 2, 0).await;
+    let outage = async {
+        end_waiting_session(&node).await;
+        previous.leave().await;
+    };
+    let (shards, ()) = tokio::join!(serve(&restarted, 2, 0), outage);
+    even(&[shards], 2).await;
 }
 
 #[tokio::test]

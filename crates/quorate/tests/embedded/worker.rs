@@ -4,9 +4,10 @@ use quorate::{
     store::Name,
     worker::{Caller, CallerOptions, Components, Failure, Message, Output, Process},
 };
+use quorate_client::WorkerProfile;
 use quorate_core::{NetworkSpec, PartitionPolicy};
 
-use crate::rig::{PATIENCE, even, serve, single};
+use crate::rig::{PATIENCE, end_waiting_session, even, remote, serve, single, until};
 
 struct Shout;
 
@@ -43,5 +44,25 @@ async fn a_worker_and_a_shard_set_each_get_their_own_partitions() {
     tokio::select! {
         ended = worker.unwrap().run(std::future::pending(), drop) => panic!("it ended: {ended:?}"),
         () = requested => {}
+    }
+}
+
+#[tokio::test]
+async fn a_worker_that_waits_for_its_name_outlives_its_own_session() {
+    let (_rig, node) = single().await;
+    let (client, name) = (remote(&node), Name::new("w1").unwrap());
+    let profile = WorkerProfile { address: "previous:1".into(), ..Default::default() };
+    let mut previous = client.own_partitions(&name, profile, Default::default());
+    previous.next().await.unwrap();
+    let worker = client.worker("w1", "127.0.0.1:0".parse().unwrap(), Components::default(), |_| {});
+    let outage = async {
+        end_waiting_session(&node).await;
+        previous.leave().await.unwrap();
+        until("it is registered", async || client.list_workers().await.unwrap().value.len() == 1)
+            .await;
+    };
+    tokio::select! {
+        ended = worker.unwrap().run(std::future::pending(), drop) => panic!("it ended: {ended:?}"),
+        () = outage => {}
     }
 }

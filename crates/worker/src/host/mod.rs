@@ -234,7 +234,7 @@ impl Worker {
                     sleep(RETRY_AFTER).await;
                     continue;
                 }
-                Err(error) if error.is_retryable() => {
+                Err(error) if may_register_later(&error) => {
                     tracing::warn!(%error, "cannot register yet");
                     sleep(RETRY_AFTER).await;
                     continue;
@@ -264,6 +264,13 @@ impl Worker {
         ownership.leave().await?;
         Ok(())
     }
+}
+
+/// Whether an outage caused the error. One that outlasts the TTL also ends the session that was to be registered.
+fn may_register_later(error: &quorate_client::Error) -> bool {
+    error.is_retryable()
+        || error.kind() == quorate_client::ErrorKind::OutcomeUnknown
+        || error.reason() == Some(Reason::SessionExpired)
 }
 
 /// Its own labels, and those that say what it can do.
