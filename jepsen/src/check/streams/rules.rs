@@ -163,8 +163,7 @@ impl<'a> Follower<'a, '_> {
         if self.snapshot.is_some() {
             self.report(format!("changes of {revision} before the end of the snapshot"));
         }
-        if self.position().is_some_and(|at| revision <= at) {
-            let at = self.position().unwrap_or_default();
+        if let Some(at) = self.at.filter(|at| revision <= *at) {
             return self.report(format!("revision {revision} came after {at}"));
         }
         if self.at.is_none() && revision <= self.rules.floors.at(self.stream.asked_at) {

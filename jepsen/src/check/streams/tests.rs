@@ -292,6 +292,19 @@ fn a_start_from_now_has_its_bounds() {
 }
 
 #[test]
+fn a_start_from_now_may_begin_with_a_write_that_was_in_flight() {
+    let mut history = told();
+    history.operate(2, What::Kv, put(A, 8), unknown());
+    history.ask(2, StreamStart::Now, ALL);
+    write(&mut history, put(A, 9), 7);
+    for stream in [1, 2] {
+        history.change(stream, A, 8, 6, 1);
+        history.change(stream, A, 9, 7, 2);
+    }
+    assert_good(&history);
+}
+
+#[test]
 fn lost_history_must_be_lost() {
     let lose = |limited: bool, start: u64, oldest: u64| {
         let mut history = told();
