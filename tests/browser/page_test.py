@@ -157,6 +157,23 @@ class Views:
             stop(holder)
         self.shows("No lock is held")
 
+    def test_a_lock_of_an_etcd_client_has_its_name(self) -> None:
+        session = self.cluster.call("session/open", {"ttl_ms": 600_000})["session"]
+        self.cluster.call("store/put", {"key": "locks/primary/3345151aecdb43e4", "session": session})
+        for _ in self.each_page():
+            self.show("locks")
+            self.shows("^locks/primary ", "tbody")
+        self.cluster.call("session/close", {"session": session})
+
+    def test_a_long_key_is_shortened(self) -> None:
+        self.cluster.call("store/put", {"key": "q" * 4000, "value": "long"})
+        for _ in self.each_page():
+            for view in ("keys", "history"):
+                self.show(view)
+                self.shows(f"^{view.title()}$", "main h1")
+                self.find("input[type=search]").send_keys("qqq")
+                self.shows("(^| )q{200}… long", "tbody")
+
     def test_placement_is_explained_with_units(self) -> None:
         for _ in self.each_page():
             self.show("network/visits")

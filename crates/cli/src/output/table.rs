@@ -15,6 +15,8 @@ const GAP: &str = "  ";
 const BESIDE_MIN: usize = 32;
 /// How far it is indented there.
 const INDENT: usize = 4;
+/// The widest a cell is padded to. A longer one stays whole, and shifts only its own row.
+const PADDED_MAX: usize = 256;
 
 /// A table. Invariant: each row has a cell for each column.
 #[derive(Debug)]
@@ -135,6 +137,7 @@ pub(crate) fn line<'a>(
     widths: &[usize],
     cells: impl Iterator<Item = &'a str>,
 ) -> String {
+    let widths = widths.iter().map(|width| PADDED_MAX.min(*width));
     let cells = columns.iter().zip(widths).zip(cells).map(|((column, width), cell)| match column {
         Column::Left(_) | Column::Text(_) | Column::Prose(_) => format!("{cell:<width$}"),
         Column::Right(_) => format!("{cell:>width$}"),
@@ -201,6 +204,16 @@ mod tests {
              a       12345  up\n\
              größer      1\n"
         );
+    }
+
+    #[test]
+    fn a_huge_cell_stays_whole_and_does_not_inflate_other_rows() {
+        let mut table = Table::new(COLUMNS);
+        for name in ["k".repeat(70_000), "short".into()] {
+            table.push(vec![name, "1".into(), "up".into()]);
+        }
+        let lengths: Vec<_> = table.to_string().lines().map(str::len).collect();
+        assert_eq!(lengths, [PADDED_MAX + 10, 70_007, PADDED_MAX + 7]);
     }
 
     #[test]

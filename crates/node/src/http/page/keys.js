@@ -2,7 +2,7 @@
 
 import { poll } from "./api.js";
 import { el, update } from "./dom.js";
-import { expandable } from "./panel.js";
+import { expandable, shorten } from "./panel.js";
 import { after, keyBytes, readAll, readPage, toBytes, toText, valueText } from "./store.js";
 
 /** How many entries of a folder are shown at first, and with each click. */
@@ -72,7 +72,7 @@ async function folderRows(tree, prefix, depth) {
     if (!tree.opened.has(path)) tree.opened.set(path, entries.length === 1 || (entries.length <= FEW && size <= FEW));
     const isOpen = tree.opened.get(path);
     const onclick = () => tree.choose(tree.opened, path, !isOpen);
-    rows.push(row(depth, el("button", { "aria-expanded": String(isOpen), "data-folder": path, onclick }, name)));
+    rows.push(row(depth, el("button", { "aria-expanded": String(isOpen), "data-folder": path, onclick }, shorten(name))));
     if (isOpen) rows.push(...await folderRows(tree, path, depth + 1));
   }
   if (entries.length > limit) rows.push(row(depth, el("button", { onclick: () => tree.choose(tree.limits, prefix, limit + PAGE) }, "Show more")));
@@ -102,7 +102,7 @@ async function list({ hidesInternal, signal }, prefix, limit) {
   return [...entries.values()];
 }
 
-const keyRow = (record, name, depth) => row(depth, el("span", { title: toText(keyBytes(record)) }, name || "(this key)"),
+const keyRow = (record, name, depth) => row(depth, el("span", { title: toText(keyBytes(record)) }, expandable("Key", name || "(this key)")),
   expandable(toText(keyBytes(record)), valueText(record)), record.modified, record.version);
 
 function row(depth, name, value = "", revision = "", version = "") {

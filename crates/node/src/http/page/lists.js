@@ -67,7 +67,7 @@ export async function sessions(place, signal) {
   await records.follow({ kinds: ["session"] }, signal);
 }
 
-/** A lock is a queue of entries `NAME/SESSION/NUMBER`. The oldest holds it. */
+/** A lock is a queue of entries `NAME/SESSION/NUMBER`, or `NAME/LEASE` for etcd's clients. The oldest holds it. */
 export async function locks(place, signal, access) {
   const table = new Table([
     { name: "Lock", value: (row) => row.name },
@@ -78,7 +78,7 @@ export async function locks(place, signal, access) {
   place.append(el("h1", {}, "Locks"), table.element);
   await poll(async () => {
     const found = await Promise.all(lockScopes(access).map((scope) => readAll("entry", scope, signal)));
-    const queues = Map.groupBy(found.flat().filter((it) => it.session), (it) => keyText(it).replace(/^lock\/|\/[^/]*\/[^/]*$/g, ""));
+    const queues = Map.groupBy(found.flat().filter((it) => it.session), (it) => keyText(it).replace(/^lock\/|(\/\d+\.\d+)?\/[^/]*$/g, ""));
     const sessions = queues.size && access.readsAll("members") ? (await call("session/list", {}, signal)).sessions : [];
     const holders = new Map(sessions.map(({ id, account, label }) => [id, [account, label].filter((it) => it).join(": ")]));
     table.update([...queues].map(([name, queue]) => {
@@ -95,7 +95,7 @@ export async function history(place, signal) {
     { name: "Revision", value: (row) => row.revision, isNumber: true },
     { name: "Time", value: (row) => new Date(row.time_ms).toLocaleTimeString() },
     { name: "Change", value: (row) => row.what }, { name: "Kind", value: (row) => row.kind },
-    { name: "Key", value: (row) => row.key },
+    { name: "Key", value: (row) => row.key, cell: (row) => expandable("Key", row.key) },
     { name: "Value", value: (row) => row.value, cell: (row) => expandable(row.key, row.value) },
     { name: "By", value: (row) => row.by },
   ], { key: (row) => row.id, empty: "No changes." });

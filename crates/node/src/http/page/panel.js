@@ -32,7 +32,7 @@ async function open(title, fill) {
   if (panel.hidden) opener = document.activeElement;
   const place = el("div", {}, el("p", { class: "soft" }, "Loading…"));
   const close = el("button", { onclick: closePanel }, "Close");
-  panel.replaceChildren(close, el("h1", {}, title), place);
+  panel.replaceChildren(close, el("h1", {}, shorten(title)), place);
   panel.hidden = false;
   close.focus();
   try {
@@ -117,8 +117,10 @@ export function expandable(title, text) {
   if (text.length <= SHORT) return text;
   // The handler reads the element, so that `update` replaces the button when only the hidden part has changed.
   const onclick = ({ currentTarget }) => open(title, async () => [el("pre", {}, currentTarget.value)]);
-  return el("button", { title: "Show all", value: text, onclick }, `${text.slice(0, SHORT)}…`);
+  return el("button", { title: "Show all", value: text, onclick }, shorten(text));
 }
+
+export const shorten = (text) => (text.length <= SHORT ? text : `${text.slice(0, SHORT)}…`);
 
 const rows = (items, cells) => el("table", {}, items.slice(0, ROWS_MAX).map((item) => el("tr", {}, cells(item).map((it) => el("td", {}, it)))));
 
