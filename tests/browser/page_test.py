@@ -166,12 +166,12 @@ class Views:
         self.cluster.call("session/close", {"session": session})
 
     def test_a_long_key_is_shortened(self) -> None:
-        self.cluster.call("store/put", {"key": "q" * 4000, "value": "long"})
         for _ in self.each_page():
             for view in ("keys", "history"):
                 self.show(view)
                 self.shows(f"^{view.title()}$", "main h1")
                 self.find("input[type=search]").send_keys("qqq")
+                self.cluster.call("store/put", {"key": "q" * 4000, "value": "long"})
                 self.shows("(^| )q{200}… long", "tbody")
 
     def test_placement_is_explained_with_units(self) -> None:
