@@ -185,6 +185,9 @@ impl Peer for PeerService {
     }
 
     async fn heartbeat(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, PeerError> {
+        if self.serving.get().is_none() {
+            *self.learned.confirmed.refused_heartbeat.lock() = Some(request.clone());
+        }
         let serving = self.checked(request.header)?;
         self.learned.confirmed.take(&request, &serving.members.published)?;
         let request = wire::append_request(request)?;

@@ -5,7 +5,8 @@
 //!                  --> one knows of more than it holds          --> stops: its data is an older copy
 //! ```
 //!
-//! Nothing is lost by the wait: without a majority that answers there is no leader either.
+//! Without a majority that answers there is no leader either, unless the voters were replaced while this member was
+//! down. Then it cannot know whom to ask, and goes by what the leader's heartbeat says that it had confirmed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,6 +21,7 @@ use quorate_proto::v1;
 use super::{
     Raft,
     confirmed::Confirmed,
+    forward::check_header,
     peer::{PeerService, Serving},
 };
 use crate::{
@@ -67,6 +69,7 @@ impl Readmission {
             if is_quorum(&voters, &answered) {
                 return;
             }
+            let known = addresses.keys().copied().collect();
             for (id, address) in addresses {
                 let made = || self.transport.peer(id, &address, Lane::Control);
                 peers.entry((id, address.clone())).or_insert_with(made);
@@ -75,10 +78,33 @@ impl Readmission {
             let asked = silent.map(|((id, _), peer)| self.ask(*id, peer.as_ref()));
             let answers = futures::future::join_all(asked).await;
             answered.extend(answers.into_iter().flatten());
-            if !is_quorum(&voters, &answered) {
-                tokio::time::sleep(ASK_AGAIN).await;
+            if is_quorum(&voters, &answered) || self.is_granted_by_leader(&voters, &known) {
+                return;
             }
+            tokio::time::sleep(ASK_AGAIN).await;
         }
+    }
+
+    /// Whether a leader of other members than the `known` ones has sent a heartbeat, and knows of nothing that is lost.
+    fn is_granted_by_leader(
+        &self,
+        voters: &[BTreeSet<MemberId>],
+        known: &BTreeSet<MemberId>,
+    ) -> bool {
+        let Some(v1::AppendRequest { header, confirmed, .. }) =
+            self.confirmed.refused_heartbeat.lock().take()
+        else {
+            return false;
+        };
+        let leader = MemberId(header.map_or(0, |it| it.from));
+        let listed: BTreeSet<_> =
+            confirmed.iter().map(|it| MemberId(it.member_id)).chain([self.me]).collect();
+        let has_changed = !listed.is_subset(known) || !is_quorum(voters, &listed);
+        let own = confirmed.iter().find(|it| it.member_id == self.me.get()).and_then(|it| it.last);
+        check_header(header, self.cluster, self.me).is_ok()
+            && listed.contains(&leader)
+            && has_changed
+            && own.is_none_or(|last| self.confirmed.check(last, leader, None).is_ok())
     }
 
     fn voters(&self) -> Voters {

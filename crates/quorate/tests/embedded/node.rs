@@ -8,7 +8,7 @@ use quorate::{
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::rig::{Rig, event, remote, serve, single, soon};
+use crate::rig::{Rig, event, remote, serve, single, soon, until};
 
 #[tokio::test]
 async fn the_peer_server_drops_a_connection_that_ignores_pings() {
@@ -146,4 +146,29 @@ async fn a_copy_with_an_empty_disk_rejoins_as_a_new_member() {
     let rejoined = rig.builder(2).start().await.unwrap();
     assert_ne!(rejoined.member_id(), lost);
     assert_eq!(rejoined.client().value("k").await.unwrap().unwrap(), "kept");
+}
+
+#[tokio::test]
+async fn a_member_rejoins_although_the_voters_that_it_knew_were_replaced() {
+    let rig = Rig::new(3);
+    let mut nodes = rig.start().await;
+    rig.builder(3).start().await.unwrap().shutdown().await;
+    for copy in 0..2 {
+        nodes.remove(0).shutdown().await;
+        std::fs::remove_dir_all(rig.dir(copy)).unwrap();
+        nodes.push(rig.builder(copy).start().await.unwrap());
+        let (client, peer) = (nodes[2].client(), rig.peer(copy).to_string());
+        until("it has replaced its former self", async || {
+            let Ok(members) = client.members().await else { return false };
+            members
+                .value
+                .members
+                .iter()
+                .any(|it| it.voter && it.id.get() > 4 && it.peer_address == peer)
+                && members.value.members.iter().filter(|it| it.voter).count() == 3
+        })
+        .await;
+    }
+    let returned = rig.builder(3).start().await.unwrap();
+    assert!(returned.client().list_workers().await.unwrap().value.is_empty());
 }
