@@ -126,6 +126,8 @@ fn intrusions(world: &World, after: Revision) -> Vec<String> {
         let changes = event.changes.iter();
         let changes = changes
             .filter(|it| !(account == "shop" && it.key.kind == Kind::Session && it.created()));
+        // The administrator's client from the setup closes its session in the background.
+        let changes = changes.filter(|it| !(account == "alice" && it.key.kind == Kind::Session));
         found.extend(changes.map(|change| format!("{account} changed {}", change.key)));
     }
     found
