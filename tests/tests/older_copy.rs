@@ -1,10 +1,14 @@
-//! A data directory is put back from an older copy: the member is noticed, and nothing acknowledged is lost.
+//! A restarted member asks the voters whether its data is current. An older copy is refused, and nothing acknowledged
+//! is lost; current data is admitted, also if the voters have changed meanwhile.
 
 use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
 use quorate_core::MemberId;
-use quorate_tests::{cluster::Cluster, command::quorate};
+use quorate_tests::{
+    cluster::Cluster,
+    command::{quorate, start},
+};
 
 const ID: MemberId = MemberId(3);
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
@@ -82,4 +86,62 @@ async fn an_older_copy_elects_nobody() -> Result<()> {
     let ran = quorate(&cluster, &["kv", "get", "orders"])?;
     ensure!(ran.stdout.contains("19"), "{}", ran.stdout);
     Ok(())
+}
+
+/// Replaces a running voter with a new one, and kills it.
+async fn replace(cluster: &mut Cluster, old: u64, new: u64) -> Result<()> {
+    let id = MemberId(new);
+    cluster.newcomer(id)?;
+    let (peer, client) = (cluster.peer(id).to_string(), cluster.endpoint(id).to_string());
+    let (from, to) = (old.to_string(), new.to_string());
+    let replace = ["member", "replace", &from, &to, "--peer", &peer, "--client", &client];
+    let replacing = start(cluster, &replace)?;
+    cluster.spawn(id)?;
+    let ran = replacing.ended()?;
+    ensure!(ran.code == 0, "{ran:?}\n{}", cluster.logs());
+    cluster.kill(MemberId(old))?;
+    cluster.wait_healthy().await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_older_copy_is_refused_by_voters_that_it_never_knew() -> Result<()> {
+    let mut cluster = put_back().await?;
+    replace(&mut cluster, 1, 4).await?;
+    replace(&mut cluster, 2, 5).await?;
+    cluster.spawn(ID)?;
+    expect_refusal(&mut cluster)?;
+    write(&cluster, "20")
+}
+
+/// Of the voters that it knows, one was removed and the other is down. There is no leader without its vote.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn current_data_forms_a_quorum_with_a_voter_that_it_never_knew() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.wait_caught_up(ID).await?;
+    cluster.kill(ID)?;
+    replace(&mut cluster, 1, 4).await?;
+    write(&cluster, "1")?;
+    cluster.kill(MemberId(2))?;
+    ensure!(cluster.stop(MemberId(4), ENDS_WITHIN)?.success(), "it stops");
+    cluster.spawn(MemberId(4))?;
+    cluster.spawn(ID)?;
+    cluster.wait_healthy().await?;
+    write(&cluster, "2")
+}
+
+/// Its configuration file names only the former addresses.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn current_data_is_admitted_by_voters_that_have_moved() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.wait_caught_up(ID).await?;
+    cluster.kill(ID)?;
+    for (moved, other) in [(MemberId(1), MemberId(2)), (MemberId(2), MemberId(1))] {
+        cluster.kill(moved)?;
+        cluster.relocate(moved, &[other])?;
+        cluster.spawn(moved)?;
+        cluster.wait_healthy().await?;
+    }
+    cluster.spawn(ID)?;
+    cluster.wait_healthy().await?;
+    write(&cluster, "1")
 }

@@ -158,6 +158,7 @@ impl Replica {
         ));
         let learned = Learned {
             announced: Arc::default(),
+            notices: Arc::default(),
             confirmed: Arc::new(Confirmed::new(config.node.id, storage.clone())),
         };
         let peer = Arc::new(PeerService::new(
@@ -333,7 +334,9 @@ impl Replica {
             cluster: parts.cluster,
             raft: parts.raft.clone(),
             transport: parts.transport.clone(),
+            direct: self.transport.clone(),
             confirmed: self.learned.confirmed.clone(),
+            notices: self.learned.notices.clone(),
             initial: founders.unwrap_or(&self.config.cluster.initial_members).clone(),
             patience: self.config.raft.call_max(),
         };

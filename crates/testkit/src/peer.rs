@@ -142,6 +142,13 @@ impl Peer for SimPeer {
         self.unary(|server| async move { server.keep_alive(request).await }).await
     }
 
+    async fn notify(
+        &self,
+        notice: v1::MembershipNotice,
+    ) -> Result<v1::MembershipNoticeResponse, PeerError> {
+        self.unary(|server| async move { server.notify(notice).await }).await
+    }
+
     async fn hand_over(
         &self,
         request: v1::HandOverRequest,

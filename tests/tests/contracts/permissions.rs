@@ -21,8 +21,14 @@ use crate::{
 };
 
 /// Services of other addresses.
-const ELSEWHERE: [&str; 5] =
-    ["RaftService", "ForwardService", "SeedService", "DeadlineService", "LinkService"];
+const ELSEWHERE: [&str; 6] = [
+    "RaftService",
+    "ForwardService",
+    "SeedService",
+    "DeadlineService",
+    "ReadmissionService",
+    "LinkService",
+];
 const PAGE: &str = "../docs/permissions.md";
 const CALLERS: [&str; 4] = ["nobody", "reader", "writer", "alice"];
 

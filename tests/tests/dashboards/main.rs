@@ -94,7 +94,14 @@ async fn calls_are_counted_by_every_method_that_there_is() {
     let set = protox::compile(&files, [&folder]).expect("the interface compiles");
     let services = set.file.iter().flat_map(|file| &file.service);
     // Coordinators call the first four, on another address; workers serve the last one.
-    let others = ["RaftService", "ForwardService", "SeedService", "DeadlineService", "LinkService"];
+    let others = [
+        "RaftService",
+        "ForwardService",
+        "SeedService",
+        "DeadlineService",
+        "ReadmissionService",
+        "LinkService",
+    ];
     let of_clients = services.filter(|it| !others.contains(&it.name()));
     let mut there: BTreeSet<String> = of_clients
         .flat_map(|service| {

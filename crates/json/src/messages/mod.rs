@@ -23,8 +23,14 @@ use serde_json::Value;
 pub use self::query::from_query;
 
 /// The services that coordinators serve to each other, and those that workers serve.
-const OTHERS: [&str; 5] =
-    ["RaftService", "ForwardService", "SeedService", "DeadlineService", "LinkService"];
+const OTHERS: [&str; 6] = [
+    "RaftService",
+    "ForwardService",
+    "SeedService",
+    "DeadlineService",
+    "ReadmissionService",
+    "LinkService",
+];
 
 /// All methods that clients may call.
 #[derive(Debug, Clone)]

@@ -181,10 +181,9 @@ impl Introduction {
         request: &v1::IdentifyRequest,
     ) -> Result<v1::IdentifyResponse, PeerError> {
         self.meant(request.to)?;
-        let identity = self.storage.identity();
         Ok(v1::IdentifyResponse {
             member_id: self.me.get(),
-            cluster_id: identity.map_or(0, |identity| identity.cluster_id.get()),
+            cluster_id: self.cluster_id().get(),
             initialized: self.formed(),
             knows_sender: self.knows(MemberId(request.from)),
             cluster_name: self.cluster.name.as_str().to_owned(),
@@ -197,6 +196,11 @@ impl Introduction {
             sender_confirmed: None,
             vitals: None,
         })
+    }
+
+    /// The stored cluster id. 0: none yet.
+    pub(crate) fn cluster_id(&self) -> ClusterId {
+        self.storage.identity().map_or(ClusterId(0), |identity| identity.cluster_id)
     }
 
     /// The level that this member knows, for the wire.

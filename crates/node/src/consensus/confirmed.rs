@@ -32,21 +32,13 @@ pub(crate) struct Confirmed {
     known: Mutex<Confirmations>,
     /// What this member has lost, once that is known.
     lost: watch::Sender<Option<String>>,
-    /// The last heartbeat that came before this member took part. Nobody has checked its header.
-    pub(super) refused_heartbeat: Mutex<Option<v1::AppendRequest>>,
 }
 
 impl Confirmed {
     /// Begins with what was written to the disk.
     pub(crate) fn new(me: MemberId, storage: Storage) -> Self {
         let known = Mutex::new(storage.confirmations());
-        Self {
-            me,
-            storage,
-            known,
-            lost: watch::Sender::new(None),
-            refused_heartbeat: Mutex::default(),
-        }
+        Self { me, storage, known, lost: watch::Sender::new(None) }
     }
 
     /// What is known of one member.

@@ -31,6 +31,7 @@ use super::{
     install,
     membership::{Announced, Members},
     proposer::Proposer,
+    readmission::Notices,
     reads::Reads,
     succession, transfer, wire,
 };
@@ -89,6 +90,8 @@ pub(crate) struct Learned {
     pub(crate) announced: Arc<Announced>,
     /// How far they had confirmed the log.
     pub(crate) confirmed: Arc<Confirmed>,
+    /// Who they say that the members are.
+    pub(crate) notices: Arc<Notices>,
 }
 
 /// This coordinator, as its peers see it.
@@ -185,9 +188,6 @@ impl Peer for PeerService {
     }
 
     async fn heartbeat(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, PeerError> {
-        if self.serving.get().is_none() {
-            *self.learned.confirmed.refused_heartbeat.lock() = Some(request.clone());
-        }
         let serving = self.checked(request.header)?;
         self.learned.confirmed.take(&request, &serving.members.published)?;
         let request = wire::append_request(request)?;
@@ -329,6 +329,17 @@ impl Peer for PeerService {
         response.remaining_ms =
             remaining.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
         Ok(response)
+    }
+
+    async fn notify(
+        &self,
+        notice: v1::MembershipNotice,
+    ) -> Result<v1::MembershipNoticeResponse, PeerError> {
+        if self.serving.get().is_none() {
+            check_header(notice.header, self.introduction.cluster_id(), self.me)?;
+            self.learned.notices.take(notice)?;
+        }
+        Ok(v1::MembershipNoticeResponse::default())
     }
 
     async fn hand_over(

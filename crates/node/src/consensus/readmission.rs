@@ -5,8 +5,9 @@
 //!                  --> one knows of more than it holds          --> stops: its data is an older copy
 //! ```
 //!
-//! Without a majority that answers there is no leader either, unless the voters were replaced while this member was
-//! down. Then it cannot know whom to ask, and goes by what the leader's heartbeat says that it had confirmed.
+//! The voters in its own log may have been replaced or moved while it was down. So members send their membership to
+//! those that they do not hear ([`Notices`]), and a majority of a newer membership counts as well. Nothing is lost by
+//! the wait: without such a majority there is no leader either.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,38 +16,89 @@ use std::{
 };
 
 use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use quorate_core::{ClusterId, MemberId};
 use quorate_proto::v1;
+use quorate_storage::{Membership, StoredMembership};
 
 use super::{
     Raft,
     confirmed::Confirmed,
-    forward::check_header,
     peer::{PeerService, Serving},
+    wire,
 };
 use crate::{
     config::Member,
-    transport::{Lane, Peer, Transport},
+    transport::{Lane, Peer, PeerError, Transport},
 };
 
 /// How long to wait before asking again who did not answer.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
+
+/// The last membership that each of the others has sent.
+#[derive(Default)]
+pub(crate) struct Notices(Mutex<BTreeMap<MemberId, StoredMembership>>);
+
+impl Notices {
+    const SENDERS_MAX: usize = 100;
+
+    /// Keeps a notice whose header was checked.
+    pub(super) fn take(&self, notice: v1::MembershipNotice) -> Result<(), PeerError> {
+        let from = MemberId(notice.header.map_or(0, |header| header.from));
+        let membership = wire::stored_membership(notice.log_id, notice.membership)?;
+        let mut notices = self.0.lock();
+        if notices.len() < Self::SENDERS_MAX || notices.contains_key(&from) {
+            notices.insert(from, membership);
+        }
+        Ok(())
+    }
+
+    fn newer_than(&self, own: &StoredMembership) -> Vec<Electorate> {
+        let notices = self.0.lock();
+        let newer = notices.iter().filter(|(_, it)| it.log_id() > own.log_id());
+        newer.map(|(from, it)| Electorate::new(*from, it.membership())).collect()
+    }
+}
+
+/// The members whose answers can readmit this one.
+struct Electorate {
+    /// Whose log has this membership.
+    source: MemberId,
+    /// The voters of each configuration in force.
+    voters: Vec<BTreeSet<MemberId>>,
+    addresses: BTreeMap<MemberId, String>,
+}
+
+impl Electorate {
+    fn new(source: MemberId, members: &Membership) -> Self {
+        let ids = |set: &BTreeSet<u64>| set.iter().copied().map(MemberId).collect();
+        let voters = members.get_joint_config().iter().map(ids).collect();
+        let addresses = members.nodes().map(|(id, node)| (MemberId(*id), node.peer.clone()));
+        Self { source, voters, addresses: addresses.collect() }
+    }
+
+    /// The source has to answer too: it may be a learner, and this member the only voter.
+    fn admits(&self, answered: &BTreeSet<MemberId>) -> bool {
+        answered.contains(&self.source) && is_quorum(&self.voters, answered)
+    }
+}
 
 /// What is needed to ask.
 pub(crate) struct Readmission {
     pub(crate) me: MemberId,
     pub(crate) cluster: ClusterId,
     pub(crate) raft: Raft,
+    /// Follows the members of this member's own log to where they were found.
     pub(crate) transport: Arc<dyn Transport>,
+    /// Goes to the addresses that it is given.
+    pub(crate) direct: Arc<dyn Transport>,
     pub(crate) confirmed: Arc<Confirmed>,
+    pub(crate) notices: Arc<Notices>,
     /// Who is asked while the log names no members.
     pub(crate) initial: Vec<Member>,
     /// How long one of the others has for its answer.
     pub(crate) patience: Duration,
 }
-
-/// The voters of each configuration in force, and where everybody is.
-type Voters = (Vec<BTreeSet<MemberId>>, BTreeMap<MemberId, String>);
 
 impl Readmission {
     /// Lets this member take part: at once if it is new, else when a majority knows of nothing that it has
@@ -65,64 +117,40 @@ impl Readmission {
         let mut answered = BTreeSet::from([self.me]);
         let mut peers: BTreeMap<(MemberId, String), Arc<dyn Peer>> = BTreeMap::new();
         loop {
-            let (voters, addresses) = self.voters();
-            if is_quorum(&voters, &answered) {
+            let electorates = self.electorates();
+            let is_granted = |answered: &_| electorates.iter().any(|it| it.admits(answered));
+            if is_granted(&answered) {
                 return;
             }
-            let known = addresses.keys().copied().collect();
-            for (id, address) in addresses {
-                let made = || self.transport.peer(id, &address, Lane::Control);
-                peers.entry((id, address.clone())).or_insert_with(made);
+            for Electorate { source, addresses, .. } in &electorates {
+                let transport = if *source == self.me { &self.transport } else { &self.direct };
+                for (id, address) in addresses {
+                    let made = || transport.peer(*id, address, Lane::Control);
+                    peers.entry((*id, address.clone())).or_insert_with(made);
+                }
             }
             let silent = peers.iter().filter(|((id, _), _)| !answered.contains(id));
             let asked = silent.map(|((id, _), peer)| self.ask(*id, peer.as_ref()));
             let answers = futures::future::join_all(asked).await;
             answered.extend(answers.into_iter().flatten());
-            if is_quorum(&voters, &answered) || self.is_granted_by_leader(&voters, &known) {
-                return;
+            if !is_granted(&answered) {
+                tokio::time::sleep(ASK_AGAIN).await;
             }
-            tokio::time::sleep(ASK_AGAIN).await;
         }
     }
 
-    /// Whether a leader of other members than the `known` ones has sent a heartbeat, and knows of nothing that is lost.
-    fn is_granted_by_leader(
-        &self,
-        voters: &[BTreeSet<MemberId>],
-        known: &BTreeSet<MemberId>,
-    ) -> bool {
-        let Some(v1::AppendRequest { header, confirmed, .. }) =
-            self.confirmed.refused_heartbeat.lock().take()
-        else {
-            return false;
-        };
-        let leader = MemberId(header.map_or(0, |it| it.from));
-        let listed: BTreeSet<_> =
-            confirmed.iter().map(|it| MemberId(it.member_id)).chain([self.me]).collect();
-        let has_changed = !listed.is_subset(known) || !is_quorum(voters, &listed);
-        let own = confirmed.iter().find(|it| it.member_id == self.me.get()).and_then(|it| it.last);
-        check_header(header, self.cluster, self.me).is_ok()
-            && listed.contains(&leader)
-            && has_changed
-            && own.is_none_or(|last| self.confirmed.check(last, leader, None).is_ok())
-    }
-
-    fn voters(&self) -> Voters {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let members = metrics.membership_config.membership();
-        let addresses: BTreeMap<_, _> =
-            members.nodes().map(|(id, node)| (MemberId(*id), node.peer.clone())).collect();
-        if addresses.is_empty() {
-            let initial = self.initial.iter().map(|member| (member.id, member.peer.clone()));
-            let initial: BTreeMap<_, _> = initial.collect();
-            return (vec![initial.keys().copied().collect()], initial);
+    /// This member's own membership, then the newer ones of others.
+    fn electorates(&self) -> Vec<Electorate> {
+        let logged = self.raft.metrics().borrow_watched().membership_config.clone();
+        let mut own = Electorate::new(self.me, logged.membership());
+        if own.addresses.is_empty() {
+            own.addresses = self.initial.iter().map(|it| (it.id, it.peer.clone())).collect();
+            own.voters = vec![own.addresses.keys().copied().collect()];
         }
-        let ids = |set: &BTreeSet<u64>| set.iter().copied().map(MemberId).collect();
-        (members.get_joint_config().iter().map(ids).collect(), addresses)
+        std::iter::once(own).chain(self.notices.newer_than(&logged)).collect()
     }
 
-    /// Asks one member. None: it does not answer, or knows of something that is lost here.
+    /// Asks one member. None: it does not answer. Never returns if it knows of something that is lost here.
     async fn ask(&self, id: MemberId, peer: &dyn Peer) -> Option<MemberId> {
         let (from, to, cluster_id) = (self.me.get(), id.get(), self.cluster.get());
         let request = v1::IdentifyRequest { from, to, cluster_id, ..Default::default() };
@@ -131,10 +159,11 @@ impl Readmission {
         if answer.cluster_id != cluster_id {
             return None;
         }
-        match answer.sender_confirmed {
-            Some(confirmed) => self.confirmed.check(confirmed, id, None).ok().map(|()| id),
-            None => Some(id),
+        if answer.sender_confirmed.is_some_and(|it| self.confirmed.check(it, id, None).is_err()) {
+            // This member is about to stop, and a majority that knows less must not admit it meanwhile.
+            std::future::pending::<()>().await;
         }
+        Some(id)
     }
 }
 
@@ -148,13 +177,24 @@ fn is_quorum(voters: &[BTreeSet<MemberId>], answered: &BTreeSet<MemberId>) -> bo
 mod tests {
     use super::*;
 
+    fn ids(ids: &[u64]) -> BTreeSet<MemberId> {
+        ids.iter().copied().map(MemberId).collect()
+    }
+
     #[test]
     fn a_majority_of_each_configuration_has_to_answer() {
-        let ids = |ids: &[u64]| ids.iter().copied().map(MemberId).collect::<BTreeSet<_>>();
         assert!(is_quorum(&[ids(&[1])], &ids(&[1])), "a lone voter asks nobody");
         assert!(!is_quorum(&[ids(&[1, 2, 3])], &ids(&[1])));
         assert!(is_quorum(&[ids(&[1, 2, 3])], &ids(&[1, 3])));
         assert!(!is_quorum(&[ids(&[1, 2]), ids(&[1, 2, 3])], &ids(&[1, 3])));
         assert!(is_quorum(&[ids(&[])], &ids(&[4])));
+    }
+
+    #[test]
+    fn a_member_that_hears_it_is_the_only_voter_still_asks_who_said_so() {
+        let told =
+            Electorate { source: MemberId(4), voters: vec![ids(&[3])], addresses: BTreeMap::new() };
+        assert!(!told.admits(&ids(&[3])));
+        assert!(told.admits(&ids(&[3, 4])));
     }
 }

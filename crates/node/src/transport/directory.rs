@@ -166,6 +166,13 @@ impl Peer for LocatedPeer {
         self.now().remaining(request).await
     }
 
+    async fn notify(
+        &self,
+        notice: v1::MembershipNotice,
+    ) -> Result<v1::MembershipNoticeResponse, PeerError> {
+        self.now().notify(notice).await
+    }
+
     async fn hand_over(
         &self,
         request: v1::HandOverRequest,

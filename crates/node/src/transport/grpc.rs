@@ -273,6 +273,15 @@ impl Peer for GrpcPeer {
         Ok(client.remaining(self.unary(request)).await?.into_inner())
     }
 
+    async fn notify(
+        &self,
+        notice: v1::MembershipNotice,
+    ) -> Result<v1::MembershipNoticeResponse, PeerError> {
+        let mut client =
+            v1::readmission_service_client::ReadmissionServiceClient::new(self.channel.clone()?);
+        Ok(client.notify(self.unary(notice)).await?.into_inner())
+    }
+
     async fn hand_over(
         &self,
         request: v1::HandOverRequest,

@@ -117,6 +117,15 @@ pub trait Peer: Send + Sync + 'static {
         Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot ask for deadlines"))
     }
 
+    /// Tells a member that may have restarted who the members are.
+    #[doc(hidden)]
+    async fn notify(
+        &self,
+        _notice: v1::MembershipNotice,
+    ) -> Result<v1::MembershipNoticeResponse, PeerError> {
+        Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot send memberships"))
+    }
+
     /// Asks the leader to hand leadership over. Its deadline is in the request.
     async fn hand_over(
         &self,

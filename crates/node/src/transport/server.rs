@@ -8,6 +8,7 @@ use quorate_proto::v1::{
     deadline_service_server::{DeadlineService, DeadlineServiceServer},
     forward_service_server::{ForwardService, ForwardServiceServer},
     raft_service_server::{RaftService, RaftServiceServer},
+    readmission_service_server::{ReadmissionService, ReadmissionServiceServer},
 };
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming, service::Routes, transport::Server};
@@ -40,7 +41,10 @@ pub fn routes(peer: Arc<dyn Peer>, stop: CancellationToken) -> Routes {
     let forward = ForwardServiceServer::new(server.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    Routes::new(raft).add_service(forward).add_service(DeadlineServiceServer::new(server))
+    Routes::new(raft)
+        .add_service(forward)
+        .add_service(DeadlineServiceServer::new(server.clone()))
+        .add_service(ReadmissionServiceServer::new(server))
 }
 
 #[derive(Clone)]
@@ -56,6 +60,16 @@ impl DeadlineService for PeerServer {
         request: Request<v1::RemainingRequest>,
     ) -> Result<Response<v1::RemainingResponse>, Status> {
         Ok(Response::new(self.peer.remaining(request.into_inner()).await?))
+    }
+}
+
+#[tonic::async_trait]
+impl ReadmissionService for PeerServer {
+    async fn notify(
+        &self,
+        request: Request<v1::MembershipNotice>,
+    ) -> Result<Response<v1::MembershipNoticeResponse>, Status> {
+        Ok(Response::new(self.peer.notify(request.into_inner()).await?))
     }
 }
 

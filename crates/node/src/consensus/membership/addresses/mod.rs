@@ -3,6 +3,7 @@
 //! ```text
 //! every member: its own address is not the recorded one --> tells the others until it is
 //!               others are silent --> looks for them where they said, and at the configured addresses
+//!                                 --> sends them the membership, which they may need for their readmission
 //! the leader:   a member answers where it says it is --> the membership gets that address
 //! ```
 //!
@@ -131,7 +132,8 @@ impl AddressKeeper {
         }
         self.parts.announced.forget(&recorded);
         let silent = self.silent(&recorded);
-        futures::future::join_all(silent.iter().map(|id| self.find(*id, &recorded))).await;
+        let finding = futures::future::join_all(silent.iter().map(|id| self.find(*id, &recorded)));
+        tokio::join!(biased; finding, self.notify(&silent));
         self.say_who_is_missing(&recorded).await;
         self.announce(&recorded).await;
         if leading_term(&self.members.raft).is_some() {
@@ -173,6 +175,18 @@ impl AddressKeeper {
             tracing::info!(member = %id, address = found, instead_of = now, "found a member at a new address");
             self.parts.directory.found(id, &found);
         }
+    }
+
+    /// Sends the membership to members that may have restarted with an older one, for their readmission.
+    async fn notify(&self, silent: &[MemberId]) {
+        let logged = self.members.raft.metrics().borrow_watched().membership_config.clone();
+        // None is older than the first.
+        if logged.log_id().is_none_or(|it| it.index == 0) {
+            return;
+        }
+        let places = silent.iter().filter_map(|id| Some((*id, self.parts.directory.address(*id)?)));
+        let told = places.map(|(id, address)| self.search.notify(id, address, &logged));
+        futures::future::join_all(told).await;
     }
 
     /// Without a leader for long, says which members do not answer, and what to do if they moved.

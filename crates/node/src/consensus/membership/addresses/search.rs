@@ -4,10 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_core::{ClusterId, MemberId};
 use quorate_proto::v1;
-use quorate_storage::MemberAddress;
+use quorate_storage::{MemberAddress, StoredMembership};
 
 use super::Recorded;
-use crate::transport::{Lane, Transport};
+use crate::{
+    consensus::wire,
+    transport::{Lane, Transport},
+};
 
 /// Asks for members of one cluster.
 pub(super) struct Search {
@@ -42,6 +45,18 @@ impl Search {
         };
         // Told again until the record is right.
         let _: Option<u64> = self.ask(id, &address, Some(sender)).await;
+    }
+
+    /// Tells another member who the members are.
+    pub(super) async fn notify(&self, id: MemberId, address: String, logged: &StoredMembership) {
+        let (from, to, cluster_id) = (self.me.get(), id.get(), self.cluster.get());
+        let mut notice = v1::MembershipNotice::default();
+        notice.header = Some(v1::PeerHeader { cluster_id, from, to });
+        notice.log_id = logged.log_id().map(wire::to_log_id);
+        notice.membership = Some(wire::to_membership(logged.membership()));
+        let peer = self.transport.peer(id, &address, Lane::Control);
+        // Sent again while the member is silent. Older releases do not serve this call.
+        drop(tokio::time::timeout(self.patience, peer.notify(notice)).await);
     }
 
     /// Whether a member is where it says, and no second process has its data.
