@@ -14,6 +14,16 @@ pub mod story;
 pub mod upgrade;
 pub mod volume;
 
+/// The services that clients do not call: those of the peer address, and the one that workers serve.
+pub const OTHER_SERVICES: [&str; 6] = [
+    "RaftService",
+    "ForwardService",
+    "SeedService",
+    "DeadlineService",
+    "ReadmissionService",
+    "LinkService",
+];
+
 /// Whether tests that repeat something do it as often as `tests/run --long` wants.
 #[must_use]
 pub fn is_long() -> bool {

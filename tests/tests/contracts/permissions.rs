@@ -20,15 +20,6 @@ use crate::{
     secured::{client, files_of, grant, of_client, secured_cluster},
 };
 
-/// Services of other addresses.
-const ELSEWHERE: [&str; 6] = [
-    "RaftService",
-    "ForwardService",
-    "SeedService",
-    "DeadlineService",
-    "ReadmissionService",
-    "LinkService",
-];
 const PAGE: &str = "../docs/permissions.md";
 const CALLERS: [&str; 4] = ["nobody", "reader", "writer", "alice"];
 
@@ -180,7 +171,8 @@ fn of_data(all: &mut Requests) {
 fn methods() -> Vec<String> {
     let files = FileDescriptorSet::decode(DESCRIPTORS).unwrap().file;
     let services = files.into_iter().flat_map(|file| file.service);
-    let services = services.filter(|service| !ELSEWHERE.contains(&service.name()));
+    let services =
+        services.filter(|service| !quorate_tests::OTHER_SERVICES.contains(&service.name()));
     let mut methods: Vec<_> = services
         .flat_map(|service| {
             let name = service.name().trim_end_matches("Service").to_owned();

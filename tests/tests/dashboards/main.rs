@@ -11,7 +11,10 @@ mod worker;
 
 use std::{collections::BTreeSet, fs};
 
-use quorate_tests::pages::{self, root};
+use quorate_tests::{
+    OTHER_SERVICES,
+    pages::{self, root},
+};
 use serde_json::Value;
 
 use crate::{
@@ -93,16 +96,7 @@ async fn calls_are_counted_by_every_method_that_there_is() {
     let files: Vec<_> = files.map(|file| file.expect("a readable entry").path()).collect();
     let set = protox::compile(&files, [&folder]).expect("the interface compiles");
     let services = set.file.iter().flat_map(|file| &file.service);
-    // Coordinators call the first four, on another address; workers serve the last one.
-    let others = [
-        "RaftService",
-        "ForwardService",
-        "SeedService",
-        "DeadlineService",
-        "ReadmissionService",
-        "LinkService",
-    ];
-    let of_clients = services.filter(|it| !others.contains(&it.name()));
+    let of_clients = services.filter(|it| !OTHER_SERVICES.contains(&it.name()));
     let mut there: BTreeSet<String> = of_clients
         .flat_map(|service| {
             service.method.iter().map(|it| format!("{}/{}", service.name(), it.name()))

@@ -6,9 +6,9 @@ use quorate_etcd_api::{
     v3electionpb::{self as election, election_client::ElectionClient},
     v3lockpb::{LockRequest, UnlockRequest, lock_client::LockClient},
 };
-use quorate_tests::cluster::HEALTHY_WITHIN;
+use quorate_tests::{cluster::HEALTHY_WITHIN, command::quorate};
 use tokio::{task::JoinHandle, time::timeout};
-use tonic::{Response, Status};
+use tonic::{Response, Status, transport::Endpoint};
 
 use crate::{Api, eventually, next, start};
 
@@ -98,5 +98,26 @@ async fn an_observer_sees_each_leader_and_proclamation_of_an_election() -> Resul
     for expected in ["first", "proclaimed", "second", "third"] {
         assert_eq!(next(&mut observer).await?.kv.context("a leader")?.value, expected);
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_slow_observer_skips_to_the_present_leader() -> Result<()> {
+    const LAST: usize = 150;
+    let (cluster, id, api) = start(1, "").await?;
+    quorate(&cluster, &["settings", "set", "history_bytes_max", "1048576"])?.json()?;
+    let own = Endpoint::from_shared(format!("http://{}", cluster.endpoint(id)))?.connect().await?;
+    let name = election::LeaderRequest { name: "e".into() };
+    let mut observer = ElectionClient::new(own).observe(name).await?.into_inner();
+    api.grant(1, 600).await?;
+    // The length of a value is its number. Together they exceed the connection's window and the history.
+    for number in 1..=LAST {
+        api.put("e/1", &"x".repeat(100_000 + number), 1).await?;
+    }
+    let mut seen = Vec::new();
+    while seen.last() != Some(&LAST) {
+        seen.push(next(&mut observer).await?.kv.context("a leader")?.value.len() - 100_000);
+    }
+    assert!(seen.is_sorted_by(|one, other| one < other) && seen.len() < LAST, "{seen:?}");
     Ok(())
 }
