@@ -22,8 +22,10 @@ use crate::{
     watches::{Watches, everything},
 };
 
-fn logs_refusal(cluster: &Cluster, id: MemberId, cause: &str) -> bool {
-    cluster.log(id).lines().any(|it| it.contains("a call was refused") && it.contains(cause))
+/// The log is written in the background.
+async fn await_logged_refusal(cluster: &Cluster, id: MemberId, cause: &str) -> Result<()> {
+    let is_refusal = |line: &str| line.contains("a call was refused") && line.contains(cause);
+    eventually(cause, async || Ok(cluster.log(id).lines().any(is_refusal))).await
 }
 
 #[tokio::test]
@@ -106,7 +108,7 @@ async fn a_quota_is_reported_as_lack_of_space_and_metrics_count_each_method() ->
         (full.code(), full.message()),
         (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded")
     );
-    assert!(logs_refusal(&cluster, id, "quota"));
+    await_logged_refusal(&cluster, id, "quota").await?;
     api.kv().delete_range(pb::DeleteRangeRequest { key: "a".into(), ..Default::default() }).await?;
     api.put("b", &value, 0).await?;
     api.grant(0, 60).await?;
@@ -140,7 +142,7 @@ async fn the_limit_of_a_write_can_be_raised() -> Result<()> {
         assert_eq!(refused.message(), "etcdserver: request is too large");
     }
     assert!(api.list("large").await?.is_empty());
-    assert!(logs_refusal(&cluster, id, "limits.etcd_write_bytes_max = 6000000"));
+    await_logged_refusal(&cluster, id, "limits.etcd_write_bytes_max = 6000000").await?;
     Ok(())
 }
 
