@@ -1,12 +1,16 @@
 //! A restarted member asks the voters whether its data is current. An older copy is refused, and nothing acknowledged
 //! is lost; current data is admitted, also if the voters have changed meanwhile.
 
-use std::{fs, path::Path, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, ensure};
 use quorate_core::MemberId;
 use quorate_tests::{
-    cluster::Cluster,
+    cluster::{Cluster, POLL},
     command::{quorate, start},
 };
 
@@ -144,4 +148,35 @@ async fn current_data_is_admitted_by_voters_that_have_moved() -> Result<()> {
     cluster.spawn(ID)?;
     cluster.wait_healthy().await?;
     write(&cluster, "1")
+}
+
+/// Nobody knows where it is, and its log names nobody who is left.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_moved_says_why_it_waits_and_finds_new_voters_by_its_configuration()
+-> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.wait_caught_up(ID).await?;
+    cluster.kill(ID)?;
+    replace(&mut cluster, 1, 4).await?;
+    replace(&mut cluster, 2, 5).await?;
+    cluster.relocate(ID, &[])?;
+    cluster.spawn(ID)?;
+    let until = Instant::now() + ENDS_WITHIN;
+    let expected = [
+        "data is current; until then".into(),
+        format!("member 1 at {} (", cluster.peer(MemberId(1))),
+    ];
+    while !expected.iter().all(|it| cluster.log(ID).contains(it)) {
+        ensure!(Instant::now() < until, "{}", cluster.log(ID));
+        tokio::time::sleep(POLL).await;
+    }
+    cluster.kill(ID)?;
+    let mut config = fs::read_to_string(cluster.config(ID))?;
+    for (old, new) in [(1, 4), (2, 5)] {
+        let [old, new] = [old, new].map(|id| format!("\"{}\"", cluster.peer(MemberId(id))));
+        config = config.replace(&old, &new);
+    }
+    fs::write(cluster.config(ID), config)?;
+    cluster.spawn(ID)?;
+    cluster.wait_healthy().await.map(drop)
 }

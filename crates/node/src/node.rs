@@ -335,7 +335,7 @@ async fn stop_when_failed(mut fatal: watch::Receiver<Option<Fatal>>, stop: Cance
         () = stop.cancelled() => {}
         Ok(failed) = fatal.wait_for(Option::is_some) => {
             let error = failed.as_ref().map(ToString::to_string).unwrap_or_default();
-            tracing::error!(error, "this coordinator stops serving");
+            tracing::error!(error, "this coordinator is shutting down");
             stop.cancel();
         }
     }

@@ -168,6 +168,7 @@ impl Log {
         self.lines += 1;
         let left_out = std::mem::take(&mut self.left_out);
         let error: String = error.to_string().chars().take(REASON_MAX).collect();
-        tracing::info!(?from, error, left_out, "a connection was refused");
+        let from = from.map(tracing::field::display);
+        tracing::info!(from, error, left_out, "a connection was refused");
     }
 }

@@ -220,7 +220,7 @@ pub(crate) enum Command {
     /// Create and renew certificates for TLS and mutual TLS
     #[command(subcommand)]
     Certificate(CertificateCommand),
-    /// Show each coordinator's role, term, revision and state hash
+    /// Show each coordinator's role, revision and state hash; --wide adds the term
     Status(Status),
     /// List, add, remove and replace coordinators, and transfer leadership
     #[command(subcommand)]

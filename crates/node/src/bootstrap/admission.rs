@@ -82,7 +82,7 @@ impl Entrance {
                     Err(error) => tracing::debug!(address, error, "no response"),
                 }
             }
-            self.introduction.wait_for(format!("the cluster that it joins: {why}"));
+            self.introduction.wait_for(format!("admission to the cluster: {why}"));
             if said.elapsed() >= SAY_AGAIN {
                 said = tokio::time::Instant::now();
                 tracing::info!(member = %me, why, "waiting to be admitted to the cluster");

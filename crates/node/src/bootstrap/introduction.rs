@@ -180,7 +180,9 @@ impl Introduction {
         &self,
         request: &v1::IdentifyRequest,
     ) -> Result<v1::IdentifyResponse, PeerError> {
-        self.meant(request.to)?;
+        if request.to != 0 {
+            self.meant(request.to)?;
+        }
         Ok(v1::IdentifyResponse {
             member_id: self.me.get(),
             cluster_id: self.cluster_id().get(),

@@ -101,12 +101,7 @@ impl Confirmed {
         if holds.is_some_and(|holds| covers(holds, confirmed)) {
             return Ok(());
         }
-        let last = holds.map_or(0, |holds| holds.index);
-        let message = format!(
-            "its log ends at entry {last}, but member {from} recorded that it had acknowledged \
-             entry {}",
-            confirmed.index
-        );
+        let message = shortfall(holds, confirmed, from);
         self.lost.send_if_modified(|lost| lost.replace(message.clone()).is_none());
         let message = format!("member {} has lost entries: {message}", self.me);
         Err(PeerError::new(PeerErrorKind::NotReady, message))
@@ -162,6 +157,22 @@ impl Confirmed {
     }
 }
 
+/// How a log that ends with `holds` differs from what `from` has recorded.
+fn shortfall(holds: Option<LogId>, confirmed: LogId, from: MemberId) -> String {
+    let (last, index) = (holds.map_or(0, |holds| holds.index), confirmed.index);
+    if last < index {
+        return format!(
+            "its log ends at entry {last}, but member {from} recorded that it had acknowledged \
+             entry {index}"
+        );
+    }
+    format!(
+        "its log has diverged from that of member {from}, at or before entry {index}. Keep this \
+         data directory: if another member was restored from an older copy, this one may hold \
+         writes that the cluster has lost"
+    )
+}
+
 /// What each member has confirmed, as far as it is committed.
 fn committed_of(
     replication: &BTreeMap<u64, Option<LogId>>,
@@ -192,6 +203,13 @@ mod tests {
         let matched = BTreeMap::from([(1, Some(at(3, 9))), (2, Some(at(2, 5))), (3, None)]);
         let known: Vec<_> = committed_of(&matched, at(3, 7)).collect();
         assert_eq!(known, [(MemberId(1), at(3, 7)), (MemberId(2), at(2, 5))]);
+    }
+
+    #[test]
+    fn a_log_that_is_long_enough_is_reported_as_diverged() {
+        let message = |holds| shortfall(holds, at(3, 9), MemberId(3));
+        assert!(message(Some(at(3, 8))).starts_with("its log ends at entry 8, but member 3"));
+        assert!(message(Some(at(2, 10))).starts_with("its log has diverged from that of member 3"));
     }
 
     #[test]

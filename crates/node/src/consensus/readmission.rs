@@ -34,6 +34,8 @@ use crate::{
 
 /// How long to wait before asking again who did not answer.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// How long the wait may last before it is logged. The address keeper names the unreachable members.
+const LOG_AFTER: Duration = Duration::from_secs(5);
 
 /// The last membership that each of the others has sent.
 #[derive(Default)]
@@ -106,7 +108,15 @@ impl Readmission {
     pub(crate) async fn admit(self, is_new: bool, peer: Arc<PeerService>, serving: Serving) {
         let raft = self.raft.clone();
         if !is_new {
-            self.granted().await;
+            let mut granted = std::pin::pin!(self.granted());
+            if tokio::time::timeout(LOG_AFTER, &mut granted).await.is_err() {
+                tracing::warn!(
+                    "waiting for a quorum of the voters to confirm that this member's data is \
+                     current; until then it neither votes nor follows a leader"
+                );
+                granted.await;
+                tracing::info!("a quorum has confirmed that this member's data is current");
+            }
         }
         peer.serve(serving);
         raft.runtime_config().elect(true);

@@ -97,7 +97,7 @@ impl Start<'_> {
 fn archive(dir: &Path) -> Result<(), StartError> {
     if let Some(archive) = finish_archive(dir, &[FOUNDING_FILE])? {
         let archive = archive.display();
-        tracing::warn!(%archive, "set the removed member's data aside; joining as a new member");
+        tracing::warn!(%archive, "archived the removed member's data; joining as a new member");
     }
     Ok(())
 }

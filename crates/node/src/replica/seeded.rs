@@ -150,5 +150,5 @@ pub(super) fn stop_reason(error: &BootstrapError) -> String {
         }
         _ => return error.to_string(),
     };
-    format!("{reason}. Restart it: it then sets its data aside and joins as a new member")
+    format!("{reason}. Restart it: it then archives its data and joins as a new member")
 }

@@ -10,8 +10,9 @@ use super::plan;
 /// Responses or errors, by address.
 pub(super) type Responses = BTreeMap<String, Result<ProbeResponse, String>>;
 
-const RECOVERY: &str = "If a majority of its voters has lost its data, restore a backup, or stop all \
-                        coordinators and empty their data directories to found a new cluster";
+const RECOVERY: &str = "If a majority of its voters has lost its data, save a backup from a surviving \
+                        member and restore it, or stop all coordinators and empty their data \
+                        directories to bootstrap an empty cluster";
 
 /// What to do next.
 #[derive(Debug, Clone, PartialEq)]

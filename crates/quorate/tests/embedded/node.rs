@@ -172,3 +172,17 @@ async fn a_member_rejoins_although_the_voters_that_it_knew_were_replaced() {
     let returned = rig.builder(3).start().await.unwrap();
     assert!(returned.client().list_workers().await.unwrap().value.is_empty());
 }
+
+#[tokio::test]
+async fn seeds_that_have_exchanged_their_addresses_elect_a_leader() {
+    let rig = Rig::new(3);
+    let nodes = rig.start().await;
+    nodes[0].client().put("k", "kept").await.unwrap();
+    futures::future::join_all(nodes.into_iter().map(quorate::Node::shutdown)).await;
+    for (from, to) in [(2, 3), (1, 2), (0, 1), (3, 0)] {
+        std::fs::rename(rig.dir(from), rig.dir(to)).unwrap();
+    }
+    for node in &rig.start().await {
+        assert_eq!(node.client().value("k").await.unwrap().unwrap(), "kept");
+    }
+}

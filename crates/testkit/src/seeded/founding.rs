@@ -11,7 +11,7 @@ use super::{
 use crate::Conditions;
 
 const SEEDS: [u64; 3] = [1, 2, 3];
-const RECOVERY: &str = "restore a backup";
+const RECOVERY: &str = "save a backup from a surviving member";
 
 /// Whether a machine has reached a step of founding.
 type Reached = fn(&World, u64) -> bool;

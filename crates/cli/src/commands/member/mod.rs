@@ -51,7 +51,7 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<()>
             let member = call.await.map_err(|error| context.explain(&error))?.value;
             let line = match member.state {
                 MemberState::Joining => format!(
-                    "member {} added: start it with node.id = {0} and cluster.join, then give it a vote \
+                    "member {} added: start it with node.id = {0} and cluster.join, then make it a voter \
                      with `quorate member promote {0}`",
                     member.id
                 ),

@@ -77,6 +77,7 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
     }
     failure("no leader has a quorum: an election may be in progress".to_owned())
         .hint("`quorate status --wait` waits until there is a leader")
+        .hint("if this lasts, each member's log names the peers that it cannot reach, and why")
 }
 
 /// `member 2 at 127.0.0.1:7102, member 3 at 127.0.0.1:7103`.

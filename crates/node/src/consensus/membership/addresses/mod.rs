@@ -167,12 +167,16 @@ impl AddressKeeper {
     async fn find(&self, id: MemberId, recorded: &Recorded) {
         let Some(now) = self.parts.directory.address(id) else { return };
         let announced = self.parts.announced.all().remove(&id).map(|address| address.peer);
-        let places = search::places(id, &now, announced, recorded, &self.parts.configured);
+        let mut places = search::places(id, &now, announced, recorded, &self.parts.configured);
+        // With a leader, members that have moved reach it and say so.
+        if self.members.contact.leader().is_none() {
+            places.extend(search::places_of_others(id, recorded));
+        }
         if places.is_empty() || self.search.process(id, &now).await.is_some() {
             return;
         }
         if let Some(found) = self.search.first(id, &places).await {
-            tracing::info!(member = %id, address = found, instead_of = now, "found a member at a new address");
+            tracing::info!(member = %id, address = found, previous = now, "found a member at a new address");
             self.parts.directory.found(id, &found);
         }
     }
@@ -204,17 +208,17 @@ impl AddressKeeper {
         let (directory, search) = (&self.parts.directory, &self.search);
         let asked = others.map(|id| async move {
             let at = directory.address(*id)?;
-            let answers = search.process(*id, &at).await.is_some();
-            (!answers).then(|| format!("member {id} at {at}"))
+            let cause = search.reach(*id, &at).await.err()?;
+            Some(format!("member {id} at {at} ({cause})"))
         });
         let missing: Vec<_> =
             futures::future::join_all(asked).await.into_iter().flatten().collect();
         if !missing.is_empty() {
             tracing::warn!(
                 missing = missing.join(", "),
-                "there is no leader, and some members are unreachable: start them. If a machine's \
-                 address has changed, update cluster.initial_members or cluster.seeds in this \
-                 member's configuration file and restart this member"
+                "there is no leader, and some members are unreachable: start them. If they were \
+                 moved or replaced, list the current members in this member's configuration file \
+                 (cluster.initial_members, join or seeds) and restart this member"
             );
         }
     }
@@ -237,7 +241,14 @@ impl AddressKeeper {
         self.parts.announced.put(me, own.clone());
         let places = recorded.keys().filter(|id| **id != me);
         let places = places.filter_map(|id| Some((*id, self.parts.directory.address(*id)?)));
-        let told = places.map(|(id, address)| self.search.announce(id, address, &own));
+        let mut places: Vec<_> = places.collect();
+        // The recorded members may have been replaced while this one was down.
+        for (_, address) in &self.parts.configured {
+            if self.members.contact.leader().is_none() && *address != own.peer {
+                places.push((MemberId(0), address.clone()));
+            }
+        }
+        let told = places.into_iter().map(|(id, address)| self.search.announce(id, address, &own));
         futures::future::join_all(told).await;
     }
 

@@ -25,6 +25,11 @@ pub(super) struct Search {
 impl Search {
     /// The process that answers at an address as this member of this cluster. None: nobody does.
     pub(super) async fn process(&self, id: MemberId, address: &str) -> Option<u64> {
+        self.reach(id, address).await.ok()
+    }
+
+    /// The same, with the cause if nobody does.
+    pub(super) async fn reach(&self, id: MemberId, address: &str) -> Result<u64, String> {
         self.ask(id, address, None).await
     }
 
@@ -36,7 +41,7 @@ impl Search {
         addresses.get(found).cloned()
     }
 
-    /// Tells another member where this one is.
+    /// Tells another member where this one is. Id 0: whichever member is at that address.
     pub(super) async fn announce(&self, id: MemberId, address: String, own: &MemberAddress) {
         let sender = v1::PeerMember {
             id: self.me.get(),
@@ -44,7 +49,7 @@ impl Search {
             client_address: own.client.clone(),
         };
         // Told again until the record is right.
-        let _: Option<u64> = self.ask(id, &address, Some(sender)).await;
+        drop(self.ask(id, &address, Some(sender)).await);
     }
 
     /// Tells another member who the members are.
@@ -87,13 +92,14 @@ impl Search {
         id: MemberId,
         address: &str,
         sender: Option<v1::PeerMember>,
-    ) -> Option<u64> {
+    ) -> Result<u64, String> {
         let peer = self.transport.peer(id, address, Lane::Control);
         let (from, to, cluster_id) = (self.me.get(), id.get(), self.cluster.get());
         let request = v1::IdentifyRequest { from, to, cluster_id, sender, with_vitals: false };
-        let answer =
-            tokio::time::timeout(self.patience, peer.identify(request)).await.ok()?.ok()?;
-        (answer.member_id == to && answer.cluster_id == cluster_id).then_some(answer.process)
+        let answer = tokio::time::timeout(self.patience, peer.identify(request)).await;
+        let answer = answer.map_err(|_| "no response".to_owned())?.map_err(|it| it.message)?;
+        let is_expected = answer.member_id == to && answer.cluster_id == cluster_id;
+        is_expected.then_some(answer.process).ok_or_else(|| "another coordinator responds".into())
     }
 }
 
@@ -122,6 +128,11 @@ pub(super) fn places(
         }
     }
     places
+}
+
+/// The recorded addresses of all other members, for one that may have exchanged its address with theirs.
+pub(super) fn places_of_others(id: MemberId, recorded: &Recorded) -> impl Iterator<Item = String> {
+    recorded.iter().filter(move |(other, _)| **other != id).map(|(_, it)| it.peer.clone())
 }
 
 #[cfg(test)]
