@@ -92,6 +92,14 @@ async fn an_older_copy_elects_nobody() -> Result<()> {
     Ok(())
 }
 
+/// A cluster whose third member was killed with current data.
+async fn with_third_down() -> Result<Cluster> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.wait_caught_up(ID).await?;
+    cluster.kill(ID)?;
+    Ok(cluster)
+}
+
 /// Replaces a running voter with a new one, and kills it.
 async fn replace(cluster: &mut Cluster, old: u64, new: u64) -> Result<()> {
     let id = MemberId(new);
@@ -120,9 +128,7 @@ async fn an_older_copy_is_refused_by_voters_that_it_never_knew() -> Result<()> {
 /// Of the voters that it knows, one was removed and the other is down. There is no leader without its vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn current_data_forms_a_quorum_with_a_voter_that_it_never_knew() -> Result<()> {
-    let mut cluster = Cluster::start(3).await?;
-    cluster.wait_caught_up(ID).await?;
-    cluster.kill(ID)?;
+    let mut cluster = with_third_down().await?;
     replace(&mut cluster, 1, 4).await?;
     write(&cluster, "1")?;
     cluster.kill(MemberId(2))?;
@@ -136,9 +142,7 @@ async fn current_data_forms_a_quorum_with_a_voter_that_it_never_knew() -> Result
 /// Its configuration file names only the former addresses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn current_data_is_admitted_by_voters_that_have_moved() -> Result<()> {
-    let mut cluster = Cluster::start(3).await?;
-    cluster.wait_caught_up(ID).await?;
-    cluster.kill(ID)?;
+    let mut cluster = with_third_down().await?;
     for (moved, other) in [(MemberId(1), MemberId(2)), (MemberId(2), MemberId(1))] {
         cluster.kill(moved)?;
         cluster.relocate(moved, &[other])?;
@@ -154,9 +158,7 @@ async fn current_data_is_admitted_by_voters_that_have_moved() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_moved_says_why_it_waits_and_finds_new_voters_by_its_configuration()
 -> Result<()> {
-    let mut cluster = Cluster::start(3).await?;
-    cluster.wait_caught_up(ID).await?;
-    cluster.kill(ID)?;
+    let mut cluster = with_third_down().await?;
     replace(&mut cluster, 1, 4).await?;
     replace(&mut cluster, 2, 5).await?;
     cluster.relocate(ID, &[])?;
