@@ -103,7 +103,7 @@ spec:
       containers:
         - name: coordinator
           # Build config/container/Containerfile and push it to your registry.
-          image: localhost/quorate:0.2.0
+          image: localhost/quorate:0.3.0
           args: [serve, --config, /etc/quorate/config/node.toml, --data-dir, /var/lib/quorate/data]
           env:
             - name: POD_NAME

@@ -66,6 +66,10 @@ pub const LEVELS: &[(Level, &str)] = &[
         "a network and its options are applied and deleted atomically; writing the options entry needs the permissions that \
          applying needs; quotas; evictions; the commands of etcd's API; allocations and tenants of pools are protected from other accounts",
     ),
+    (
+        Level(9),
+        "every leader confirms reads and keep-alives with heartbeats sent after they arrived",
+    ),
 ];
 
 /// Since when workers say which components they have, and are asked for them.
