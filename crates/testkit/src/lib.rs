@@ -45,13 +45,14 @@
 //! 200 --time 120` runs many seeds; equal seeds take equal courses ([`simulate`], [`repeats`]). That it
 //! finds faults is shown by the command `mutants`, which plants known ones (`MUTATIONS.md`).
 //!
-//! What the simulation does not do: it has crashes, lost power, cut links, delay, broken
-//! connections, slow disks and wrong clocks; not paused processes, and no full disks.
+//! The simulation has crashes, lost power, cut, blocked, held and throttled links, broken connections,
+//! slow and hung disks, and wrong clocks. It has no paused processes and no full disks.
 //!
 //! Must not know what the commands do.
 
 mod clock;
 mod cluster;
+mod connection;
 mod course;
 mod disk;
 mod network;
@@ -61,7 +62,6 @@ mod proxy;
 mod seeded;
 pub mod simulation;
 mod test_cluster;
-mod wire;
 
 pub use clock::SimClock;
 pub use cluster::{Agreed, NoLeader, NotConverged, NotRunning, SimCluster, SimOptions, put};

@@ -1,16 +1,16 @@
-//! The links between members: which are cut, how slow they are, how often they break.
+//! The links between members: which are cut, held, blocked or slow, and how often they break.
 //!
-//! A cut link swallows messages, as a firewall does: the sender learns nothing, and gives up after
-//! [`Conditions::patience`]. When the link heals before that, what was under way still arrives, as
-//! TCP sends it again.
+//! A cut or blocked link drops packets, as a firewall does: the sender learns nothing, and its connection
+//! breaks after [`Conditions::patience`]. If the link heals before that, the messages still arrive, as TCP
+//! retransmits them. A hold only delays: it breaks no connection, however long it lasts.
 //!
-//! Invariants: messages of one stream stay in order; nothing passes between a member's former life
-//! and anybody. All delays and breaks come from one seeded generator. Must not know what the
-//! messages mean.
+//! Invariants: nothing passes between a member's former life and anybody. All delays and breaks come
+//! from one seeded generator. Must not know what the messages mean.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
+    ops::RangeInclusive,
     sync::Arc,
     time::Duration,
 };
@@ -21,9 +21,15 @@ use quorate_node::{
     transport::{Peer, PeerError, PeerErrorKind, Transport},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until, timeout_at},
+};
 
 use crate::peer::SimTransport;
+
+/// Connections share a link of limited bandwidth in segments of this size.
+const SEGMENT_BYTES: u32 = 16 << 10;
 
 /// How good all links are.
 #[derive(Debug, Clone, Copy)]
@@ -83,11 +89,55 @@ struct Links {
     random: StdRng,
     /// (from, to).
     cut: BTreeSet<(MemberId, MemberId)>,
+    /// (client, server).
+    blocked: BTreeSet<(MemberId, MemberId)>,
+    /// By (from, to).
+    holds: BTreeMap<(MemberId, MemberId), Hold>,
+    /// By (from, to).
+    bottlenecks: BTreeMap<(MemberId, MemberId), Bottleneck>,
     lives: BTreeMap<MemberId, Life>,
     serving: BTreeMap<MemberId, Arc<dyn Peer>>,
     counts: Counts,
     trace: Trace,
 }
+
+/// Delays the connections of one link, each until a time of its own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Hold {
+    /// The share of the connections that are held, new ones included.
+    pub(crate) percent: u32,
+    /// Each one's release is drawn from this range.
+    pub(crate) until: RangeInclusive<Instant>,
+}
+
+struct Bottleneck {
+    bytes_per_second: u32,
+    busy_until: Instant,
+}
+
+/// One direction of one connection.
+pub(crate) struct Route {
+    pub(crate) from: End,
+    pub(crate) to: End,
+    is_from_client: bool,
+    /// The last hold that it met, and the release that was drawn for it.
+    held: Option<(Hold, Instant)>,
+}
+
+impl Route {
+    /// Client to server, and server to client.
+    pub(crate) fn both(client: End, server: End) -> [Self; 2] {
+        [(client, server, true), (server, client, false)].map(|(from, to, is_from_client)| Self {
+            from,
+            to,
+            is_from_client,
+            held: None,
+        })
+    }
+}
+
+/// The connection has broken.
+pub(crate) struct Broken;
 
 /// Counts the lives of a member: a restart begins another one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -103,6 +153,7 @@ pub(crate) struct End {
 enum Link {
     Open,
     Cut,
+    HeldUntil(Instant),
     /// One of the two ends is no more.
     Gone,
 }
@@ -115,6 +166,9 @@ impl SimNetwork {
             conditions,
             random: StdRng::seed_from_u64(seed),
             cut: BTreeSet::new(),
+            blocked: BTreeSet::new(),
+            holds: BTreeMap::new(),
+            bottlenecks: BTreeMap::new(),
             lives: BTreeMap::new(),
             serving: BTreeMap::new(),
             counts: Counts::default(),
@@ -143,9 +197,40 @@ impl SimNetwork {
         tracing::debug!(%from, %to, "cut a link");
     }
 
+    /// Drops the packets of connections that `client` opens to `server`. Those opened by `server` work.
+    pub(crate) fn block(&self, client: MemberId, server: MemberId) {
+        self.change(|links| links.blocked.insert((client, server)));
+        tracing::debug!(%client, %server, "blocked connections");
+    }
+
+    /// Holds what one member sends to another.
+    pub(crate) fn hold(&self, from: MemberId, to: MemberId, hold: Hold) {
+        self.change(|links| links.holds.insert((from, to), hold));
+        tracing::debug!(%from, %to, "held a link");
+    }
+
+    /// Limits the bandwidth from one member to another.
+    pub(crate) fn throttle(&self, from: MemberId, to: MemberId, bytes_per_second: u32) {
+        let bottleneck = Bottleneck { bytes_per_second, busy_until: Instant::now() };
+        self.change(|links| links.bottlenecks.insert((from, to), bottleneck));
+        tracing::debug!(%from, %to, bytes_per_second, "throttled a link");
+    }
+
+    /// Whether each of the two can open connections to the other.
+    pub(crate) fn connects(&self, one: MemberId, other: MemberId) -> bool {
+        let links = self.shared.links.lock();
+        let is_open = |pair| !links.cut.contains(pair) && !links.blocked.contains(pair);
+        [(one, other), (other, one)].iter().all(is_open)
+    }
+
     /// Mends all links.
     pub fn heal(&self) {
-        self.change(|links| links.cut.clear());
+        self.change(|links| {
+            links.cut.clear();
+            links.blocked.clear();
+            links.holds.clear();
+            links.bottlenecks.clear();
+        });
         tracing::debug!("mended all links");
     }
 
@@ -214,59 +299,91 @@ impl SimNetwork {
         self.shared.links.lock().conditions.call_max
     }
 
-    /// Takes one message from one end to the other.
-    pub(crate) async fn deliver(&self, from: End, to: End) -> Result<(), PeerError> {
+    /// Returns when the next message of a route arrives, which was sent at `sent_at`.
+    pub(crate) async fn carry(
+        &self,
+        route: &mut Route,
+        sent_at: Instant,
+        bytes: u32,
+    ) -> Result<(), Broken> {
+        let (from, to) = (route.from, route.to);
         let (delay, breaks, patience) = self.draw();
-        tokio::time::sleep(delay).await;
+        self.transmit(from.id, to.id, bytes).await;
+        sleep_until(sent_at + delay).await;
         let mut changed = self.shared.changed.subscribe();
-        let give_up = Instant::now() + patience;
-        let mut stalled = false;
+        let mut give_up = None;
         loop {
             changed.mark_unchanged();
-            match self.link(from, to) {
-                Link::Gone => return Err(gone()),
+            // The sender is in the network itself: `changed` lives as long as this call.
+            match self.link(route) {
+                Link::Gone => return Err(Broken),
                 Link::Open if breaks => {
                     self.pass(from, to, "broken", |counts| counts.broken += 1);
-                    return Err(PeerError::new(PeerErrorKind::Unreachable, "connection reset"));
+                    return Err(Broken);
                 }
                 Link::Open => {
                     self.pass(from, to, "delivered", |counts| counts.delivered += 1);
                     return Ok(());
                 }
-                Link::Cut if stalled => {}
+                Link::HeldUntil(release) => drop(timeout_at(release, changed.changed()).await),
                 Link::Cut => {
-                    stalled = true;
-                    self.pass(from, to, "stalled", |counts| counts.stalled += 1);
+                    let give_up = *give_up.get_or_insert_with(|| {
+                        self.pass(from, to, "stalled", |counts| counts.stalled += 1);
+                        Instant::now() + patience
+                    });
+                    drop(timeout_at(give_up, changed.changed()).await.map_err(|_| Broken)?);
                 }
             }
-            // The sender is in the network itself: it lives as long as this call.
-            if tokio::time::timeout_at(give_up, changed.changed()).await.is_err() {
-                return Err(PeerError::new(PeerErrorKind::Unreachable, "connection timed out"));
-            }
+        }
+    }
+
+    /// Takes the time that the link's bandwidth needs for these bytes.
+    async fn transmit(&self, from: MemberId, to: MemberId, mut bytes: u32) {
+        while bytes > 0 {
+            let segment = bytes.min(SEGMENT_BYTES);
+            let done_at = {
+                let mut links = self.shared.links.lock();
+                let Some(link) = links.bottlenecks.get_mut(&(from, to)) else { return };
+                link.busy_until = link.busy_until.max(Instant::now())
+                    + Duration::from_secs(1) * segment / link.bytes_per_second;
+                link.busy_until
+            };
+            sleep_until(done_at).await;
+            bytes -= segment;
         }
     }
 
     /// Waits until one of the two ends is no more.
-    pub(crate) async fn gone(&self, from: End, to: End) -> PeerError {
+    pub(crate) async fn gone(&self, from: End, to: End) {
         let mut changed = self.shared.changed.subscribe();
-        loop {
-            changed.mark_unchanged();
-            if matches!(self.link(from, to), Link::Gone) || changed.changed().await.is_err() {
-                return gone();
-            }
-        }
+        while self.lives(from, to) && changed.changed().await.is_ok() {}
     }
 
-    fn link(&self, from: End, to: End) -> Link {
+    /// Whether both ends are in their current life.
+    pub(crate) fn lives(&self, from: End, to: End) -> bool {
         let links = self.shared.links.lock();
-        let lives = |end: End| links.lives.get(&end.id) == Some(&end.life);
-        if !lives(from) || !lives(to) {
-            Link::Gone
-        } else if links.cut.contains(&(from.id, to.id)) {
-            Link::Cut
-        } else {
-            Link::Open
+        [from, to].iter().all(|end| links.lives.get(&end.id) == Some(&end.life))
+    }
+
+    fn link(&self, route: &mut Route) -> Link {
+        if !self.lives(route.from, route.to) {
+            return Link::Gone;
         }
+        let links = &mut *self.shared.links.lock();
+        let pair = (route.from.id, route.to.id);
+        let opened = if route.is_from_client { pair } else { (pair.1, pair.0) };
+        if links.cut.contains(&pair) || links.blocked.contains(&opened) {
+            return Link::Cut;
+        }
+        let Some(hold) = links.holds.get(&pair) else { return Link::Open };
+        route.held.take_if(|(met, _)| met != hold);
+        let (_, release) = route.held.get_or_insert_with(|| {
+            let (first, last) = (*hold.until.start(), *hold.until.end());
+            let release = first + links.random.random_range(Duration::ZERO..=last - first);
+            let is_held = links.random.random_ratio(hold.percent, 100);
+            (hold.clone(), if is_held { release } else { Instant::now() })
+        });
+        if *release > Instant::now() { Link::HeldUntil(*release) } else { Link::Open }
     }
 
     fn draw(&self) -> (Duration, bool, Duration) {
@@ -306,8 +423,4 @@ impl Trace {
         tracing::trace!(?at, %from, %to, what, "message");
         (at.as_nanos(), from, to, what).hash(&mut self.hash);
     }
-}
-
-fn gone() -> PeerError {
-    PeerError::new(PeerErrorKind::Unreachable, "connection reset by peer")
 }

@@ -3,7 +3,7 @@
 //! A call goes straight to the [`Peer`] that the other member serves; what a message takes on its
 //! way there and back is the network's.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
@@ -14,8 +14,8 @@ use quorate_node::{
 };
 
 use crate::{
+    connection::{Channel, Connection},
     network::{End, SimNetwork},
-    wire::Wire,
 };
 
 /// One life's way out.
@@ -32,42 +32,49 @@ impl SimTransport {
 
 impl Transport for SimTransport {
     fn peer(&self, id: MemberId, _address: &str, _lane: Lane) -> Arc<dyn Peer> {
-        Arc::new(SimPeer { network: self.network.clone(), from: self.from, to: id })
+        let (network, channel) = (self.network.clone(), Channel::new(&self.network, self.from));
+        Arc::new(SimPeer { network, channel, to: id })
     }
 }
 
 struct SimPeer {
     network: SimNetwork,
-    from: End,
+    channel: Channel,
     to: MemberId,
 }
 
 impl SimPeer {
-    /// There, the answer, and back.
-    async fn unary<T, F>(&self, ask: impl FnOnce(Arc<dyn Peer>) -> F) -> Result<T, PeerError>
+    async fn unary<T: Send + 'static, F>(
+        &self,
+        ask: impl FnOnce(Arc<dyn Peer>) -> F,
+    ) -> Result<T, PeerError>
     where
-        F: Future<Output = Result<T, PeerError>>,
+        F: Future<Output = Result<T, PeerError>> + Send + 'static,
     {
-        let network = &self.network;
-        let (to, server) = network.reach(self.to).await?;
-        let call = async {
-            network.deliver(self.from, to).await?;
-            let answer = tokio::select! {
-                biased;
-                answer = ask(server) => answer,
-                error = network.gone(self.from, to) => return Err(error),
-            };
-            network.deliver(to, self.from).await?;
-            answer
-        };
-        let timeout = || PeerError::new(PeerErrorKind::Timeout, "no answer");
-        tokio::time::timeout(network.call_max(), call).await.map_err(|_| timeout())?
+        self.patient(0, ask).await
     }
 
-    async fn connect(&self) -> Result<(Wire, Arc<dyn Peer>), PeerError> {
+    /// For a call whose message says how long it may take.
+    async fn patient<T: Send + 'static, F>(
+        &self,
+        wait_ms_max: u64,
+        ask: impl FnOnce(Arc<dyn Peer>) -> F,
+    ) -> Result<T, PeerError>
+    where
+        F: Future<Output = Result<T, PeerError>> + Send + 'static,
+    {
+        let call = async {
+            let (connection, server) = self.connect().await?;
+            connection.call(ask(server)).await
+        };
+        let limit = self.network.call_max().max(Duration::from_millis(wait_ms_max));
+        let timeout = |_| PeerError::new(PeerErrorKind::Timeout, "no answer");
+        tokio::time::timeout(limit, call).await.map_err(timeout)?
+    }
+
+    async fn connect(&self) -> Result<(Connection, Arc<dyn Peer>), PeerError> {
         let (to, server) = self.network.reach(self.to).await?;
-        self.network.deliver(self.from, to).await?;
-        Ok((Wire::new(self.network.clone(), self.from, to), server))
+        Ok((self.channel.connect(to).await?, server))
     }
 }
 
@@ -77,8 +84,8 @@ impl Peer for SimPeer {
         &self,
         requests: BoxStream<'static, v1::AppendRequest>,
     ) -> Result<PeerStream<v1::AppendResponse>, PeerError> {
-        let (wire, server) = self.connect().await?;
-        Ok(wire.answers(server.append(wire.requests(requests)).await?))
+        let (connection, server) = self.connect().await?;
+        connection.exchange(requests, |requests| async move { server.append(requests).await }).await
     }
 
     async fn heartbeat(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, PeerError> {
@@ -104,9 +111,9 @@ impl Peer for SimPeer {
         &self,
         chunks: BoxStream<'static, v1::InstallChunk>,
     ) -> Result<v1::InstallResponse, PeerError> {
-        let (wire, server) = self.connect().await?;
-        let answer = server.install(wire.requests(chunks));
-        wire.answer(answer).await
+        let (connection, server) = self.connect().await?;
+        let chunks = connection.upload(chunks);
+        connection.call(async move { server.install(chunks).await }).await
     }
 
     async fn identify(
@@ -124,8 +131,10 @@ impl Peer for SimPeer {
         &self,
         requests: BoxStream<'static, v1::ProposeRequest>,
     ) -> Result<PeerStream<v1::ProposeResponse>, PeerError> {
-        let (wire, server) = self.connect().await?;
-        Ok(wire.answers(server.propose(wire.requests(requests)).await?))
+        let (connection, server) = self.connect().await?;
+        connection
+            .exchange(requests, |requests| async move { server.propose(requests).await })
+            .await
     }
 
     async fn read_index(
@@ -153,7 +162,8 @@ impl Peer for SimPeer {
         &self,
         request: v1::HandOverRequest,
     ) -> Result<v1::HandOverResponse, PeerError> {
-        self.unary(|server| async move { server.hand_over(request).await }).await
+        self.patient(request.wait_ms_max, |server| async move { server.hand_over(request).await })
+            .await
     }
 
     async fn join(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, PeerError> {
@@ -164,6 +174,10 @@ impl Peer for SimPeer {
         &self,
         request: v1::ChangeMembersRequest,
     ) -> Result<v1::ChangeMembersResponse, PeerError> {
-        self.unary(|server| async move { server.change_members(request).await }).await
+        self.patient(
+            request.wait_ms_max,
+            |server| async move { server.change_members(request).await },
+        )
+        .await
     }
 }

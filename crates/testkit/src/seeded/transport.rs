@@ -12,7 +12,10 @@ use quorate_node::{
     transport::{Lane, Peer, PeerError, PeerErrorKind, Transport},
 };
 
-use crate::network::{End, SimNetwork};
+use crate::{
+    connection::Channel,
+    network::{End, SimNetwork},
+};
 
 /// The seed service of each running machine.
 pub(super) type Services = Arc<Mutex<BTreeMap<u64, Arc<dyn Seed>>>>;
@@ -49,33 +52,31 @@ impl Transport for MachineTransport {
     }
 
     fn seed(&self, address: &str) -> Option<Arc<dyn Seed>> {
-        Some(Arc::new(RemoteSeed { transport: self.clone(), machine: machine_at(address) }))
+        let (machine, channel) = (machine_at(address), Channel::new(&self.network, self.from));
+        Some(Arc::new(RemoteSeed { transport: self.clone(), channel, machine }))
     }
 }
 
 struct RemoteSeed {
     transport: MachineTransport,
+    channel: Channel,
     machine: u64,
 }
 
 impl RemoteSeed {
-    async fn call<T, F>(&self, call: impl FnOnce(Arc<dyn Seed>) -> F) -> Result<T, PeerError>
+    async fn call<T: Send + 'static, F>(
+        &self,
+        call: impl FnOnce(Arc<dyn Seed>) -> F,
+    ) -> Result<T, PeerError>
     where
-        F: Future<Output = Result<T, PeerError>>,
+        F: Future<Output = Result<T, PeerError>> + Send + 'static,
     {
-        let MachineTransport { network, services, from, .. } = &self.transport;
+        let MachineTransport { network, services, .. } = &self.transport;
         let to = network.end_of(MemberId(self.machine));
         let service = services.lock().get(&self.machine).cloned();
         let refused = || PeerError::new(PeerErrorKind::Unreachable, "connection refused");
         let service = service.ok_or_else(refused)?;
-        network.deliver(*from, to).await?;
-        let response = tokio::select! {
-            biased;
-            response = call(service) => response,
-            error = network.gone(*from, to) => return Err(error),
-        };
-        network.deliver(to, *from).await?;
-        response
+        self.channel.connect(to).await?.call(call(service)).await
     }
 }
 

@@ -1,5 +1,7 @@
 //! Clients that read, write and swap a few keys, each through any member, without retries.
 //!
+//! The load is open: a call does not wait for the one before it, so a stalled member keeps getting calls.
+//!
 //! Invariant: a call whose outcome is not known is told so, and never made again.
 
 use std::{sync::Arc, time::Duration};
@@ -15,7 +17,10 @@ use quorate_node::{
     },
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 
 use super::{
     members::Members,
@@ -31,25 +36,36 @@ pub(super) const CALL_MAX: Duration = Duration::from_secs(4);
 /// What the callers of a simulation share: the last values that anybody saw, to be expected.
 pub(super) type Guesses = Arc<Mutex<Vec<Bytes>>>;
 
-/// Calls until the time is up.
-pub(super) async fn call(
-    number: u64,
-    seed: u64,
-    members: Members,
-    guesses: Guesses,
-    story: Story,
-    until: Instant,
-) {
-    let mut random = StdRng::seed_from_u64(seed);
-    let mut writes = 0;
-    while Instant::now() < until {
-        sleep(Duration::from_millis(random.random_range(5..120))).await;
-        let Some(member) = members.any(&mut random) else { continue };
-        let asked = draw(number, &mut writes, &guesses, &mut random);
-        let began = story.now();
-        let end = ask(&member.coordinator, &asked, writes % 3 == 0).await;
-        learn(&asked, &end, &guesses);
-        story.call(number, member.coordinator.member_id(), began, asked, end);
+/// One client.
+#[derive(Clone)]
+pub(super) struct Caller {
+    pub(super) number: u64,
+    pub(super) members: Members,
+    pub(super) guesses: Guesses,
+    pub(super) story: Story,
+    /// The longest pause between two calls.
+    pub(super) pause_ms_max: u64,
+}
+
+impl Caller {
+    /// Calls until the time is up, and waits for its last calls.
+    pub(super) async fn run(self, seed: u64, until: Instant) {
+        let mut random = StdRng::seed_from_u64(seed);
+        let (mut calls, mut writes) = (JoinSet::new(), 0);
+        while Instant::now() < until {
+            sleep(Duration::from_millis(random.random_range(5..self.pause_ms_max))).await;
+            let Some(member) = self.members.any(&mut random) else { continue };
+            let asked = draw(self.number, &mut writes, &self.guesses, &mut random);
+            calls.spawn(self.clone().call(member.coordinator, asked, writes % 3 == 0));
+        }
+        calls.join_all().await;
+    }
+
+    async fn call(self, coordinator: Coordinator, asked: Asked, through_etcd: bool) {
+        let began = self.story.now();
+        let end = ask(&coordinator, &asked, through_etcd).await;
+        learn(&asked, &end, &self.guesses);
+        self.story.call(self.number, coordinator.member_id(), began, asked, end);
     }
 }
 

@@ -16,7 +16,7 @@ use rand::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{members::Members, observer, story::Story};
+use super::{calm, links, liveness, members::Members, observer, story::Story};
 use crate::{Conditions, SimCluster};
 
 /// A kind of fault.
@@ -52,9 +52,18 @@ pub(super) enum Kind {
     SlowDisks,
     /// Members take a leader that is well for gone.
     FalseAlarms,
+    /// Each direction of each connection is held for a time of its own.
+    Holds,
+    /// Arbitrary links are cut or blocked, and a minority may be down.
+    Connectivity,
+    /// Links have little bandwidth.
+    Throttled,
+    /// The disks of a minority complete no fsync.
+    HungDisks,
 }
 
-const KINDS: [Kind; 15] = [
+/// Those with the most variants are listed more than once.
+const KINDS: [Kind; 22] = [
     Kind::LeaderInMinority,
     Kind::Ring,
     Kind::OneWay,
@@ -70,6 +79,13 @@ const KINDS: [Kind; 15] = [
     Kind::CrashCutOff,
     Kind::SlowDisks,
     Kind::FalseAlarms,
+    Kind::Holds,
+    Kind::Holds,
+    Kind::Holds,
+    Kind::Connectivity,
+    Kind::Connectivity,
+    Kind::Throttled,
+    Kind::HungDisks,
 ];
 
 /// How long a member may take to start that was in the cluster before.
@@ -82,8 +98,8 @@ pub(super) struct Faults {
     pub(super) story: Story,
     random: StdRng,
     deck: Vec<Kind>,
-    /// What a member's links are like when nothing is wrong with them.
-    calm: Conditions,
+    /// Violations of liveness.
+    pub(super) outages: Vec<String>,
     /// How many of each kind were made.
     pub(super) made: Vec<Kind>,
     /// How many lives ended in a crash.
@@ -94,8 +110,7 @@ impl Faults {
     pub(super) fn new(cluster: SimCluster, story: Story, seed: u64) -> Self {
         let random = StdRng::seed_from_u64(seed);
         let (members, deck, made) = (Members::default(), Vec::new(), Vec::new());
-        let calm = Conditions::default();
-        Self { cluster, members, story, random, deck, calm, made, crashes: 0 }
+        Self { cluster, members, story, random, deck, outages: Vec::new(), made, crashes: 0 }
     }
 
     /// Lets callers reach a member that runs, and follows what it applies.
@@ -139,32 +154,25 @@ impl Faults {
             ids.sort_by_key(|id| *id != leader);
         }
         let minority = ids.len().div_ceil(2) - 1;
+        let (network, random) = (&self.cluster.network().clone(), &mut self.random);
         match kind {
             Kind::LeaderInMinority => {
-                let (few, many) = ids.split_at(self.random.random_range(1..=minority.max(1)));
-                self.cluster.network().partition(few, many);
+                let (few, many) = ids.split_at(random.random_range(1..=minority.max(1)));
+                network.partition(few, many);
             }
-            Kind::Ring => self.ring(&ids),
-            Kind::OneWay => self.one_way(&ids),
-            Kind::Shattered => {
-                for id in &ids {
-                    self.cluster.network().partition(&[*id], &ids);
-                }
-            }
-            Kind::Breaks => {
-                self.cluster
-                    .network()
-                    .set_conditions(Conditions { breaks_ppm: 100_000, ..self.calm });
-            }
+            Kind::Ring => links::ring(network, &ids),
+            Kind::OneWay => links::one_way(network, &ids, random),
+            Kind::Shattered => network.partition(&ids, &ids),
+            Kind::Breaks => network.set_conditions(Conditions { breaks_ppm: 100_000, ..calm() }),
             Kind::Slow => {
                 let (delay_min, delay_max) =
                     (Duration::from_millis(20), Duration::from_millis(400));
-                self.cluster.network().set_conditions(Conditions {
-                    delay_min,
-                    delay_max,
-                    ..self.calm
-                });
+                network.set_conditions(Conditions { delay_min, delay_max, ..calm() });
             }
+            Kind::Throttled => links::throttle(network, &ids, random),
+            Kind::Holds => return self.hold().await,
+            Kind::Connectivity => return self.disconnect(&ids, minority).await,
+            Kind::HungDisks => return self.hang(&ids, minority).await,
             Kind::CrashLeader => return self.crash(&ids[..1]).await,
             Kind::CrashMinority => return self.crash(&ids[1..=minority.max(1)]).await,
             Kind::CrashAll => return self.crash(&ids).await,
@@ -186,32 +194,49 @@ impl Faults {
         }
         sleep(self.draw(300..5_000)).await;
         self.cluster.mend_disks();
-        self.cluster.network().heal();
-        self.cluster.network().set_conditions(self.calm);
+        network.heal();
+        network.set_conditions(calm());
         Ok(())
     }
 
-    /// Each sees its two neighbours alone; with fewer than five members that is no cut.
-    fn ring(&self, ids: &[MemberId]) {
-        let count = ids.len();
-        for (at, id) in ids.iter().enumerate() {
-            for (other_at, other) in ids.iter().enumerate() {
-                let apart = at.abs_diff(other_at);
-                if apart.min(count - apart) > 1 {
-                    self.cluster.network().partition(&[*id], &[*other]);
-                }
-            }
+    async fn hold(&mut self) -> Result<(), String> {
+        for _ in 0..self.random.random_range(1..=3) {
+            let ids: Vec<MemberId> = self.cluster.members().collect();
+            let leader = self.cluster.leader(Duration::from_secs(1)).await.unwrap_or(ids[0]);
+            links::hold(self.cluster.network(), &ids, leader, &mut self.random).await;
+            sleep(self.draw(100..600)).await;
         }
+        Ok(())
     }
 
-    fn one_way(&mut self, ids: &[MemberId]) {
-        for _ in 0..self.random.random_range(1..=3) {
-            if let (Some(from), Some(to)) =
-                (ids.choose(&mut self.random), ids.choose(&mut self.random))
-                && from != to
-            {
-                self.cluster.network().cut_one_way(*from, *to);
-            }
+    async fn disconnect(&mut self, ids: &[MemberId], minority: usize) -> Result<(), String> {
+        let down = self.random.random_range(0..=2 * minority) / 2;
+        let down: Vec<MemberId> = ids[1..].sample(&mut self.random, down).copied().collect();
+        self.cut_power(&down);
+        links::scramble(self.cluster.network(), ids, &mut self.random);
+        self.check_liveness(Kind::Connectivity, &[]).await;
+        self.cluster.network().heal();
+        for id in down {
+            self.restart(id).await?;
+        }
+        Ok(())
+    }
+
+    async fn hang(&mut self, ids: &[MemberId], minority: usize) -> Result<(), String> {
+        let first = usize::from(self.random.random_ratio(1, 4));
+        let hung = &ids[first..first + self.random.random_range(1..=minority.max(1))];
+        for id in hung {
+            self.cluster.slow_disk(*id, liveness::DURATION).map_err(|error| error.to_string())?;
+        }
+        self.check_liveness(Kind::HungDisks, hung).await;
+        self.cluster.mend_disks();
+        Ok(())
+    }
+
+    async fn check_liveness(&mut self, kind: Kind, hung: &[MemberId]) {
+        let began = self.story.now();
+        if let Err(outage) = liveness::check(&self.cluster, hung).await {
+            self.outages.push(format!("{kind:?} at {began:?}: {outage}"));
         }
     }
 
@@ -236,12 +261,16 @@ impl Faults {
         Ok(())
     }
 
-    async fn crash(&mut self, ids: &[MemberId]) -> Result<(), String> {
+    fn cut_power(&mut self, ids: &[MemberId]) {
         for id in ids {
             self.members.remove(*id);
             self.cluster.crash(*id);
             self.crashes += 1;
         }
+    }
+
+    async fn crash(&mut self, ids: &[MemberId]) -> Result<(), String> {
+        self.cut_power(ids);
         sleep(self.draw(50..3_000)).await;
         for id in ids {
             self.restart(*id).await?;

@@ -9,7 +9,8 @@
 //! coordinator; disks, network and clocks are simulated. Each simulation is an upgrade, too: members
 //! begin with an older release, and come back from a fault with the newest. [`run`] lets clients call the cluster
 //! while one fault after the other is made, heals everything, waits until all members are the same,
-//! and checks what everybody saw against each invariant, one file each in `invariant`.
+//! and checks what everybody saw against each invariant, one file each in `invariant`. `liveness` checks
+//! that the cluster serves while a fault lasts.
 //!
 //! A run of one seed takes the same course again on the same build ([`crate::repeats`]), and its
 //! trace tells whether it did.
@@ -20,6 +21,8 @@ mod callers;
 mod faults;
 mod holders;
 mod invariant;
+mod links;
+mod liveness;
 mod members;
 mod observer;
 mod owners;
@@ -35,6 +38,7 @@ use quorate_node::{
         ApplyNetwork, Command, Level, MemberId, Name, NetworkSpec, PartitionId, PartitionPolicy,
         Process, ProcessEdge,
     },
+    transport::grpc::Timing,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
@@ -42,8 +46,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{SimCluster, SimOptions, put, simulate};
-use callers::Guesses;
+use crate::{Conditions, SimCluster, SimOptions, put, simulate};
+use callers::{Caller, Guesses};
 use faults::Faults;
 use holders::{Holder, TTL};
 use story::Story;
@@ -56,6 +60,9 @@ const CALLERS: u64 = 5;
 const HOLDERS: u64 = 4;
 const SUBSCRIBERS: usize = 4;
 const PARTITIONS: u32 = 6;
+
+/// The longest pause between a caller's calls, from heavy load to light. Each seed draws one.
+const PAUSES_MS_MAX: [u64; 3] = [120, 300, 800];
 
 /// How long it may take, when nothing is wrong any more, until all members are the same.
 const CONVERGE_MAX: Duration = Duration::from_secs(60);
@@ -112,6 +119,7 @@ async fn course(simulation: Simulation) -> Report {
     let mut wrong: Vec<String> = Vec::new();
     wrong.extend(apply_network(&faults).await.err());
     wrong.extend(faults.run(until).await.err());
+    wrong.append(&mut faults.outages);
     while let Some(ended) = clients.join_next().await {
         wrong.extend(ended.err().map(|error| format!("a client ended badly: {error}")));
     }
@@ -133,16 +141,25 @@ fn options(simulation: Simulation, random: &mut StdRng) -> SimOptions {
         seed: simulation.seed,
         barrier: Duration::from_millis(random.random_range(0..4)),
         raft,
+        conditions: calm(),
         ..SimOptions::default()
     }
 }
 
+/// Links without a fault, with the timeouts of the real transport.
+fn calm() -> Conditions {
+    let timing = Timing::of(Duration::from_millis(Raft::default().election_ms_max));
+    Conditions { call_max: timing.call, patience: timing.dead_after, ..Conditions::default() }
+}
+
 fn clients(faults: &Faults, until: Instant, random: &mut StdRng) -> JoinSet<()> {
     let (mut clients, guesses) = (JoinSet::new(), Guesses::default());
+    let pause_ms_max = PAUSES_MS_MAX[random.random_range(0..PAUSES_MS_MAX.len())];
     let mut shared = || (random.random(), faults.members.clone(), faults.story.clone());
     for number in 0..CALLERS {
         let (seed, members, story) = shared();
-        clients.spawn(callers::call(number, seed, members, guesses.clone(), story, until));
+        let caller = Caller { number, members, guesses: guesses.clone(), story, pause_ms_max };
+        clients.spawn(caller.run(seed, until));
     }
     for number in 0..HOLDERS {
         let (seed, members, story) = shared();

@@ -34,7 +34,7 @@ pub enum Invariant {
     Ownership,
     /// A change stream tells every matching change once, in order.
     Streams,
-    /// The cluster goes on when nothing is wrong any more.
+    /// The cluster serves while a majority is connected, and recovers from every fault.
     Progress,
 }
 

@@ -1,0 +1,189 @@
+//! Connections over the simulated network, modelled on HTTP/2 over TCP.
+//!
+//! A handle to a peer has one connection, which takes a round trip to open. All its calls and streams share
+//! the two directions. A stream is pipelined up to its flow-control window.
+//!
+//! Invariants: each direction delivers in order. A request is still handled after its caller has given up.
+//! When a connection breaks, a stream of requests ends, and a stream of responses ends with one error.
+
+use std::sync::Arc;
+
+use futures::{StreamExt, future::ready, stream, stream::BoxStream};
+use parking_lot::Mutex;
+use prost::Message;
+use quorate_node::transport::{PeerError, PeerErrorKind, PeerStream};
+use tokio::{
+    sync::{Semaphore, mpsc, oneshot},
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::network::{End, Route, SimNetwork};
+
+/// The flow-control window of a stream, as in the gRPC transport.
+const WINDOW_BYTES: u32 = 4 << 20;
+/// What every message costs beyond its streamed payload.
+const OVERHEAD_BYTES: u32 = 100;
+
+/// Opens a connection on first use, and again when it has broken.
+pub(crate) struct Channel {
+    network: SimNetwork,
+    client: End,
+    /// The server, the connection, and a token that is cancelled when the handshake is done.
+    current: Mutex<Option<(End, Connection, CancellationToken)>>,
+}
+
+/// A clone is another handle.
+#[derive(Clone)]
+pub(crate) struct Connection {
+    up: Pipe,
+    down: Pipe,
+    broken: CancellationToken,
+}
+
+/// One direction of a connection.
+#[derive(Clone)]
+struct Pipe(mpsc::UnboundedSender<Packet>);
+
+struct Packet {
+    sent_at: Instant,
+    bytes: u32,
+    arrive: Box<dyn FnOnce() + Send>,
+}
+
+impl Channel {
+    pub(crate) fn new(network: &SimNetwork, client: End) -> Self {
+        Self { network: network.clone(), client, current: Mutex::default() }
+    }
+
+    pub(crate) async fn connect(&self, server: End) -> Result<Connection, PeerError> {
+        let (_, connection, opened) = {
+            let mut current = self.current.lock();
+            current
+                .take_if(|(to, connection, _)| *to != server || connection.broken.is_cancelled());
+            current.get_or_insert_with(|| self.open(server)).clone()
+        };
+        connection.broken.run_until_cancelled(opened.cancelled()).await.ok_or_else(reset)?;
+        Ok(connection)
+    }
+
+    fn open(&self, server: End) -> (End, Connection, CancellationToken) {
+        let (broken, opened) = (CancellationToken::new(), CancellationToken::new());
+        let [up, down] = Route::both(self.client, server)
+            .map(|route| Pipe::new(self.network.clone(), route, broken.clone()));
+        let (back, done) = (down.clone(), opened.clone());
+        up.send(0, move || back.send(0, move || done.cancel()));
+        (server, Connection { up, down, broken }, opened)
+    }
+}
+
+impl Connection {
+    /// Runs `handler` when the request has arrived, and carries its result back.
+    pub(crate) async fn call<T: Send + 'static>(
+        &self,
+        handler: impl Future<Output = Result<T, PeerError>> + Send + 'static,
+    ) -> Result<T, PeerError> {
+        let (respond, response) = oneshot::channel();
+        let Self { down, broken, .. } = self.clone();
+        let serve = async move {
+            if let Some(result) = broken.run_until_cancelled(handler).await {
+                down.send(0, move || drop(respond.send(result)));
+            }
+        };
+        self.up.send(0, move || drop(tokio::spawn(serve)));
+        self.broken.run_until_cancelled(response).await.and_then(Result::ok).ok_or_else(reset)?
+    }
+
+    /// Sends a stream. Returns it as the server receives it.
+    pub(crate) fn upload<T: Message + 'static>(
+        &self,
+        requests: BoxStream<'static, T>,
+    ) -> BoxStream<'static, T> {
+        self.up.stream(requests, T::encoded_len, self.broken.clone())
+    }
+
+    /// A call with a stream in each direction.
+    pub(crate) async fn exchange<T: Message + 'static, U: Message + 'static, F>(
+        &self,
+        requests: BoxStream<'static, T>,
+        handler: impl FnOnce(BoxStream<'static, T>) -> F,
+    ) -> Result<PeerStream<U>, PeerError>
+    where
+        F: Future<Output = Result<PeerStream<U>, PeerError>> + Send + 'static,
+    {
+        let Self { down, broken, .. } = self.clone();
+        let opening = handler(self.upload(requests));
+        let size = |response: &Result<U, _>| response.as_ref().map_or(0, U::encoded_len);
+        let opened = async move { Ok(down.stream(opening.await?, size, broken)) };
+        let (responses, broken) = (self.call(opened).await?, self.broken.clone());
+        let end = stream::once(async move { broken.is_cancelled().then(|| Err(reset())) });
+        Ok(responses.chain(end.filter_map(ready)).boxed())
+    }
+}
+
+impl Pipe {
+    /// Carries packets until the connection breaks or has no handle left.
+    fn new(network: SimNetwork, mut route: Route, broken: CancellationToken) -> Self {
+        let (sender, mut packets) = mpsc::unbounded_channel::<Packet>();
+        tokio::spawn(async move {
+            let (from, to) = (route.from, route.to);
+            let carrying = async {
+                while let Some(Packet { sent_at, bytes, arrive }) = packets.recv().await {
+                    if network.carry(&mut route, sent_at, bytes).await.is_err() {
+                        return broken.cancel();
+                    }
+                    arrive();
+                }
+            };
+            tokio::select! {
+                biased;
+                () = broken.cancelled() => {}
+                () = network.gone(from, to) => broken.cancel(),
+                () = carrying => {}
+            }
+        });
+        Self(sender)
+    }
+
+    fn send(&self, bytes: u32, arrive: impl FnOnce() + Send + 'static) {
+        let (sent_at, bytes) = (Instant::now(), bytes + OVERHEAD_BYTES);
+        // A broken connection loses it.
+        drop(self.0.send(Packet { sent_at, bytes, arrive: Box::new(arrive) }));
+    }
+
+    /// Takes items from `source` until it ends or the receiver is dropped.
+    fn stream<T: Send + 'static>(
+        &self,
+        mut source: BoxStream<'static, T>,
+        size: fn(&T) -> usize,
+        broken: CancellationToken,
+    ) -> BoxStream<'static, T> {
+        let (sender, mut received) = mpsc::unbounded_channel();
+        let (pipe, ended) = (self.clone(), broken.clone());
+        tokio::spawn(async move {
+            let window = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
+            let sending = async {
+                while let Some(item) = source.next().await {
+                    let bytes = u32::try_from(size(&item)).unwrap_or(u32::MAX / 2);
+                    let credit = window.clone().acquire_many_owned(bytes.min(WINDOW_BYTES)).await;
+                    let sender = sender.clone();
+                    pipe.send(bytes, move || drop(sender.send((item, credit))));
+                }
+            };
+            tokio::select! {
+                biased;
+                () = broken.cancelled() => {}
+                () = sender.closed() => {}
+                () = sending => {}
+            }
+            // The end of a stream travels as a message does.
+            pipe.send(0, move || drop(sender));
+        });
+        let items = stream::poll_fn(move |context| received.poll_recv(context));
+        items.map(|(item, _credit)| item).take_until(ended.cancelled_owned()).boxed()
+    }
+}
+
+fn reset() -> PeerError {
+    PeerError::new(PeerErrorKind::Unreachable, "connection reset")
+}
