@@ -168,7 +168,7 @@ impl Coordinator {
         loop {
             self.wait_for_leader(patience).await?;
             let waiting = proposer.submit_as(encoded.clone(), Origin::Here, flow, weight)?;
-            let refused = match self.outcome(waiting, deadline).await {
+            let refused = match self.noting_failure(self.outcome(waiting, deadline).await) {
                 Err(error) if error.is_worth_another_try() => error,
                 answer => return answer,
             };
@@ -292,7 +292,7 @@ impl Coordinator {
         loop {
             self.wait_for_leader(patience).await?;
             let asked = tokio::time::timeout_at(deadline, self.parts.reads.index()).await;
-            let refused = match asked {
+            let refused = match asked.map(|index| self.noting_failure(index)) {
                 Ok(Ok(index)) => return Ok(index),
                 Ok(Err(error)) => error,
                 Err(_) => return Err(self.no_leader("no quorum confirmed the read in time")),
@@ -313,6 +313,13 @@ impl Coordinator {
             Ok(false) => Err(Unanswered::Stopped { fate: Fate::NotApplied }),
             Err(_) => Err(self.no_leader("this coordinator knows of no leader with a quorum")),
         }
+    }
+
+    fn noting_failure<T>(&self, result: Result<T, Unanswered>) -> Result<T, Unanswered> {
+        if matches!(result, Err(Unanswered::Unavailable { .. })) {
+            self.parts.contact.report_failed_call();
+        }
+        result
     }
 
     fn no_leader(&self, message: &str) -> Unanswered {
@@ -374,7 +381,7 @@ impl Coordinator {
     /// [`Unanswered`] when no leader with a quorum could be asked within about the largest election
     /// timeout: nothing is known then.
     pub async fn keep_alive(&self, sessions: Vec<SessionId>) -> Result<Vec<SessionId>, Unanswered> {
-        self.parts.sessions.keep_alive(sessions).await
+        self.noting_failure(self.parts.sessions.keep_alive(sessions).await)
     }
 
     /// How long a session has left, as the leader counts. None: its time has not begun, or it has ended.

@@ -27,9 +27,10 @@ use crate::{
     config::{Config, Member},
     consensus::{
         self, Raft,
+        acknowledgements::Acknowledgements,
         confirmed::Confirmed,
         contact::LeaderHeard,
-        network::NetworkFactory,
+        network::{NetworkFactory, NetworkParts},
         peer::{Introspection, Learned, PeerService, Serving},
         readmission::Readmission,
         removal::Removal,
@@ -115,6 +116,7 @@ pub struct Replica {
     /// By which it stamps and counts while it leads.
     clock: Arc<LeaderClock>,
     heard: Arc<LeaderHeard>,
+    acknowledgements: Arc<Acknowledgements>,
     /// How long its leader may be silent.
     silence_max: Duration,
     webhook_request: RequestOptions,
@@ -189,6 +191,7 @@ impl Replica {
             raft: std::sync::OnceLock::new(),
             clock,
             heard: Arc::new(LeaderHeard::new()),
+            acknowledgements: Arc::default(),
             fatal,
             seeded: None,
         }
@@ -273,10 +276,14 @@ impl Replica {
         let started = self.start_storage(joined.identity.cluster()).await?;
         self.introduction.follow(started.published.clone());
 
-        let transport = self.environment.transport.clone();
-        let idle_max = self.config.raft.call_max();
-        let confirmed = self.learned.confirmed.clone();
-        let network = NetworkFactory::new(transport.clone(), cluster, me, confirmed, idle_max);
+        let network = NetworkFactory::new(NetworkParts {
+            transport: transport.clone(),
+            cluster,
+            me,
+            confirmed: self.learned.confirmed.clone(),
+            acknowledgements: self.acknowledgements.clone(),
+            idle_max: 2 * self.config.raft.call_max(),
+        });
         let timing = consensus::raft_config(&self.config).map_err(StartError::Config)?;
         let raft = Raft::new(me.get(), Arc::new(timing), network, started.log, started.machine)
             .await

@@ -59,6 +59,8 @@ mod network;
 mod peer;
 mod proxy;
 #[cfg(test)]
+mod schedules;
+#[cfg(test)]
 mod seeded;
 pub mod simulation;
 mod test_cluster;

@@ -26,10 +26,10 @@ impl Raft {
         Duration::from_millis(self.election_ms_max)
     }
 
-    /// For an answer to a heartbeat, milliseconds. Of two in a row, one is in time before the leader
-    /// was silent for too long.
+    /// For the response to a heartbeat, milliseconds: the longest that openraft allows. A second heartbeat would
+    /// not be faster, since it shares the connection.
     pub(crate) fn answer_ms_max(&self) -> u64 {
-        self.election_ms_min / 2
+        self.election_ms_min.saturating_sub(1)
     }
 
     /// For a leader to say something, before its followers ask others for votes: unless `raft.silence_ms_max` is set.

@@ -1,138 +1,237 @@
-//! Guards a stream of appends: its requests must make sense, and must be answered.
+//! The leader's side of one stream of appends: paces its requests and pairs each with its response.
 //!
-//! What goes wrong ends a stream with an error, so that openraft decides anew what to send:
+//! A fault ends the stream with an error, so that openraft decides again what to send:
 //!
-//! - a request waits for its answer longer than the limit;
-//! - the answers end while requests wait. Taken for a good end, openraft would go on with whatever
-//!   it was last told to send on this stream, which may be long over and purged;
-//! - a request says nothing new: no entries, at the place and with the commit position of the one
-//!   before. openraft sends these, every few milliseconds and for ever, when the entries that a
-//!   stream is to send are no longer in the log; nothing that it is told meanwhile reaches it.
+//! - the oldest request gets no response within its deadline, which counts from the last progress and grows
+//!   with the request's size;
+//! - the responses end while requests are in flight. After a normal end, openraft would resume the entries that it
+//!   last chose for this stream, which may have been purged;
+//! - a request says nothing new: it has no entries, and the position and commit of the one before. openraft repeats
+//!   such requests for ever when the entries to send are no longer in the log.
+//!
+//! Invariant: a follower sends one response for each request, in order.
 
-use std::{
-    future::ready,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::VecDeque, future::ready, sync::Arc, task::Poll, time::Duration};
 
 use futures::{Stream, StreamExt, stream, stream::BoxStream};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use parking_lot::Mutex;
+use quorate_core::{MemberId, Term};
 use quorate_proto::v1;
-use quorate_storage::{LogId, TypeConfig};
-use tokio::sync::Notify;
+use quorate_storage::TypeConfig;
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
+use tokio_util::sync::CancellationToken;
 
 use super::{
-    network::{RpcResult, rpc_error},
+    acknowledgements::{Acknowledgements, Stamp},
+    pace::{self, Pace},
     wire,
 };
 use crate::transport::{PeerError, PeerErrorKind, PeerStream};
 
-/// One stream of appends, seen from the leader.
-#[derive(Debug, Clone, Default)]
-pub(super) struct AppendGuard {
-    /// How many requests have no answer yet.
-    waiting: Arc<AtomicU64>,
-    /// Notified of each request.
-    sent: Arc<Notify>,
-    /// Whether the stream was ended because a request said nothing new.
-    idles: Arc<AtomicBool>,
+type Request = AppendEntriesRequest<TypeConfig>;
+type Response = Result<StreamAppendResult<TypeConfig>, PeerError>;
+
+/// What the successive streams to one follower share.
+#[derive(Debug)]
+pub(super) struct Follower {
+    id: MemberId,
+    acknowledgements: Arc<Acknowledgements>,
+    /// The deadline of an empty request.
+    idle_max: Duration,
+    pace: Mutex<Pace>,
 }
 
-type Place = (Option<LogId>, Option<LogId>);
+/// Guards one stream. Dropping it ends the requests.
+pub(super) struct AppendGuard(Arc<Shared>);
+
+struct Shared {
+    follower: Arc<Follower>,
+    /// openraft's requests. All its streams to a follower take from one source, under a lock that a pending poll
+    /// holds. So this is dropped with the guard, even if the transport keeps the stream.
+    source: Mutex<Option<BoxStream<'static, Request>>>,
+    state: Mutex<State>,
+    sent: Notify,
+    acknowledged: Notify,
+    closed: CancellationToken,
+}
+
+#[derive(Default)]
+struct State {
+    /// Oldest first.
+    in_flight: VecDeque<Sent>,
+    bytes_in_flight: usize,
+    responded_at: Option<Instant>,
+    /// Whether the requests were ended because one said nothing new.
+    idles: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Sent {
+    term: Term,
+    stamp: Stamp,
+    bytes: usize,
+}
+
+impl Follower {
+    pub(super) fn new(
+        id: MemberId,
+        acknowledgements: Arc<Acknowledgements>,
+        idle_max: Duration,
+    ) -> Self {
+        Self { id, acknowledgements, idle_max, pace: Mutex::new(Pace::new(idle_max / 8)) }
+    }
+}
 
 impl AppendGuard {
-    /// Passes requests on, up to the first that says nothing new.
-    pub(super) fn requests<S>(
-        &self,
-        requests: S,
-    ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + use<S>
-    where
-        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
-    {
-        let guard = self.clone();
-        let mut before: Option<Place> = None;
-        requests.take_while(move |request| {
+    pub(super) fn new(
+        follower: Arc<Follower>,
+        source: impl Stream<Item = Request> + Send + 'static,
+    ) -> Self {
+        Self(Arc::new(Shared {
+            follower,
+            source: Mutex::new(Some(source.boxed())),
+            state: Mutex::default(),
+            sent: Notify::new(),
+            acknowledged: Notify::new(),
+            closed: CancellationToken::new(),
+        }))
+    }
+
+    /// The requests in batches that suit the link, up to the first that says nothing new.
+    pub(super) fn requests(&self) -> BoxStream<'static, Request> {
+        let (shared, mut before) = (self.0.clone(), None);
+        let source = stream::poll_fn(move |context| {
+            let mut source = shared.source.lock();
+            source.as_mut().map_or(Poll::Ready(None), |it| it.poll_next_unpin(context))
+        });
+        let shared = self.0.clone();
+        let source = source.take_while(move |request| {
             let place = (request.prev_log_id, request.leader_commit);
-            let idles = request.entries.is_empty() && before == Some(place);
-            before = Some(place);
-            if idles {
-                guard.idles.store(true, Ordering::Relaxed);
-            } else {
-                guard.waiting.fetch_add(1, Ordering::Relaxed);
-                guard.sent.notify_one();
-            }
+            let idles = before.replace(place) == Some(place) && request.entries.is_empty();
+            shared.state.lock().idles = idles;
             ready(!idles)
-        })
-    }
-
-    /// Passes answers on; ends with an error unless every request was answered within `idle_max`
-    /// and said something new.
-    pub(super) fn answers(
-        self,
-        answers: PeerStream<v1::AppendResponse>,
-        idle_max: Duration,
-    ) -> BoxStream<'static, RpcResult<StreamAppendResult<TypeConfig>>> {
-        let next = move |state: Option<PeerStream<v1::AppendResponse>>| {
-            let guard = self.clone();
-            async move {
-                let mut answers = state?;
-                let answer = next_in_time(&mut answers, &guard, idle_max).await;
-                let answer = match answer {
-                    Some(answer) => {
-                        guard.waiting.fetch_sub(1, Ordering::Relaxed);
-                        answer.and_then(wire::append_response)
-                    }
-                    None => Err(guard.end()?),
-                };
-                match answer {
-                    Ok(result) => Some((Ok(result), Some(answers))),
-                    Err(error) => Some((Err(rpc_error(error)), None)),
-                }
-            }
+        });
+        let next = |(shared, mut source, rest): (Arc<Shared>, BoxStream<'static, _>, _)| async move {
+            shared.window_open().await;
+            let mut request = match rest {
+                Some(rest) => rest,
+                None => source.next().await?,
+            };
+            let rest = shared.follower.pace.lock().split(&mut request);
+            shared.note_sent(&request);
+            Some((request, (shared, source, rest)))
         };
-        stream::unfold(Some(answers), next).boxed()
+        let requests = stream::unfold((self.0.clone(), source.boxed(), None), next);
+        requests.take_until(self.0.closed.clone().cancelled_owned()).boxed()
     }
 
-    /// What is wrong with the end of the answers.
-    fn end(&self) -> Option<PeerError> {
-        if self.idles.load(Ordering::Relaxed) {
-            let message = "the entries to send are no longer in the log";
-            return Some(PeerError::new(PeerErrorKind::Invalid, message));
-        }
-        (self.waiting.load(Ordering::Relaxed) > 0).then(|| {
-            let message = "the stream ended without a response";
-            PeerError::new(PeerErrorKind::Unreachable, message)
-        })
+    /// The responses. They end with an error unless every request was answered in time and said something new.
+    pub(super) fn responses(
+        self,
+        responses: PeerStream<v1::AppendResponse>,
+    ) -> BoxStream<'static, Response> {
+        let next = |state: Option<(Self, PeerStream<v1::AppendResponse>)>| async move {
+            let (guard, mut responses) = state?;
+            let response = match guard.0.next_in_time(&mut responses).await {
+                Some(response) => response.and_then(|it| guard.0.pair(it)),
+                None => Err(guard.0.end()?),
+            };
+            let state = response.is_ok().then_some((guard, responses));
+            Some((response, state))
+        };
+        stream::unfold(Some((self, responses)), next).boxed()
     }
 }
 
-/// The next answer, or that there is none in time. None: the stream has ended.
-async fn next_in_time(
-    answers: &mut PeerStream<v1::AppendResponse>,
-    guard: &AppendGuard,
-    idle_max: Duration,
-) -> Option<Result<v1::AppendResponse, PeerError>> {
-    // Looked at twice per limit: a request that waits at two looks in a row, without an answer in
-    // between, has waited for half of it at least and all of it at most.
-    let mut waited_before = false;
-    loop {
-        match tokio::time::timeout(idle_max / 2, answers.next()).await {
-            Ok(answer) => return answer,
-            // An idle stream needs no timer.
-            Err(_) if guard.waiting.load(Ordering::Relaxed) == 0 => tokio::select! {
-                biased;
-                answer = answers.next() => return answer,
-                () = guard.sent.notified() => waited_before = false,
-            },
-            Err(_) if !waited_before => waited_before = true,
-            Err(_) => {
-                let message = format!("no response to an append for {idle_max:?}");
+impl Drop for AppendGuard {
+    fn drop(&mut self) {
+        self.0.source.lock().take();
+        self.0.closed.cancel();
+    }
+}
+
+impl Shared {
+    async fn window_open(&self) {
+        while self.state.lock().bytes_in_flight >= self.follower.pace.lock().window_bytes() {
+            self.acknowledged.notified().await;
+        }
+    }
+
+    fn note_sent(&self, request: &Request) {
+        let (stamp, bytes) = (self.follower.acknowledgements.stamp(), pace::bytes(request));
+        let mut state = self.state.lock();
+        state.in_flight.push_back(Sent { term: Term(request.vote.leader_id.term), stamp, bytes });
+        state.bytes_in_flight += bytes;
+        self.sent.notify_one();
+    }
+
+    /// Pairs a response with the oldest request in flight.
+    fn pair(&self, response: v1::AppendResponse) -> Response {
+        let result = wire::append_response(response)?;
+        let mut state = self.state.lock();
+        let unasked = || PeerError::new(PeerErrorKind::Invalid, "a response without a request");
+        let (sent, since) = state.oldest().ok_or_else(unasked)?;
+        state.in_flight.pop_front();
+        state.bytes_in_flight -= sent.bytes;
+        state.responded_at = Some(Instant::now());
+        drop(state);
+        self.follower.pace.lock().observe(sent.bytes, since.elapsed());
+        self.acknowledged.notify_one();
+        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+            self.follower.acknowledgements.record(sent.term, self.follower.id, sent.stamp);
+        }
+        Ok(result)
+    }
+
+    /// The next response, or a timeout. None: the stream has ended.
+    async fn next_in_time(
+        &self,
+        responses: &mut PeerStream<v1::AppendResponse>,
+    ) -> Option<Result<v1::AppendResponse, PeerError>> {
+        let idle_max = self.follower.idle_max;
+        // No deadline is earlier, so a busy stream needs no wakeup for each request.
+        let mut check_at = Instant::now() + idle_max;
+        loop {
+            if let Ok(response) = timeout_at(check_at, responses.next()).await {
+                return response;
+            }
+            let Some((sent, since)) = self.state.lock().oldest() else {
+                tokio::select! {
+                    biased;
+                    response = responses.next() => return response,
+                    () = self.sent.notified() => continue,
+                }
+            };
+            let limit = idle_max + pace::transfer_max(sent.bytes);
+            check_at = since + limit;
+            if check_at <= Instant::now() {
+                let message = format!("no response to an append for {limit:?}");
                 return Some(Err(PeerError::new(PeerErrorKind::Timeout, message)));
             }
         }
+    }
+
+    /// What is wrong with the end of the responses.
+    fn end(&self) -> Option<PeerError> {
+        let state = self.state.lock();
+        if state.idles {
+            let message = "the entries to send are no longer in the log";
+            return Some(PeerError::new(PeerErrorKind::Invalid, message));
+        }
+        let unanswered = "the stream ended without a response";
+        state.oldest().map(|_| PeerError::new(PeerErrorKind::Unreachable, unanswered))
+    }
+}
+
+impl State {
+    /// The oldest request in flight, and since when it is the oldest.
+    fn oldest(&self) -> Option<(Sent, Instant)> {
+        let sent = *self.in_flight.front()?;
+        Some((sent, self.responded_at.map_or(sent.stamp.at, |at| at.max(sent.stamp.at))))
     }
 }
 
@@ -141,7 +240,7 @@ mod tests {
     use std::future::pending;
 
     use futures::future;
-    use quorate_storage::Entry;
+    use quorate_storage::{Entry, LogId};
 
     use super::*;
 
@@ -166,12 +265,16 @@ mod tests {
         Ok(wire::to_append_response(Ok(at(index))))
     }
 
+    fn guarded(source: impl Stream<Item = Request> + Send + 'static) -> AppendGuard {
+        AppendGuard::new(Arc::new(Follower::new(MemberId(2), Arc::default(), IDLE_MAX)), source)
+    }
+
     /// What a stream of these requests passes on, and how it ends when all are answered.
     async fn guard(requests: Vec<AppendEntriesRequest<TypeConfig>>) -> (usize, bool) {
-        let guard = AppendGuard::default();
         // Like openraft's own stream, it does not end by itself.
         let requests = stream::iter(requests).chain(stream::once(pending()).boxed());
-        let mut requests = guard.requests(requests.boxed());
+        let guard = guarded(requests);
+        let mut requests = guard.requests();
         let passed = Arc::new(AtomicU64::new(0));
         let counted = passed.clone();
         // A peer that answers each and ends when the requests do.
@@ -179,7 +282,7 @@ mod tests {
             requests.poll_next_unpin(context).map(|request| request.map(|_| appended(1)))
         });
         let answers = answers.inspect(move |_| _ = counted.fetch_add(1, Ordering::Relaxed));
-        let answers = guard.answers(answers.boxed(), IDLE_MAX);
+        let answers = guard.responses(answers.boxed());
         let mut ends = Box::pin(answers.filter(|answer| ready(answer.is_err())));
         let ended = tokio::time::timeout(10 * IDLE_MAX, ends.next()).await;
         let failed = matches!(ended, Ok(Some(Err(_))));
@@ -207,11 +310,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_without_an_answer_ends_the_stream() {
-        let guard = AppendGuard::default();
-        let mut requests = guard.requests(stream::iter([request(7, 3, 1)]));
+        let guard = guarded(stream::iter([request(7, 3, 0)]));
+        let mut requests = guard.requests();
         assert!(requests.next().await.is_some());
         let began = tokio::time::Instant::now();
-        let mut answers = guard.answers(stream::pending().boxed(), IDLE_MAX);
+        let mut answers = guard.responses(stream::pending().boxed());
         assert!(answers.next().await.is_some_and(|answer| answer.is_err()));
         assert_eq!(began.elapsed(), IDLE_MAX);
         assert!(answers.next().await.is_none());
@@ -219,24 +322,49 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_end_that_leaves_requests_unanswered_is_an_error() {
-        let guard = AppendGuard::default();
-        let requests: Vec<_> = vec![request(7, 3, 1), request(8, 3, 1)];
-        let taken = guard.requests(stream::iter(requests)).collect::<Vec<_>>().await.len();
+        let guard = guarded(stream::iter([request(7, 3, 1), request(8, 3, 1)]));
+        let taken = guard.requests().count().await;
         let one = stream::iter([appended(8)]).boxed();
-        let answers: Vec<_> = guard.answers(one, IDLE_MAX).collect().await;
+        let answers: Vec<_> = guard.responses(one).collect().await;
         let good: Vec<_> = answers.iter().map(Result::is_ok).collect();
         assert_eq!((taken, good), (2, vec![true, false]));
         // All are answered: nothing is wrong.
-        let guard = AppendGuard::default();
-        let taken = guard.requests(stream::iter([request(7, 3, 0)])).count().await;
+        let guard = guarded(stream::iter([request(7, 3, 0)]));
+        let taken = guard.requests().count().await;
         let one = stream::iter([appended(7)]).boxed();
-        let answers: Vec<_> = guard.answers(one, IDLE_MAX).collect().await;
+        let answers: Vec<_> = guard.responses(one).collect().await;
         assert!(taken == 1 && answers.len() == 1 && answers[0].is_ok());
+    }
+
+    /// Both requests end at the same log position, which is what misleads openraft.
+    #[tokio::test(start_paused = true)]
+    async fn a_delayed_response_acknowledges_only_its_own_request() {
+        let guard = guarded(stream::iter([request(7, 3, 1), request(8, 8, 0)]));
+        let (mut requests, record) = (guard.requests(), guard.0.follower.acknowledgements.clone());
+        requests.next().await.unwrap();
+        let read = record.stamp();
+        requests.next().await.unwrap();
+        let mut responses = guard.responses(stream::iter([appended(8), appended(8)]).boxed());
+        for confirms_the_read in [false, true] {
+            responses.next().await.unwrap().unwrap().unwrap();
+            assert_eq!(record.of(MemberId(2)) > read, confirms_the_read);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_abandoned_stream_releases_its_source_without_being_polled() {
+        let (sender, source) = futures::channel::mpsc::unbounded();
+        let guard = guarded(source);
+        let mut requests = guard.requests();
+        assert!(futures::poll!(requests.next()).is_pending());
+        drop(guard);
+        assert!(sender.unbounded_send(request(7, 3, 1)).is_err());
+        assert!(requests.next().await.is_none());
     }
 
     #[tokio::test(start_paused = true)]
     async fn without_requests_there_is_nothing_to_wait_for() {
-        let mut answers = AppendGuard::default().answers(stream::pending().boxed(), IDLE_MAX);
+        let mut answers = guarded(stream::pending()).responses(stream::pending().boxed());
         let silence = future::select(answers.next(), Box::pin(tokio::time::sleep(100 * IDLE_MAX)));
         assert!(matches!(silence.await, future::Either::Right(_)));
     }

@@ -16,7 +16,8 @@ use std::{
     time::Duration,
 };
 
-use openraft::{Instant as _, async_runtime::watch::WatchReceiver};
+use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use quorate_core::MemberId;
 use tokio::{
     sync::{Notify, watch},
@@ -24,8 +25,21 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, RoleChanges};
-use crate::tasks::Tasks;
+use super::{Raft, RoleChanges, acknowledgements::Acknowledgements, leading_term};
+use crate::{
+    tasks::Tasks,
+    transport::{PeerError, PeerErrorKind},
+};
+
+/// Whether this member can connect to its leader: see `reachability`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    Reachable,
+    /// The leader's messages are accepted, but do not count as contact.
+    Unreachable,
+    /// As `Unreachable`, and this member's appends and vote requests are rejected.
+    Rejected(MemberId),
+}
 
 /// Remembers when the leader was heard last, and what speaks against it.
 #[derive(Debug)]
@@ -39,6 +53,8 @@ pub(crate) struct LeaderHeard {
     heard: Notify,
     stream_ended: Notify,
     doubted: Notify,
+    reach: Mutex<Reach>,
+    call_failed: Notify,
 }
 
 impl LeaderHeard {
@@ -52,11 +68,16 @@ impl LeaderHeard {
             heard: Notify::new(),
             stream_ended: Notify::new(),
             doubted: Notify::new(),
+            reach: Mutex::new(Reach::Reachable),
+            call_failed: Notify::new(),
         }
     }
 
     /// A message of the leader was accepted now.
     pub(crate) fn now(&self) {
+        if *self.reach.lock() != Reach::Reachable {
+            return;
+        }
         let us = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.last_us.store(us.max(1), Ordering::Relaxed);
         self.is_leased.store(true, Ordering::Relaxed);
@@ -88,13 +109,33 @@ impl LeaderHeard {
         self.is_leased.load(Ordering::Relaxed) && self.within(lease)
     }
 
-    fn within(&self, limit: Duration) -> bool {
+    /// Whether a leader was heard within `limit`.
+    pub(super) fn within(&self, limit: Duration) -> bool {
         self.last().is_some_and(|at| at.elapsed() <= limit)
     }
 
     /// Returns when a stream on which a leader sent its log has ended since this was asked last.
     pub(crate) async fn stream_ended(&self) {
         self.stream_ended.notified().await;
+    }
+
+    pub(super) fn set_reach(&self, reach: Reach) {
+        *self.reach.lock() = reach;
+    }
+
+    /// Fails if the sender is a leader that this member rejects.
+    pub(super) fn admit(&self, sender: MemberId) -> Result<(), PeerError> {
+        if *self.reach.lock() != Reach::Rejected(sender) {
+            return Ok(());
+        }
+        let message =
+            format!("this member cannot connect to member {sender}, so it does not follow it");
+        Err(PeerError::new(PeerErrorKind::NotReady, message))
+    }
+
+    /// Returns when [`Contact::report_failed_call`] was called.
+    pub(super) async fn call_failed(&self) {
+        self.call_failed.notified().await;
     }
 
     /// Takes the leader for gone, whatever is heard of it.
@@ -122,16 +163,13 @@ impl Drop for LeaderStream {
 fn leader_in_contact(
     raft: &Raft,
     heard: &LeaderHeard,
+    acknowledgements: &Acknowledgements,
     limit: Duration,
 ) -> Option<(MemberId, Instant)> {
     let me = *raft.node_id();
-    let (leader, silence) = match raft.as_leader() {
-        // After a restart, the vote of the former term says that it leads.
-        Ok(_) if !raft.is_leader() => return None,
-        // openraft notes answers of others only: to a lone voter nobody has any to give.
-        Ok(_) if raft.voter_ids().all(|voter| voter == me) => (me, Duration::ZERO),
-        Ok(leader) => (me, leader.last_quorum_acked()?.elapsed()),
-        Err(_) => {
+    let (leader, silence) = match leading_term(raft) {
+        Some(term) => (me, acknowledgements.quorum(raft, term).ok()??.at.elapsed()),
+        None => {
             let leader = raft.server_metrics().borrow_watched().current_leader;
             (leader.filter(|leader| *leader != me)?, heard.last()?.elapsed())
         }
@@ -153,6 +191,7 @@ pub(crate) struct Timing {
 pub(crate) struct Contact {
     leader: watch::Receiver<Option<MemberId>>,
     there: watch::Receiver<bool>,
+    heard: Arc<LeaderHeard>,
 }
 
 impl Contact {
@@ -160,20 +199,27 @@ impl Contact {
     pub(crate) fn start(
         raft: Raft,
         heard: Arc<LeaderHeard>,
+        acknowledgements: Arc<Acknowledgements>,
         timing: Timing,
         tasks: &Tasks,
         stop: CancellationToken,
     ) -> Self {
         let (leader_to, leader) = watch::channel(None);
         let (there_to, there) = watch::channel(false);
+        let contact = Self { leader, there, heard: heard.clone() };
         tasks.spawn_lasting("contact", async move {
-            look(&raft, &heard, timing, &stop, |leader, is_there| {
+            look(&raft, &heard, &acknowledgements, timing, &stop, |leader, is_there| {
                 there_to.send_if_modified(|before| std::mem::replace(before, is_there) != is_there);
                 leader_to.send_if_modified(|before| std::mem::replace(before, leader) != leader)
             })
             .await;
         });
-        Self { leader, there }
+        contact
+    }
+
+    /// A call that needs the leader has failed: checks soon whether the leader can be reached.
+    pub(crate) fn report_failed_call(&self) {
+        self.heard.call_failed.notify_one();
     }
 
     /// The leader in contact.
@@ -206,19 +252,20 @@ impl Contact {
 async fn look(
     raft: &Raft,
     heard: &LeaderHeard,
+    acknowledgements: &Acknowledgements,
     timing: Timing,
     stop: &CancellationToken,
     tell: impl Fn(Option<MemberId>, bool) -> bool,
 ) {
     let mut roles = RoleChanges::new(raft);
-    // Tells of the first answers of a quorum, and of much else.
-    let mut answers = raft.metrics();
+    let mut answers = acknowledgements.subscribe();
     let (mut last_good, mut lapses_at) = (None, None::<Instant>);
     let mut had_contact = false;
     loop {
         let (now, before) = (Instant::now(), lapses_at);
         let leader;
-        (leader, lapses_at) = leader_in_contact(raft, heard, timing.limit).unzip();
+        (leader, lapses_at) =
+            leader_in_contact(raft, heard, acknowledgements, timing.limit).unzip();
         last_good = lapses_at.or(before).map(|until| until.min(now)).or(last_good);
         if leader.is_some() != before.is_some() {
             raft.runtime_config().tick(leader.is_none());

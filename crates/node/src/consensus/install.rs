@@ -19,8 +19,11 @@ use quorate_proto::v1::{self, install_chunk::Chunk};
 use quorate_storage::{Checkpoint, CheckpointError, Checkpoints, Snapshot, Vote};
 use tokio::time::{Instant, timeout};
 
-use super::wire;
+use super::{pace, wire};
 use crate::transport::{Peer, PeerError, PeerErrorKind};
+
+/// The bytes that a transport takes before the receiver has read them.
+const BUFFERED_MAX: usize = 4 << 20;
 
 /// Sends a checkpoint and waits until it is installed, or until it stands still for `idle_max` and
 /// as long again as it has taken so far: the receiver checks it at its end.
@@ -53,6 +56,9 @@ pub(super) async fn send(
             count.fetch_add(1, Ordering::Relaxed);
             v1::InstallChunk { chunk: Some(chunk) }
         });
+    // The receiver may still be reading what the transport has buffered.
+    let buffered = usize::try_from(bytes).map_or(BUFFERED_MAX, |bytes| bytes.min(BUFFERED_MAX));
+    let idle_max = idle_max + pace::transfer_max(buffered);
     let answer = while_it_moves(peer.install(chunks.boxed()), &taken, idle_max).await;
     if let Some(error) = failed.lock().unwrap_or_else(PoisonError::into_inner).take() {
         tracing::error!(%error, "cannot read the checkpoint to send");

@@ -3,6 +3,7 @@
 //! Owns proposing, forwarding, read indexes, peer messages and the knowledge of who leads.
 //! Invariant: nothing outside this folder, `node` and `storage` sees a type of openraft.
 
+pub(crate) mod acknowledgements;
 mod append_guard;
 pub(crate) mod clock_keeper;
 pub(crate) mod compaction;
@@ -16,12 +17,15 @@ mod install;
 mod lanes;
 pub(crate) mod membership;
 pub(crate) mod network;
+mod pace;
 pub(crate) mod peer;
 pub(crate) mod proposer;
 mod raft_config;
+pub(crate) mod reachability;
 pub(crate) mod readmission;
 pub(crate) mod reads;
 pub(crate) mod removal;
+pub(crate) mod step_down;
 pub(crate) mod succession;
 pub(crate) mod ticker;
 pub(crate) mod transfer;

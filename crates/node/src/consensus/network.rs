@@ -4,7 +4,7 @@
 //! have connections of their own. What stands still is ended, so that openraft backs off and tries
 //! again: a stream by [`AppendGuard`], a checkpoint by `install`.
 
-use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt, future::Either};
 use openraft::{
@@ -17,44 +17,56 @@ use openraft::{
         VoteResponse,
     },
 };
-use quorate_core::{ClusterId, MemberId};
+use quorate_core::{ClusterId, MemberId, Term};
 use quorate_proto::v1;
 use quorate_storage::{Checkpoint, MemberAddress, Snapshot, TypeConfig, Vote};
 
-use super::{append_guard::AppendGuard, confirmed::Confirmed, install, wire};
+use super::{
+    acknowledgements::Acknowledgements,
+    append_guard::{AppendGuard, Follower},
+    confirmed::Confirmed,
+    install, wire,
+};
 use crate::transport::{Lane, Peer, PeerError, PeerErrorKind, Transport};
 
 type BoxFuture<'a, T> = openraft::base::BoxFuture<'a, T>;
 
+/// What all clients to peers share.
+pub(crate) struct NetworkParts {
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) cluster: ClusterId,
+    pub(crate) me: MemberId,
+    pub(crate) confirmed: Arc<Confirmed>,
+    pub(crate) acknowledgements: Arc<Acknowledgements>,
+    /// How long a stream of appends may make no progress.
+    pub(crate) idle_max: Duration,
+}
+
 /// Makes clients to peers for openraft.
 pub(crate) struct NetworkFactory {
-    transport: Arc<dyn Transport>,
-    cluster: ClusterId,
-    me: MemberId,
-    confirmed: Arc<Confirmed>,
-    idle_max: Duration,
+    parts: Arc<NetworkParts>,
+    /// By member: its address, and the connection for votes. openraft makes a client for each vote request, whose
+    /// deadline is too short for TCP and TLS handshakes on a slow link.
+    voting: BTreeMap<u64, (String, Arc<dyn Peer>)>,
 }
 
 impl NetworkFactory {
-    /// `idle_max`: how long a request on an append stream may wait for its answer.
-    pub(crate) fn new(
-        transport: Arc<dyn Transport>,
-        cluster: ClusterId,
-        me: MemberId,
-        confirmed: Arc<Confirmed>,
-        idle_max: Duration,
-    ) -> Self {
-        Self { transport, cluster, me, confirmed, idle_max }
+    pub(crate) fn new(parts: NetworkParts) -> Self {
+        Self { parts: Arc::new(parts), voting: BTreeMap::new() }
     }
 
-    fn client(&self, target: u64, address: &MemberAddress, lane: Lane) -> Network {
-        let to = MemberId(target);
+    fn client(&mut self, target: u64, address: &MemberAddress, lane: Lane) -> Network {
+        let (parts, to, address) = (self.parts.clone(), MemberId(target), address.peer.clone());
         let header =
-            v1::PeerHeader { cluster_id: self.cluster.get(), from: self.me.get(), to: target };
-        let bulk = self.transport.peer(to, &address.peer, lane);
-        let control = self.transport.peer(to, &address.peer, Lane::Control);
-        let (confirmed, idle_max) = (self.confirmed.clone(), self.idle_max);
-        Network { lane, bulk, control, header, confirmed, idle_max }
+            v1::PeerHeader { cluster_id: parts.cluster.get(), from: parts.me.get(), to: target };
+        let voting = match self.voting.get(&target) {
+            Some((known, peer)) if *known == address => peer.clone(),
+            _ => parts.transport.peer(to, &address, Lane::Control),
+        };
+        self.voting.insert(target, (address.clone(), voting.clone()));
+        let follower = Arc::new(Follower::new(to, parts.acknowledgements.clone(), parts.idle_max));
+        let peer = parts.transport.peer(to, &address, lane);
+        Network { parts, header, address, lane, peer, voting, follower }
     }
 }
 
@@ -76,15 +88,28 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 
 /// A client to one peer, for one purpose.
 pub(crate) struct Network {
-    lane: Lane,
-    bulk: Arc<dyn Peer>,
-    control: Arc<dyn Peer>,
+    parts: Arc<NetworkParts>,
     header: v1::PeerHeader,
-    confirmed: Arc<Confirmed>,
-    idle_max: Duration,
+    address: String,
+    lane: Lane,
+    /// The connection of that lane.
+    peer: Arc<dyn Peer>,
+    voting: Arc<dyn Peer>,
+    follower: Arc<Follower>,
 }
 
-pub(super) type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
+impl Network {
+    /// Replaces the connection after a timeout: it may be dead, and it holds the requests that were given up.
+    fn stream_error(&mut self, error: PeerError) -> RPCError<TypeConfig> {
+        if error.kind == PeerErrorKind::Timeout {
+            self.peer =
+                self.parts.transport.peer(MemberId(self.header.to), &self.address, self.lane);
+        }
+        rpc_error(error)
+    }
+}
+
+type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 type AppendStream<'s> = openraft::base::BoxStream<'s, RpcResult<StreamAppendResult<TypeConfig>>>;
 
 impl RaftNetworkV2<TypeConfig> for Network {
@@ -96,9 +121,14 @@ impl RaftNetworkV2<TypeConfig> for Network {
         option: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
         let mut message = wire::to_append_request(&request, self.header);
-        message.confirmed = self.confirmed.all();
-        let answer = within(option.hard_ttl(), self.control.heartbeat(message)).await?;
-        let result = wire::append_response(answer).map_err(rpc_error)?;
+        message.confirmed = self.parts.confirmed.all();
+        let sent = self.parts.acknowledgements.stamp();
+        let answer = within(option.hard_ttl(), self.peer.heartbeat(message)).await;
+        let result = answer.and_then(wire::append_response).map_err(rpc_error)?;
+        if !matches!(result, Err(openraft::raft::StreamAppendError::HigherVote(_))) {
+            let (term, member) = (Term(request.vote.leader_id.term), MemberId(self.header.to));
+            self.parts.acknowledgements.record(term, member, sent);
+        }
         Ok(match result {
             Ok(last) if last == last_of(&request) => AppendEntriesResponse::Success,
             Ok(last) => AppendEntriesResponse::PartialSuccess(last),
@@ -120,12 +150,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
         if self.lane == Lane::Control {
             return openraft::network::stream_append_sequential(self, input, option);
         }
-        let header = self.header;
-        let idle_max = self.idle_max;
-        let guard = AppendGuard::default();
-        let requests = guard.requests(input);
-        let confirmed = self.confirmed.clone();
-        let requests = requests.map(move |request| {
+        let (header, confirmed) = (self.header, self.parts.confirmed.clone());
+        let guard = AppendGuard::new(self.follower.clone(), input);
+        let requests = guard.requests().map(move |request| {
             let last = confirmed.of(MemberId(header.to));
             let confirmed =
                 last.map(|last| v1::Confirmation { member_id: header.to, last: Some(last) });
@@ -140,8 +167,11 @@ impl RaftNetworkV2<TypeConfig> for Network {
             // connection was refused, it never would be: a peer that is down would be called in a
             // tight loop.
             Pin::new(&mut requests).peek().await;
-            let opened = within(idle_max, self.bulk.append(requests.boxed())).await?;
-            let stream: AppendStream<'s> = guard.answers(opened, idle_max);
+            let opened = within(self.parts.idle_max, self.peer.append(requests.boxed())).await;
+            let responses = guard.responses(opened.map_err(|error| self.stream_error(error))?);
+            let stream: AppendStream<'s> = responses
+                .map(|response| response.map_err(|error| self.stream_error(error)))
+                .boxed();
             Ok(stream)
         })
     }
@@ -152,8 +182,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let message = wire::to_vote_request(&request, self.header);
-        let answer = within(option.hard_ttl(), self.control.vote(message)).await?;
-        wire::vote_response(answer).map_err(rpc_error)
+        let answer = within(option.hard_ttl(), self.voting.vote(message)).await;
+        answer.and_then(wire::vote_response).map_err(rpc_error)
     }
 
     async fn pre_vote(
@@ -162,8 +192,11 @@ impl RaftNetworkV2<TypeConfig> for Network {
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let message = wire::to_vote_request(&request, self.header);
-        let answer = within(option.hard_ttl(), self.control.pre_vote(message)).await?;
-        wire::vote_response(answer).map_err(rpc_error)
+        let answer = within(option.hard_ttl(), self.voting.pre_vote(message)).await;
+        let mut response = answer.and_then(wire::vote_response).map_err(rpc_error)?;
+        // openraft takes the committed vote of its own term for a higher one, and cancels the round on one refusal.
+        response.vote.committed &= response.vote.leader_id.term >= request.vote.leader_id.term;
+        Ok(response)
     }
 
     async fn full_snapshot(
@@ -174,7 +207,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let idle_max = option.hard_ttl();
-        let transfer = install::send(self.bulk.as_ref(), self.header, vote, snapshot, idle_max);
+        let transfer = install::send(self.peer.as_ref(), self.header, vote, snapshot, idle_max);
         let cancel = std::pin::pin!(cancel);
         match futures::future::select(std::pin::pin!(transfer), cancel).await {
             Either::Left((answer, _)) => {
@@ -192,8 +225,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
         let message = wire::to_transfer_request(&request, self.header);
-        let answer = within(option.hard_ttl(), self.control.transfer_leader(message)).await?;
-        if answer.accepted {
+        let answer = within(option.hard_ttl(), self.voting.transfer_leader(message)).await;
+        if answer.map_err(rpc_error)?.accepted {
             return Ok(Ok(()));
         }
         // The reasons of a refusal stay on the other side; openraft only logs them here.
@@ -211,18 +244,13 @@ fn last_of(request: &AppendEntriesRequest<TypeConfig>) -> Option<quorate_storage
 async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, PeerError>>,
-) -> RpcResult<T> {
-    match tokio::time::timeout(limit, call).await {
-        Ok(answer) => answer.map_err(rpc_error),
-        Err(_) => {
-            let message = format!("no response within {limit:?}");
-            Err(rpc_error(PeerError::new(PeerErrorKind::Timeout, message)))
-        }
-    }
+) -> Result<T, PeerError> {
+    let late = |_| PeerError::new(PeerErrorKind::Timeout, format!("no response within {limit:?}"));
+    tokio::time::timeout(limit, call).await.map_err(late)?
 }
 
 /// Unreachable peers make openraft back off; anything else it tries again at once.
-pub(super) fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
+fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     match error.kind {
         PeerErrorKind::Timeout | PeerErrorKind::Invalid => {
             RPCError::Network(NetworkError::new(&error))

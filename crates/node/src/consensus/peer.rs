@@ -12,7 +12,7 @@ use std::{
 
 use async_trait::async_trait;
 use futures::{StreamExt, stream::BoxStream};
-use openraft::raft::StreamAppendResult;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use quorate_core::{ClusterId, MemberId, SessionId};
 use quorate_proto::v1::{
     self, forwarded_keep_alives_response::Result as KeepAnswer,
@@ -101,6 +101,7 @@ pub(crate) struct PeerService {
     learned: Learned,
     serving: OnceLock<Serving>,
     introspection: OnceLock<Arc<dyn Introspection>>,
+    installing: tokio::sync::Mutex<()>,
     tasks: Tasks,
     stop: CancellationToken,
 }
@@ -115,7 +116,8 @@ impl PeerService {
         stop: CancellationToken,
     ) -> Self {
         let (serving, introspection) = (OnceLock::new(), OnceLock::new());
-        Self { me, introduction, learned, serving, introspection, tasks, stop }
+        let installing = tokio::sync::Mutex::new(());
+        Self { me, introduction, learned, serving, introspection, installing, tasks, stop }
     }
 
     /// Begins to tell how this coordinator is doing.
@@ -145,6 +147,17 @@ impl PeerService {
         check_header(header, serving.cluster, self.me)?;
         Ok(serving)
     }
+
+    /// As [`Self::checked`], for a request of a leader or candidate.
+    fn admitted(&self, header: Option<v1::PeerHeader>) -> Result<&Serving, PeerError> {
+        let serving = self.checked(header)?;
+        serving.heard.admit(sender(header))?;
+        Ok(serving)
+    }
+}
+
+fn sender(header: Option<v1::PeerHeader>) -> MemberId {
+    MemberId(header.map_or(0, |header| header.from))
 }
 
 fn stopped(error: impl std::fmt::Display) -> PeerError {
@@ -167,8 +180,9 @@ impl Peer for PeerService {
         let (confirmed, published) =
             (self.learned.confirmed.clone(), serving.members.published.clone());
         let stream = LeaderStream(serving.heard.clone());
-        let read = requests.scan(stream, move |_, request| {
+        let read = requests.scan(stream, move |stream, request| {
             let checked = check_header(request.header, cluster, me)
+                .and_then(|()| stream.0.admit(sender(request.header)))
                 .and_then(|()| confirmed.take(&request, &published));
             let request = checked.and_then(|()| wire::append_request(request));
             std::future::ready(request.map_err(|error| refused.get_or_init(|| error).clone()).ok())
@@ -188,7 +202,7 @@ impl Peer for PeerService {
     }
 
     async fn heartbeat(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, PeerError> {
-        let serving = self.checked(request.header)?;
+        let serving = self.admitted(request.header)?;
         self.learned.confirmed.take(&request, &serving.members.published)?;
         let request = wire::append_request(request)?;
         let prev = request.prev_log_id;
@@ -209,7 +223,7 @@ impl Peer for PeerService {
     }
 
     async fn vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
-        let serving = self.checked(request.header)?;
+        let serving = self.admitted(request.header)?;
         let request = wire::vote_request(request)?;
         let answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
             Some(refusal) => refusal,
@@ -219,7 +233,7 @@ impl Peer for PeerService {
     }
 
     async fn pre_vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
-        let serving = self.checked(request.header)?;
+        let serving = self.admitted(request.header)?;
         let request = wire::vote_request(request)?;
         let answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
             Some(refusal) => refusal,
@@ -251,6 +265,13 @@ impl Peer for PeerService {
         let serving = self.checked(header.header)?;
         let received =
             install::receive_blocks(header, chunks, &serving.checkpoints, idle_max).await?;
+        // openraft can panic, or respond before its log is durable, if an install meets unfinished appends or
+        // another install. An empty append waits for those, and commits a log that already covers the checkpoint.
+        let _turn = self.installing.lock().await;
+        let (vote, leader_commit) = (received.vote, received.snapshot.meta.last_log_id);
+        let empty =
+            AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit };
+        serving.raft.append_entries(empty).await.map_err(stopped)?;
         let installed = serving.raft.install_full_snapshot(received.vote, received.snapshot);
         let answer = installed.await.map_err(stopped)?;
         tracing::info!("the checkpoint that was received is installed");

@@ -29,8 +29,10 @@ pub(crate) fn raft_config(config: &Config) -> Result<openraft::Config, String> {
         allow_log_reversion: Some(false),
         broadcast_submitted_on_append: Some(true),
         backoff: "50ms 100ms 200ms ..500ms".to_owned(),
-        // A leader without a quorum is out of contact and answers nobody: it need not fall silent.
+        // See `step_down`.
         quorum_loss_probe_interval: None,
+        // openraft's core also sends to this channel, and would deadlock if it filled up during a hung fsync.
+        notification_channel_size: Some(1 << 24),
         ..openraft::Config::default()
     }
     .validate()

@@ -5,8 +5,9 @@
 //! its readers. A reader then waits until that index is applied here and answers from its own
 //! state.
 //!
-//! Invariants: a round begins after the reads that it serves arrived; one round at a time for the
-//! readers here, and one for the coordinators that ask this one.
+//! Invariants: a round begins after the reads that it serves arrived, and only responses to requests sent
+//! after that confirm it ([`Acknowledgements`]). One round runs at a time for the readers here, and one for
+//! the coordinators that ask this one.
 
 use std::{
     mem,
@@ -20,14 +21,14 @@ use openraft::{
     errors::{LinearizableReadError, RaftError},
 };
 use quorate_core::{
-    ClusterId, LogIndex, MemberId,
+    ClusterId, LogIndex, MemberId, Term,
     mutation::{Mutation, planted},
 };
 use quorate_proto::v1::{self, read_index_response::Result as Wire};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, forward, leader_of};
+use super::{Raft, acknowledgements::Acknowledgements, forward, leader_of, leading_term};
 use crate::{
     outcome::{Fate, Unanswered},
     tasks::Tasks,
@@ -79,6 +80,7 @@ impl Reads {
 /// Starts the rounds, which run until `stop`.
 pub(crate) fn start(
     raft: Raft,
+    acknowledgements: &Arc<Acknowledgements>,
     transport: Arc<dyn Transport>,
     cluster: ClusterId,
     round_max: Duration,
@@ -88,7 +90,9 @@ pub(crate) fn start(
     let reads = Reads { here: Arc::default(), peers: Arc::default() };
     for (waiting, asks) in [(&reads.here, true), (&reads.peers, false)] {
         let (raft, transport) = (raft.clone(), transport.clone());
-        let rounds = Rounds { raft, transport, cluster, round_max, asks, leader: None };
+        let acknowledgements = acknowledgements.clone();
+        let rounds =
+            Rounds { raft, acknowledgements, transport, cluster, round_max, asks, leader: None };
         tasks.spawn_lasting("read indexes", rounds.run(waiting.clone(), stop.clone()));
     }
     reads
@@ -96,6 +100,7 @@ pub(crate) fn start(
 
 struct Rounds {
     raft: Raft,
+    acknowledgements: Arc<Acknowledgements>,
     transport: Arc<dyn Transport>,
     cluster: ClusterId,
     round_max: Duration,
@@ -138,7 +143,7 @@ impl Rounds {
             if self.asks && !self.raft.is_leader() {
                 self.ask().await
             } else {
-                confirm(&self.raft).await
+                confirm(&self.raft, &self.acknowledgements).await
             }
         };
         match tokio::time::timeout(limit, round).await {
@@ -175,16 +180,27 @@ impl Rounds {
 }
 
 /// The leader's own round: a quorum answers heartbeats sent after this call.
-async fn confirm(raft: &Raft) -> Index {
+async fn confirm(raft: &Raft, acknowledgements: &Acknowledgements) -> Index {
     if planted(Mutation::ReadWithoutQuorum) && raft.is_leader() {
         let applied = raft.metrics().borrow_watched().last_applied;
         return Ok(LogIndex(applied.map_or(0, |id| id.index)));
     }
+    let deposed = |leader| no_quorum(leader, "this coordinator is no longer the leader".into());
+    // After a step-down, openraft may be waiting for the disk.
+    if leading_term(raft).is_some_and(|term| acknowledgements.quorum(raft, term).is_err()) {
+        return Err(deposed(None));
+    }
+    let began = acknowledgements.stamp();
+    // Sends the heartbeats. The position is in the leader's own term.
     match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
-        Ok(linearizer) => Ok(LogIndex(linearizer.read_log_id().index())),
+        Ok(linearizer) => {
+            let position = linearizer.read_log_id();
+            let term = Term(position.committed_leader_id().term);
+            acknowledgements.confirm(raft, term, began).await.map_err(|_| deposed(None))?;
+            Ok(LogIndex(position.index()))
+        }
         Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
-            let leader = to.leader_id.map(MemberId);
-            Err(no_quorum(leader, "this coordinator is no longer the leader".into()))
+            Err(deposed(to.leader_id.map(MemberId)))
         }
         Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(error))) => {
             Err(no_quorum(None, error.to_string()))

@@ -25,12 +25,7 @@ pub(crate) async fn transfer(
     target: Option<MemberId>,
     deadline: Instant,
 ) -> Result<MemberId, Unanswered> {
-    if let Some(target) = target
-        && !members.raft.voter_ids().any(|voter| voter == target.get())
-    {
-        let message = format!("target_id: member {target} is not a voter of this cluster");
-        return Err(refused(&members.raft, message));
-    }
+    check_voter(&members.raft, target)?;
     match leader_of(&members.raft) {
         Some((leader, address)) if leader != members.me => {
             if target == Some(leader) {
@@ -39,6 +34,15 @@ pub(crate) async fn transfer(
             ask(members, (leader, &address), target, deadline).await
         }
         _ => hand_over(&members.raft, target, deadline).await,
+    }
+}
+
+fn check_voter(raft: &Raft, target: Option<MemberId>) -> Result<(), Unanswered> {
+    match target.filter(|target| !raft.voter_ids().any(|voter| voter == target.get())) {
+        Some(id) => {
+            Err(refused(raft, format!("target_id: member {id} is not a voter of this cluster")))
+        }
+        None => Ok(()),
     }
 }
 
@@ -89,6 +93,8 @@ pub(super) async fn hand_over(
     if target == Some(me) {
         return Ok(me);
     }
+    check_voter(raft, target)?;
+    let is_chosen = target.is_some();
     let Some(target) = target.or_else(|| most_up_to_date(raft)) else {
         return Err(refused(raft, "no other voter is in contact with the leader".into()));
     };
@@ -96,23 +102,24 @@ pub(super) async fn hand_over(
     catch_up(raft, target, patience).await?;
     tracing::info!(%target, "transferring leadership");
     let stopped = |_| Unanswered::Stopped { fate: Fate::Unknown };
+    let mut metrics = raft.server_metrics();
+    let before = metrics.borrow_watched().vote;
     raft.trigger().transfer_leader(target.get()).await.map_err(stopped)?;
 
-    let mut metrics = raft.server_metrics();
-    // A transfer that fails leaves this coordinator to time out and the voters to elect anew.
-    loop {
-        if metrics.borrow_and_update().current_leader == Some(target.get()) {
-            return Ok(target);
-        }
-        match tokio::time::timeout_at(patience, metrics.changed()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) => return Err(Unanswered::Stopped { fate: Fate::Unknown }),
-            Err(_) => {
-                return Err(refused(
-                    raft,
-                    format!("member {target} did not become the leader in time"),
-                ));
-            }
+    // From here on the term ends, whoever wins: a transfer that fails makes this leader step down.
+    let unknown =
+        |leader, message| Unanswered::Unavailable { fate: Fate::Unknown, leader, message };
+    let elected = metrics.wait_until(|now| now.vote != before && now.current_leader.is_some());
+    let late = |_| unknown(None, format!("member {target} did not become the leader in time"));
+    let elected = tokio::time::timeout_at(patience, elected).await.map_err(late)?;
+    match elected
+        .map_err(|_| Unanswered::Stopped { fate: Fate::Unknown })?
+        .current_leader
+        .map(MemberId)
+    {
+        Some(leader) if leader == target || (leader != me && !is_chosen) => Ok(leader),
+        leader => {
+            Err(unknown(leader, format!("member {target} lost the election to another member")))
         }
     }
 }

@@ -119,11 +119,12 @@ fn to_entry(entry: &Entry) -> v1::LogEntry {
 pub(super) fn append_request(
     request: v1::AppendRequest,
 ) -> Result<AppendEntriesRequest<TypeConfig>, PeerError> {
+    let vote = vote(request.vote)?;
     Ok(AppendEntriesRequest {
-        vote: vote(request.vote)?,
+        vote,
         prev_log_id: request.prev.map(log_id),
         entries: request.entries.into_iter().map(entry).collect::<Result<_, _>>()?,
-        leader_commit: request.commit.map(log_id),
+        leader_commit: own_commit(&vote, request.commit.map(log_id)),
     })
 }
 
@@ -137,9 +138,15 @@ pub(super) fn to_append_request(
         vote: Some(to_vote(&request.vote)),
         prev: request.prev_log_id.map(to_log_id),
         entries: request.entries.iter().map(to_entry).collect(),
-        commit: request.leader_commit.map(to_log_id),
+        commit: own_commit(&request.vote, request.leader_commit).map(to_log_id),
         confirmed: Vec::new(),
     }
+}
+
+/// Drops a commit position from a later term than the vote. A stream of a former term can pick one up from openraft,
+/// and a follower would then apply entries that were overwritten. Checked on both sides, for older releases.
+fn own_commit(vote: &Vote, commit: Option<LogId>) -> Option<LogId> {
+    commit.filter(|commit| commit.leader_id.term <= vote.leader_id.term)
 }
 
 /// Reads the answer to an append request.
@@ -264,6 +271,18 @@ mod tests {
         let read = append_request(to_append_request(&sent, header)).unwrap();
         assert_eq!((read.vote, read.prev_log_id), (sent.vote, sent.prev_log_id));
         assert_eq!((read.entries, read.leader_commit), (sent.entries, None));
+    }
+
+    #[test]
+    fn a_commit_of_a_later_term_is_neither_sent_nor_accepted() {
+        for (commit, is_kept) in [(id(7, 40), true), (id(9, 50), false)] {
+            let (vote, leader_commit) = (Vote::new_committed(7, 2), Some(commit));
+            let request =
+                AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit };
+            let mut message = to_append_request(&request, v1::PeerHeader::default());
+            assert_eq!(message.commit.replace(to_log_id(commit)).is_some(), is_kept);
+            assert_eq!(append_request(message).unwrap().leader_commit.is_some(), is_kept);
+        }
     }
 
     #[test]

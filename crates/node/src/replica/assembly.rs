@@ -23,7 +23,9 @@ use crate::{
         membership::{AddressKeeper, AddressParts, LevelKeeper, Members, MembersParts},
         peer::Serving,
         proposer::{self, Proposer},
+        reachability::Reachability,
         reads::{self, Reads},
+        step_down::{self, StepDown},
         succession::Succession,
         ticker::Ticker,
     },
@@ -51,7 +53,15 @@ impl Replica {
             limit: self.config.raft.contact_max(),
             every: self.config.raft.heartbeat() / 2,
         };
-        let contact = Contact::start(raft.clone(), heard.clone(), timing, tasks, stop.clone());
+        let acknowledgements = self.acknowledgements.clone();
+        let contact = Contact::start(
+            raft.clone(),
+            heard.clone(),
+            acknowledgements,
+            timing,
+            tasks,
+            stop.clone(),
+        );
         let proposer = self.start_proposer(raft.clone(), cluster, contact.clone(), published);
         let reads = self.start_reads(raft.clone(), cluster);
         let members =
@@ -62,12 +72,7 @@ impl Replica {
         let keeper = ClockKeeper::new(members.clone(), self.clock.clone());
         tasks.spawn_lasting("clock", keeper.run(stop.clone()));
         self.keep_addresses(&members);
-        let succession = Succession {
-            members: members.clone(),
-            heard: heard.clone(),
-            silence_max: self.silence_max,
-        };
-        tasks.spawn_lasting("succession", succession.run(stop.clone()));
+        self.supervise_leaders(&members);
         let sessions = self.start_sessions(&members);
         let (storage, stall_max) = (self.storage.clone(), self.config.raft.stall_max());
         let serving = Serving {
@@ -127,6 +132,26 @@ impl Replica {
             ticker: Ticker::new(self.config.raft.heartbeat()),
             turn: Semaphore::new(1),
         }
+    }
+
+    /// Replaces a leader that is gone or cannot serve, whether it is this member or another.
+    fn supervise_leaders(&self, members: &Members) {
+        let (tasks, stop, heard) = (&self.tasks, &self.stop, self.heard.clone());
+        let succession = Succession {
+            members: members.clone(),
+            heard: heard.clone(),
+            silence_max: self.silence_max,
+        };
+        tasks.spawn_lasting("succession", succession.run(stop.clone()));
+        let reachability = Reachability { members: members.clone(), heard };
+        tasks.spawn_lasting("reachability", reachability.run(stop.clone()));
+        let step_down = StepDown {
+            raft: members.raft.clone(),
+            acknowledgements: self.acknowledgements.clone(),
+            ticker: members.ticker,
+            limits: step_down::Limits::of(&self.config.raft),
+        };
+        tasks.spawn_lasting("step-down", step_down.run(stop.clone()));
     }
 
     fn start_sessions(&self, members: &Members) -> Sessions {
@@ -191,7 +216,8 @@ impl Replica {
     fn start_reads(&self, raft: Raft, cluster: ClusterId) -> Reads {
         let (transport, round_max) =
             (self.environment.transport.clone(), self.config.raft.call_max());
-        reads::start(raft, transport, cluster, round_max, &self.tasks, self.stop.clone())
+        let (acknowledgements, stop) = (&self.acknowledgements, self.stop.clone());
+        reads::start(raft, acknowledgements, transport, cluster, round_max, &self.tasks, stop)
     }
 
     fn send_heartbeats(&self, members: &Members) {

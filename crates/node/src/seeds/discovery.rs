@@ -27,8 +27,8 @@ use crate::{
 pub(crate) const FOUNDING_FILE: &str = "founding";
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// How long all seeds must be empty before founding, so that surviving members can contact them.
-const QUIET_PERIOD: Duration = ANNOUNCE_INTERVAL.saturating_mul(2);
+/// How long a coordinator waits before it first logs why.
+const LOG_AFTER: Duration = Duration::from_secs(3);
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// See the module.
@@ -37,6 +37,9 @@ pub(crate) struct Discovery {
     storage: Storage,
     disk: Arc<dyn Disk>,
     draw: fn() -> u64,
+    /// How long all seeds must be empty before founding. A surviving member contacts them within that time, even if
+    /// its last probe was lost and had to time out.
+    quiet_period: Duration,
 }
 
 impl Discovery {
@@ -72,7 +75,8 @@ impl Discovery {
         let own = watch::Sender::new(config.own_address());
         let context = Arc::new(Context { seeds, state, client, own, endpoints });
         context.locate(None);
-        let discovery = Self { context, storage, disk, draw };
+        let quiet_period = config.raft.call_max() + 2 * ANNOUNCE_INTERVAL;
+        let discovery = Self { context, storage, disk, draw, quiet_period };
         if needs_token {
             discovery.store(draw(), None)?;
         }
@@ -94,7 +98,7 @@ impl Discovery {
             _ => {}
         }
         let mut proposed: Option<(FoundingPlan, Instant)> = None;
-        let mut log_at = Instant::now() + 2 * QUIET_PERIOD;
+        let mut log_at = Instant::now() + LOG_AFTER;
         loop {
             let step = self.next_step().await;
             let token = plan::token(&self.context.state.get());
@@ -104,7 +108,7 @@ impl Discovery {
                     let before = proposed.take().filter(|(before, _)| *before == plan);
                     let since = before.map(|(_, since)| since);
                     let is_alone = self.context.seeds.addresses.is_empty();
-                    if is_alone || since.is_some_and(|since| since.elapsed() >= QUIET_PERIOD) {
+                    if is_alone || since.is_some_and(|since| since.elapsed() >= self.quiet_period) {
                         self.store(token, Some(plan))?;
                         continue;
                     }

@@ -35,6 +35,10 @@ use super::{
 /// Largest peer message, bytes: an append request holds at most one entry beyond the byte cap.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
+/// On a slow link, a ping waits behind the entries or checkpoint blocks that were sent before it. Those lanes have
+/// deadlines of their own, by progress.
+const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// How long peers are waited for.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
@@ -77,7 +81,7 @@ impl GrpcTransport {
 impl Transport for GrpcTransport {
     fn peer(&self, id: MemberId, address: &str, lane: Lane) -> Arc<dyn Peer> {
         let channel = Endpoint::from_shared(format!("http://{address}"))
-            .map(|endpoint| connect_lazy(endpoint, self.timing, self.connector.clone()))
+            .map(|endpoint| connect_lazy(endpoint, lane, self.timing, self.connector.clone()))
             .map_err(|error| {
                 let message = format!("member {id} has no usable address {address:?}: {error}");
                 PeerError::new(PeerErrorKind::Invalid, message)
@@ -88,7 +92,9 @@ impl Transport for GrpcTransport {
 
     fn seed(&self, address: &str) -> Option<Arc<dyn Seed>> {
         let channel = Endpoint::from_shared(format!("http://{address}"))
-            .map(|endpoint| connect_lazy(endpoint, self.timing, self.connector.clone()))
+            .map(|endpoint| {
+                connect_lazy(endpoint, Lane::Control, self.timing, self.connector.clone())
+            })
             .map_err(|error| PeerError::new(PeerErrorKind::Invalid, error.to_string()));
         Some(Arc::new(GrpcSeed(channel)))
     }
@@ -108,11 +114,15 @@ fn tcp(timing: Timing) -> HttpConnector {
     connector
 }
 
-fn connect_lazy(endpoint: Endpoint, timing: Timing, connector: Connector) -> Channel {
+fn connect_lazy(endpoint: Endpoint, lane: Lane, timing: Timing, connector: Connector) -> Channel {
+    let ping_timeout = match lane {
+        Lane::Append | Lane::Install => BULK_PING_TIMEOUT.max(timing.dead_after),
+        Lane::Control | Lane::Forward => timing.dead_after / 2,
+    };
     endpoint
         .connect_timeout(timing.connect)
         .http2_keep_alive_interval(timing.dead_after / 2)
-        .keep_alive_timeout(timing.dead_after / 2)
+        .keep_alive_timeout(ping_timeout)
         .initial_connection_window_size(8 << 20)
         .initial_stream_window_size(4 << 20)
         .connect_with_connector_lazy(connector)

@@ -49,7 +49,9 @@ impl SeedClient {
         request: &v1::ProbeRequest,
     ) -> Result<v1::ProbeResponse, String> {
         let seed = self.handle(address)?;
-        let response = within(self.probe_timeout, seed.probe(request.clone())).await?;
+        let response = within(self.probe_timeout, seed.probe(request.clone())).await;
+        // The connection may be dead, and the next probe must not wait for it too.
+        let response = response.inspect_err(|_| drop(self.handles.lock().remove(address)))?;
         let (theirs, ours) = (&response.cluster_name, &request.cluster_name);
         if theirs != ours {
             return Err(format!("its cluster name is {theirs:?}, not {ours:?}"));

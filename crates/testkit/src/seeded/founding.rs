@@ -8,7 +8,7 @@ use super::{
     transport::address,
     world::{SECOND, World, draw, scenario},
 };
-use crate::Conditions;
+use crate::{Conditions, network::Hold};
 
 const SEEDS: [u64; 3] = [1, 2, 3];
 const RECOVERY: &str = "save a backup from a surviving member";
@@ -62,7 +62,7 @@ fn seeds_found_one_cluster_promptly_and_restart_as_the_same_members() {
         scenario(seed, seeds, async |world| {
             let all: Vec<u64> = (1..=seeds).collect();
             world.start(&all);
-            world.pass(SECOND * 3 / 2).await;
+            world.pass(3 * SECOND).await;
             assert!(world.has_members(&all, &[]), "seed {seed}");
             world.settle(&all, &[]).await;
             world.crash(&all);
@@ -244,4 +244,22 @@ fn wiped_seeds_do_not_found_a_second_cluster_while_another_member_lives() {
             world.until("a new cluster", |world| world.has_members(&SEEDS, &[4])).await;
         });
     }
+}
+
+/// The member's last probe is lost on a dead connection, so its next one comes a timeout later.
+#[test]
+fn wiped_seeds_wait_for_a_member_whose_probe_timed_out() {
+    scenario(1, 3, async |world| {
+        world.start(&[1, 2, 3, 4]);
+        world.settle(&SEEDS, &[4]).await;
+        world.wipe(&SEEDS);
+        let probe_cycle = world.config(4).config.raft.election_max() + SECOND * 2 / 5;
+        let next_probe = tokio::time::Instant::now() + probe_cycle;
+        for seed in SEEDS {
+            let hold = Hold { percent: 100, until: next_probe..=next_probe };
+            world.network.hold(MemberId(4), MemberId(seed), hold);
+        }
+        assert_waiting(world, &SEEDS, "member 4 at m4:7201").await;
+        assert_eq!(world.clusters.len(), 1);
+    });
 }

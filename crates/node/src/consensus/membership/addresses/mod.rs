@@ -213,12 +213,21 @@ impl AddressKeeper {
         });
         let missing: Vec<_> =
             futures::future::join_all(asked).await.into_iter().flatten().collect();
-        if !missing.is_empty() {
+        let election_ms_min = self.members.raft.config().election_timeout_min;
+        if missing.is_empty() {
+            tracing::warn!(
+                slowest_response = ?now.elapsed(),
+                "there is no leader although all members respond. An election needs a round trip \
+                 and an fsync within raft.election_ms_min ({election_ms_min} ms): raise it and \
+                 raft.election_ms_max if links or disks are slower"
+            );
+        } else {
             tracing::warn!(
                 missing = missing.join(", "),
                 "there is no leader, and some members are unreachable: start them. If they were \
                  moved or replaced, list the current members in this member's configuration file \
-                 (cluster.initial_members, join or seeds) and restart this member"
+                 (cluster.initial_members, join or seeds) and restart this member. If they run, \
+                 check that the round trip is below raft.election_ms_min ({election_ms_min} ms)"
             );
         }
     }

@@ -97,7 +97,9 @@ impl Search {
         let (from, to, cluster_id) = (self.me.get(), id.get(), self.cluster.get());
         let request = v1::IdentifyRequest { from, to, cluster_id, sender, with_vitals: false };
         let answer = tokio::time::timeout(self.patience, peer.identify(request)).await;
-        let answer = answer.map_err(|_| "no response".to_owned())?.map_err(|it| it.message)?;
+        let answer = answer
+            .map_err(|_| format!("no response within {:?}", self.patience))?
+            .map_err(|it| it.message)?;
         let is_expected = answer.member_id == to && answer.cluster_id == cluster_id;
         is_expected.then_some(answer.process).ok_or_else(|| "another coordinator responds".into())
     }

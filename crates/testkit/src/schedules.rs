@@ -1,0 +1,205 @@
+//! Schedules of messages and faults that once broke linearizability or liveness, with default settings.
+//! The simulation finds their kind by chance; these repeat them exactly.
+
+use std::time::Duration;
+
+use quorate_node::{
+    coordinator::{Fate, Freshness},
+    core::MemberId,
+    service::is_serving,
+};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::{Conditions, SimCluster, SimOptions, network::Hold, put};
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A cluster, its leader and the followers.
+async fn start(members: u64, seed: u64) -> (SimCluster, MemberId, Vec<MemberId>) {
+    let options = SimOptions { members, seed, ..SimOptions::default() };
+    let cluster = SimCluster::start(options).await.unwrap();
+    let leader = cluster.leader(10 * SECOND).await.unwrap();
+    let others: Vec<MemberId> = cluster.members().filter(|id| *id != leader).collect();
+    serves_within(&cluster, &others, 5 * SECOND).await;
+    sleep(SECOND).await;
+    (cluster, leader, others)
+}
+
+async fn write(cluster: &SimCluster, id: MemberId, bytes: usize, within: Duration) -> bool {
+    let coordinator = cluster.coordinator(id).unwrap();
+    coordinator.propose(put("key", vec![0; bytes]), Instant::now() + within).await.is_ok()
+}
+
+async fn read(cluster: &SimCluster, id: MemberId, within: Duration) -> bool {
+    let coordinator = cluster.coordinator(id).unwrap();
+    coordinator.read(Freshness::Linearizable, Instant::now() + within).await.is_ok()
+}
+
+async fn serves_within(cluster: &SimCluster, ids: &[MemberId], limit: Duration) {
+    let began = Instant::now();
+    for id in ids {
+        while !(write(cluster, *id, 1, limit / 3).await && read(cluster, *id, limit / 3).await) {
+            assert!(began.elapsed() < limit, "member {id} does not serve after {limit:?}");
+            sleep(20 * MS).await;
+        }
+    }
+}
+
+fn term(cluster: &SimCluster, id: MemberId) -> u64 {
+    cluster.coordinator(id).unwrap().status().term.get()
+}
+
+fn is_ready(cluster: &SimCluster, id: MemberId) -> bool {
+    is_serving(cluster.coordinator(id).unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn delayed_acknowledgements_confirm_no_read_and_no_keep_alive() {
+    for seed in 0..5 {
+        let (cluster, old, others) = start(3, seed).await;
+        let (network, began) = (cluster.network(), Instant::now());
+        let until = |ms: u32| Hold { percent: 100, until: began + ms * MS..=began + ms * MS };
+        network.hold(others[0], old, until(1_000));
+        network.hold(others[1], old, until(1_020));
+        for _ in 0..2 {
+            assert!(!write(&cluster, old, 1, 30 * MS).await);
+        }
+        others.iter().for_each(|id| network.hold(old, *id, until(5_000)));
+        sleep_until(began + 850 * MS).await;
+        assert!(write(&cluster, others[0], 1, 100 * MS).await, "seed {seed}: no new leader");
+
+        let keeping = cluster.coordinator(old).unwrap().keep_alive(Vec::new());
+        let (is_read, kept) = tokio::join!(read(&cluster, old, 200 * MS), async {
+            tokio::time::timeout(200 * MS, keeping).await
+        });
+        assert!(!is_read && !matches!(kept, Ok(Ok(_))), "seed {seed}: {is_read}, {kept:?}");
+        cluster.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_a_quorum_releases_its_last_follower() {
+    let (mut cluster, leader, others) = start(5, 1).await;
+    cluster.crash(others[3]);
+    cluster.network().partition(&[leader], &others[1..]);
+    serves_within(&cluster, &others[..3], 3 * SECOND).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_cluster_replaces_a_leader_that_accepts_no_connections() {
+    let (cluster, leader, others) = start(3, 2).await;
+    others.iter().for_each(|id| cluster.network().block(*id, leader));
+    sleep(8 * SECOND).await;
+    serves_within(&cluster, &others, SECOND).await;
+    let after = term(&cluster, others[0]);
+    sleep(20 * SECOND).await;
+    assert_eq!(term(&cluster, others[0]), after);
+    assert!(!is_ready(&cluster, leader));
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_blocked_follower_is_not_ready_but_still_makes_a_quorum_when_needed() {
+    let (mut cluster, leader, others) = start(3, 3).await;
+    let before = term(&cluster, leader);
+    cluster.network().block(others[0], leader);
+    sleep(15 * SECOND).await;
+    assert_eq!((term(&cluster, leader), is_ready(&cluster, others[0])), (before, false));
+    cluster.crash(others[1]);
+    serves_within(&cluster, &[leader], 8 * SECOND).await;
+    cluster.network().heal();
+    serves_within(&cluster, &others[..1], 4 * SECOND).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_fsync_hangs_steps_down_and_is_not_ready() {
+    let (cluster, leader, others) = start(3, 4).await;
+    cluster.slow_disk(leader, 20 * SECOND).unwrap();
+    write(&cluster, others[0], 1, SECOND).await;
+    sleep(5 * SECOND).await;
+    assert!(!is_ready(&cluster, leader) && !read(&cluster, leader, SECOND).await);
+    assert_ne!(cluster.leader(SECOND).await, Ok(leader));
+    serves_within(&cluster, &others, SECOND).await;
+    cluster.mend_disks();
+    serves_within(&cluster, &[leader], 20 * SECOND).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_voter_is_not_ready_while_its_fsync_hangs() {
+    let (cluster, only, _) = start(1, 5).await;
+    cluster.slow_disk(only, 20 * SECOND).unwrap();
+    assert!(!write(&cluster, only, 1, 10 * SECOND).await && !is_ready(&cluster, only));
+    cluster.mend_disks();
+    serves_within(&cluster, &[only], 15 * SECOND).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn disks_that_are_all_slow_change_no_leader() {
+    let (cluster, leader, others) = start(3, 6).await;
+    let before = term(&cluster, leader);
+    for (id, ms) in [(leader, 3_000), (others[0], 2_500), (others[1], 2_000)] {
+        cluster.slow_disk(id, ms * MS).unwrap();
+    }
+    for _ in 0..15 {
+        assert!(write(&cluster, others[0], 1, 10 * SECOND).await);
+    }
+    assert!(cluster.members().all(|id| term(&cluster, id) == before));
+    cluster.mend_disks();
+    cluster.shutdown().await;
+}
+
+/// The target never hears of the transfer, and only the former leader can win an election.
+#[tokio::test(start_paused = true)]
+async fn a_failed_transfer_has_an_unknown_outcome_and_ends() {
+    let (cluster, leader, others) = start(3, 7).await;
+    cluster.network().partition(&others[..1], &[leader, others[1]]);
+    cluster.network().block(others[1], leader);
+    let coordinator = cluster.coordinator(leader).unwrap();
+    let transfer = coordinator.transfer_leader(Some(others[0]), Instant::now() + SECOND).await;
+    assert_eq!(transfer.map_err(|error| error.fate()), Err(Fate::Unknown));
+    serves_within(&cluster, &[leader], 15 * SECOND).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_on_a_slow_link_catches_up_under_a_third_of_its_bandwidth() {
+    for (bytes_per_second, value_bytes) in [(1_000_000, 64 << 10), (100_000, 600 << 10)] {
+        let (mut cluster, leader, others) = start(3, 8).await;
+        cluster.stop(others[0]).await;
+        let transfer = SECOND * value_bytes / bytes_per_second;
+        for _ in 0..6 * bytes_per_second / value_bytes + 1 {
+            assert!(write(&cluster, leader, value_bytes as usize, SECOND).await);
+        }
+        cluster.network().throttle(leader, others[0], bytes_per_second);
+        cluster.restart(others[0]).await.unwrap();
+        let (began, index) = (Instant::now(), |id| cluster.coordinator(id).unwrap().view().index);
+        while index(others[0]) < index(leader) {
+            assert!(began.elapsed() < 60 * SECOND, "{bytes_per_second} bytes/s");
+            assert!(write(&cluster, leader, value_bytes as usize, SECOND).await);
+            sleep(3 * transfer).await;
+        }
+        cluster.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_that_are_400_ms_apart_elect_a_leader_and_keep_it() {
+    let (delay_min, delay_max, call_max) = (195 * MS, 205 * MS, 1_200 * MS);
+    let conditions = Conditions { delay_min, delay_max, call_max, ..Conditions::default() };
+    let options = SimOptions { conditions, ..SimOptions::default() };
+    let mut cluster = SimCluster::start(options).await.unwrap();
+    let all: Vec<MemberId> = cluster.members().collect();
+    serves_within(&cluster, &all, 30 * SECOND).await;
+    let leader = cluster.leader(SECOND).await.unwrap();
+    let before = term(&cluster, leader);
+    sleep(30 * SECOND).await;
+    assert_eq!(term(&cluster, leader), before);
+    cluster.crash(leader);
+    serves_within(&cluster, &cluster.running().collect::<Vec<_>>(), 20 * SECOND).await;
+    cluster.shutdown().await;
+}
