@@ -124,7 +124,8 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) min_faults: Option<u64>,
     /// Minimum number of leader changes for a conclusive run [default: one in 30 s, at least one;
-    /// membership: one; none for classes that leave the leader in place].
+    /// membership, compact and links: one; none for classes that leave the leader in
+    /// place]. Unless it is 0, each class that should cause elections must cause one.
     #[arg(long)]
     pub(crate) min_leader_changes: Option<u64>,
 }
@@ -252,7 +253,9 @@ impl RunArgs {
         };
         let changes = classes.iter().map(|class| class.leader_changes(self.time)).max();
         let changes = changes.map(|changes| if is_service { changes.min(1) } else { changes });
-        let leader_changes = if self.time < 15 { 0 } else { changes.unwrap_or(0) };
+        // A short run that needs no fault tests only the start.
+        let is_start_only = self.time < 15 && self.min_faults == Some(0);
+        let leader_changes = if is_start_only { 0 } else { changes.unwrap_or(0) };
         Minimum {
             ops: self
                 .min_ops
@@ -380,6 +383,8 @@ mod tests {
         assert_eq!((minimum.faults, minimum.leader_changes), (5, 0));
         let minimum = run(&["--nemesis", "membership"]).minimum();
         assert_eq!((minimum.faults, minimum.leader_changes), (2, 1));
+        assert_eq!(run(&["--time", "10"]).minimum().leader_changes, 1);
+        assert_eq!(run(&["--time", "5", "--min-faults", "0"]).minimum().leader_changes, 0);
         let minimum = run(&["--nemesis", "none"]).minimum();
         assert_eq!((minimum.ops, minimum.faults, minimum.leader_changes), (300, 0, 0));
         let minimum = run(&["--time", "20", "--min-ops", "7"]).minimum();

@@ -120,6 +120,7 @@ mod tests {
                 detail: format!("{{{node}}}"),
                 nodes: Vec::new(),
                 bootstrap: false,
+                impairs: None,
             }));
         }
         state.read(&history.lines);

@@ -39,6 +39,7 @@ use crate::{
         Load, Patience,
         bench::{Bench, Habit},
         client::{Api, Client},
+        probe::Probes,
         register::Registers,
     },
 };
@@ -123,9 +124,7 @@ impl Run {
     ) -> anyhow::Result<Self> {
         let nodes: Vec<MemberId> = (1..=args.nodes).map(MemberId).collect();
         let classes = classes(args).await;
-        let nemesis = make_nemesis(args, &classes, seed, binary, store, &nodes, &recorder).await?;
         let is_service = args.workload.program() == Program::Service;
-        nemesis.world.cluster.start_missing()?;
         let bench = Arc::new(Bench::new(
             recorder.clone(),
             nodes.clone(),
@@ -135,6 +134,9 @@ impl Run {
             args.python.clone(),
         ));
         let registers = Registers::new(bench.clone());
+        let probes = Probes::new(bench.clone(), &registers);
+        let nemesis = make_nemesis(args, &classes, seed, store, &bench, probes).await?;
+        nemesis.world.cluster.start_missing()?;
         Ok(Self {
             nodes,
             length: args.length(),
@@ -166,6 +168,8 @@ impl Run {
         }
         if !start_first {
             self.load.start(&mut clients, &clients_stop);
+            // Not for a service: it chooses its own voters, so the liveness check knows no majority.
+            self.nemesis.world.probes.start(&mut clients, &clients_stop);
         }
         let ended = self.nemesis.run(Instant::now() + self.length, stop).await;
         clients_stop.cancel();
@@ -287,11 +291,11 @@ async fn make_nemesis(
     args: &RunArgs,
     classes: &[FaultClass],
     seed: u64,
-    binary: &Path,
     store: &Path,
-    nodes: &[MemberId],
-    recorder: &Recorder,
+    bench: &Bench,
+    probes: Arc<Probes>,
 ) -> anyhow::Result<Nemesis> {
+    let Bench { binary, nodes, recorder, .. } = bench;
     let mixed = args.classes().contains(&FaultClass::Mixed);
     let program = args.workload.program();
     let needs = ability::Needs::of(classes);
@@ -312,7 +316,7 @@ async fn make_nemesis(
     let cluster = Cluster::prepare(&plan).await?;
     let monitor = Monitor::start(&hosts, recorder)?;
     Ok(Nemesis {
-        world: Arc::new(World::new(cluster, firewall, monitor, recorder.clone())),
+        world: Arc::new(World::new(cluster, firewall, monitor, recorder.clone(), probes)),
         schedule: Schedule::new(seed, nodes.to_vec(), spare, classes, args.length())
             .outlasting_sessions(program == Program::Service),
         at_once: if mixed { MIXED_AT_ONCE } else { 1 },

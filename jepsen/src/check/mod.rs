@@ -11,6 +11,7 @@ pub(crate) mod append;
 pub(crate) mod backup;
 pub(crate) mod connection;
 pub(crate) mod convergence;
+pub(crate) mod liveness;
 pub(crate) mod lock;
 pub(crate) mod message;
 pub(crate) mod once;
@@ -87,6 +88,8 @@ pub(crate) enum Check {
     Backup,
     /// A sharded service counts correctly, in one cluster, and recovers.
     Shards,
+    /// A connected majority serves writes and reads.
+    Liveness,
 }
 
 /// Something that keeps a run from being valid.
@@ -161,8 +164,9 @@ pub(crate) fn judge(lines: &[Line]) -> Judgement {
             let (found, pins) = values::check_all(&operations);
             findings.extend(found);
             let found = of_workload(lines, values::places(&operations, &pins));
-            findings.extend(found.findings);
-            for Work { name, done, needed } in found.work {
+            let live = liveness::check(lines);
+            findings.extend(found.findings.into_iter().chain(live.findings));
+            for Work { name, done, needed } in found.work.into_iter().chain(live.work) {
                 counts.work.insert(name, done);
                 if done < needed {
                     let message = format!("{name}: {done}, at least {needed} needed");
@@ -290,6 +294,7 @@ impl fmt::Display for Check {
             Self::Message => "message",
             Self::Backup => "backup",
             Self::Shards => "shards",
+            Self::Liveness => "liveness",
         })
     }
 }

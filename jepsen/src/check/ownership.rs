@@ -129,6 +129,17 @@ fn orphans(lines: &[Line]) -> Option<Finding> {
     Some(Finding::invalid(Check::Ownership, message))
 }
 
+/// How often a partition was granted to another owner than its previous one.
+fn moves(events: &[&OwnershipEvent]) -> u64 {
+    let (mut owners, mut moves) = (BTreeMap::new(), 0);
+    for event in events {
+        if let OwnershipEvent::Grant(Grant { partition, owner: Some((owner, _)), .. }) = event {
+            moves += u64::from(owners.insert(partition, owner).is_some_and(|last| last != owner));
+        }
+    }
+    moves
+}
+
 fn work(lines: &[Line], told: &[&OwnershipEvent], guarded: &[Guarded], claims: u64) -> Vec<Work> {
     let count =
         |is: fn(&OwnershipEvent) -> bool| told.iter().filter(|event| is(event)).count() as u64;
@@ -141,6 +152,11 @@ fn work(lines: &[Line], told: &[&OwnershipEvent], guarded: &[Guarded], claims: u
     let seconds = seconds(lines);
     vec![
         Work { name: "grants told", done: grants, needed: seconds / 3 },
+        Work {
+            name: "changes of a partition's owner",
+            done: moves(told),
+            needed: (seconds / 10).min(1),
+        },
         Work { name: "claims of workers", done: claims, needed: seconds / 3 },
         Work { name: "guarded writes accepted", done: accepted, needed: seconds },
         Work { name: "guarded writes refused", done: refused, needed: seconds / 10 },

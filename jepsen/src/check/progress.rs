@@ -2,7 +2,7 @@
 //!
 //! Owns the counts and the minimum. Must not know whether answers are right.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{LogIndex, MemberId, Term};
 use serde::Serialize;
@@ -55,7 +55,8 @@ impl Counts {
 
     /// Counts one more line.
     pub(crate) fn add(&mut self, line: &Line) {
-        if let Some(part) = line.what.operation() {
+        let is_probe = matches!(&line.what, What::Op(event) if event.probe);
+        if let Some(part) = line.what.operation().filter(|_| !is_probe) {
             self.add_stage(part.stage);
         }
         match &line.what {
@@ -126,6 +127,7 @@ pub(crate) fn check(lines: &[Line], counts: &Counts) -> Vec<Finding> {
         Some(start) => {
             findings.extend(too_little(start, counts));
             findings.extend(kinds_left_out(start, counts, seconds(lines)));
+            findings.extend(without_elections(start, lines));
         }
         None => {
             findings.push(Finding::unknown(
@@ -177,6 +179,35 @@ fn kinds_left_out(start: &Start, counts: &Counts, seconds: u64) -> Vec<Finding> 
     kinds
         .filter(|kind| !counts.faults_by_kind.contains_key(kind))
         .map(|kind| Finding::unknown(Check::Progress, format!("{kind} was never made")))
+        .collect()
+}
+
+/// Each class that should cause elections must cause one itself, whatever the other classes did. An
+/// election is attributed to the fault that began last. `mixed` has only the minimum of the run.
+fn without_elections(start: &Start, lines: &[Line]) -> Vec<Finding> {
+    if start.minimum.leader_changes == 0 {
+        return Vec::new();
+    }
+    let (mut counts, mut last, mut made) = (Counts::default(), None, BTreeSet::new());
+    let mut effective = BTreeSet::new();
+    for line in lines {
+        match &line.what {
+            What::Fault(event) if !event.bootstrap => {
+                last = Some(event.fault.class());
+                made.extend(last);
+            }
+            What::Status(status) => {
+                let before = counts.leader_changes;
+                counts.add_status(status);
+                effective.extend(last.filter(|_| counts.leader_changes > before));
+            }
+            _ => {}
+        }
+    }
+    made.difference(&effective)
+        .filter(|class| start.nemeses.contains(class) && class.leader_changes(0) > 0)
+        .map(|class| format!("no fault of the class {} caused an election", class.name()))
+        .map(|message| Finding::unknown(Check::Progress, message))
         .collect()
 }
 
@@ -248,6 +279,24 @@ mod tests {
         assert!(left_out(&replaced, 59).is_empty(), "too short for all of them");
         let all = [Change::ReplaceLeader, Change::Grow, Change::Shrink];
         assert!(left_out(&all, 60).is_empty());
+    }
+
+    #[test]
+    fn a_class_is_not_credited_with_the_elections_of_another() {
+        let mut history = History::started(0, 1, 1);
+        if let What::Start(start) = &mut history.lines[0].what {
+            start.nemeses = vec![FaultClass::Kill, FaultClass::Pause, FaultClass::Bandwidth];
+        }
+        history.status(1, 1, 1, 1, 1);
+        history.fault(FaultKind::Kill(Target::Leader));
+        history.status(2, 2, 2, 1, 1);
+        history.fault(FaultKind::Bandwidth(Target::Leader));
+        history.fault(FaultKind::Pause(Target::Leader));
+        let found = check(&history.lines, &count(&history.lines));
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert_eq!(found[0].message, "no fault of the class pause caused an election");
+        history.status(3, 3, 3, 1, 1);
+        assert_eq!(check(&history.lines, &count(&history.lines)), []);
     }
 
     #[test]

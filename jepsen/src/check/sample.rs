@@ -179,6 +179,7 @@ impl History {
             detail: String::new(),
             nodes: Vec::new(),
             bootstrap: false,
+            impairs: None,
         }));
         self.add(What::Heal);
     }
@@ -221,6 +222,7 @@ impl History {
             key: KeyId(key),
             call,
             step,
+            probe: false,
         }))
     }
 }

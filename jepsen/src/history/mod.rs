@@ -12,6 +12,7 @@ pub(crate) mod append;
 pub(crate) mod backup;
 pub(crate) mod edn;
 pub(crate) mod fact;
+pub(crate) mod impairment;
 pub(crate) mod kv;
 pub(crate) mod lock;
 pub(crate) mod message;
@@ -32,6 +33,7 @@ use crate::nemesis::fault::{FaultClass, FaultKind};
 use append::AppendEvent;
 use backup::{Restored, SaveEvent};
 use fact::FactEvent;
+use impairment::Impairment;
 use kv::KvEvent;
 use lock::{EffectEvent, Holding};
 use message::MessageEvent;
@@ -185,6 +187,9 @@ pub(crate) struct OpEvent {
     /// Whether it begins here, or how it ended.
     #[serde(flatten)]
     pub(crate) step: Step,
+    /// Whether it is a probe, and not an operation of the workload.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) probe: bool,
 }
 
 /// What a client asks of a register.
@@ -317,6 +322,9 @@ pub(crate) struct FaultEvent {
     /// Whether it strikes while the copies of a service first start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) bootstrap: bool,
+    /// What is not expected to work meanwhile. None: the members in `nodes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) impairs: Option<Impairment>,
 }
 
 /// A fault is over.

@@ -97,7 +97,7 @@ pub(crate) enum Malformed {
 /// All operations on registers, in the order of their beginnings.
 pub(crate) fn operations(lines: &[Line]) -> Result<Vec<Operation>, Malformed> {
     let paired = pair(lines, |what| match what {
-        What::Op(OpEvent { process, node, key, call, step }) => {
+        What::Op(OpEvent { process, node, key, call, step, .. }) => {
             Some(Half { process: *process, node: Some(*node), call: (*key, *node, *call), step })
         }
         _ => None,

@@ -19,6 +19,9 @@ const LOSS: &str = "nft add table bridge trial && nft add chain bridge trial c \
 /// Makes the device in which packets are delayed.
 const DELAY: &str = "ip tuntap add mode tun name trial";
 
+/// Limits the bandwidth of a device.
+const LIMIT: &str = "tc qdisc add dev lo root tbf rate 1mbit burst 4k latency 200ms";
+
 /// Traces a process for a moment; 124 says that it was still being traced when the time was up.
 const TRACE: &str = "sleep 5 & s=$!; timeout -s INT 0.4 strace -f -o /dev/null -e trace=fsync \
     -e inject=fsync:delay_enter=1000 -p $s; [ $? = 124 ]; e=$?; kill $s; exit $e";
@@ -31,8 +34,9 @@ const POWER: &str = "d=$(mktemp -d) && mount -t tmpfs tmpfs $d && truncate -s 8M
 /// The class's tools and where they come from.
 const fn tools(class: FaultClass) -> &'static [(&'static str, &'static str)] {
     match class {
-        FaultClass::Delay => &[("python3", "python3")],
-        FaultClass::SlowDisk => &[("strace", "strace")],
+        FaultClass::Delay | FaultClass::Hold => &[("python3", "python3")],
+        FaultClass::SlowDisk | FaultClass::HungDisk => &[("strace", "strace")],
+        FaultClass::Bandwidth => &[("tc", "iproute2")],
         FaultClass::Power => &[("mkfs.ext4", "e2fsprogs"), ("python3", "python3")],
         _ => &[],
     }
@@ -47,8 +51,13 @@ pub(crate) async fn find(class: FaultClass) -> Result<(), String> {
     }
     match class {
         FaultClass::Loss => attempt(LOSS, "nftables cannot draw lots here (numgen)").await,
-        FaultClass::Delay => attempt(DELAY, "needs access to /dev/net/tun").await,
-        FaultClass::SlowDisk => attempt(TRACE, "processes cannot be traced here").await,
+        FaultClass::Bandwidth => attempt(LIMIT, "the kernel lacks the tbf qdisc").await,
+        FaultClass::Delay | FaultClass::Hold => {
+            attempt(DELAY, "needs access to /dev/net/tun").await
+        }
+        FaultClass::SlowDisk | FaultClass::HungDisk => {
+            attempt(TRACE, "processes cannot be traced here").await
+        }
         FaultClass::Power => attempt(POWER, "needs root and loop devices with ext4").await,
         FaultClass::Clock if wall::library().is_none() => {
             Err("libfaketime not found (apt-get install libfaketime)".to_owned())

@@ -10,6 +10,7 @@ use quorate_core::MemberId;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    hold,
     schedule::{Effect, Injection},
     world::{LOOK_EVERY, Span, World},
 };
@@ -22,7 +23,11 @@ use crate::{
         volume::{self, Volume},
     },
     history::{FaultEvent, FaultId, OverEvent, What},
-    net::{delay::Delay, nft::Disturbance},
+    net::{
+        bandwidth,
+        delay::Delay,
+        nft::{Disturbance, Filter},
+    },
 };
 
 /// How long a coordinator may take to end after its disk has failed it.
@@ -30,9 +35,6 @@ const END_WITHIN: Duration = Duration::from_secs(5);
 
 /// How long a restarted coordinator has to serve before the next one is stopped.
 const SERVE_WITHIN: Duration = Duration::from_secs(10);
-
-/// How long to wait for somebody to lead.
-const LEADER_WITHIN: Duration = Duration::from_secs(5);
 
 /// How long a strobing clock stays where it is.
 const STROBE_EVERY: Duration = Duration::from_millis(130);
@@ -65,8 +67,9 @@ impl Fault {
         }
         let Injection { kind, detail, .. } = self.injection.clone();
         let nodes = self.injection.hosts();
-        let begins =
-            FaultEvent { id: self.id, fault: kind, detail, nodes, bootstrap: self.bootstrap };
+        let impairs = self.injection.effect.impairs(self.world.cluster.founders().len() as u64);
+        let Self { id, bootstrap, .. } = self;
+        let begins = FaultEvent { id, fault: kind, detail, nodes, bootstrap, impairs };
         self.world.recorder.add(What::Fault(begins));
         let done = self.work().await;
         self.world.recorder.add(What::Over(OverEvent { id: self.id }));
@@ -94,6 +97,11 @@ impl Fault {
             Effect::KillAndStart => self.kill_and_start().await,
             Effect::CutPower => self.cut_power().await,
             Effect::Wipe => self.wipe().await,
+            Effect::Hold { stall, seed } => {
+                hold::run(&self.world, &self.span, self.hosts(), *stall, *seed).await
+            }
+            Effect::Limit(kbit) => self.limit(*kbit).await,
+            Effect::Links { filter, down } => self.filter(filter, down).await,
         }
     }
 
@@ -109,6 +117,24 @@ impl Fault {
         self.world.firewall.disturb(self.id, what).await?;
         self.span.pass().await;
         self.world.firewall.heal(self.id).await
+    }
+
+    async fn filter(&self, filter: &Filter, down: &[MemberId]) -> anyhow::Result<()> {
+        self.world.cluster.on(down).for_each(|node| node.hold_down(self.id));
+        self.world.kill(down).await?;
+        self.disturb(Disturbance::Filter(filter.clone())).await?;
+        self.world.cluster.on(down).try_for_each(|node| node.let_up(self.id))
+    }
+
+    async fn limit(&self, kbit: u32) -> anyhow::Result<()> {
+        for host in self.hosts() {
+            bandwidth::limit(*host, kbit).await?;
+        }
+        self.span.pass().await;
+        for host in self.hosts() {
+            bandwidth::lift(*host).await?;
+        }
+        Ok(())
     }
 
     async fn delay(&self, by: Duration, jitter: Duration) -> anyhow::Result<()> {
@@ -249,7 +275,7 @@ impl Fault {
 
     async fn restart_leaders(&self) -> anyhow::Result<()> {
         for _ in self.hosts() {
-            let Some(leader) = self.leader().await else { break };
+            let Some(leader) = self.world.await_leader(&self.span.halt).await else { break };
             self.restart_one(self.world.cluster.node(leader)?).await?;
         }
         Ok(())
@@ -263,18 +289,6 @@ impl Fault {
         node.let_up(self.id)?;
         self.world.serves(node, SERVE_WITHIN).await;
         Ok(())
-    }
-
-    /// Who leads, once somebody does; none: nobody in time, or all must end.
-    async fn leader(&self) -> Option<MemberId> {
-        let until = Instant::now() + LEADER_WITHIN;
-        while Instant::now() < until && !self.span.halt.is_cancelled() {
-            if let Some(leader) = self.world.monitor.leader() {
-                return Some(leader);
-            }
-            sleep(LOOK_EVERY).await;
-        }
-        None
     }
 
     async fn members(&self, spare: &[MemberId]) -> anyhow::Result<()> {

@@ -64,6 +64,14 @@ pub(crate) enum FaultClass {
     Power,
     /// A copy of a service is killed, loses its data directory, and is started again.
     Wipe,
+    /// Each direction of each peer connection is held across elections, and released in any order.
+    Hold,
+    /// The bandwidth of coordinators' links is limited.
+    Bandwidth,
+    /// Connectivity is asymmetric, while a majority stays connected.
+    Links,
+    /// The fsync of one coordinator hangs.
+    HungDisk,
     /// All that this machine can do, several at once.
     Mixed,
 }
@@ -100,6 +108,40 @@ pub(crate) enum FaultKind {
     Power(Target),
     /// A data directory is deleted.
     Wipe(Target),
+    /// Peer connections are held.
+    Hold(Stall),
+    /// Links are slow.
+    Bandwidth(Target),
+    /// Connectivity is asymmetric.
+    Links(Reach),
+    /// An fsync hangs.
+    HungDisk(Target),
+}
+
+names! {
+    /// Which connections are held, and under which load.
+    Stall {
+        /// The leader's, while the workload is suspended.
+        LeaderLight = "leader_light",
+        /// The leader's, under the workload.
+        LeaderHeavy = "leader_heavy",
+        /// A random half of all, under either load.
+        Random = "random",
+    }
+}
+
+names! {
+    /// Who can reach whom.
+    Reach {
+        /// Arbitrary, but the leader runs and reaches no quorum.
+        LeaderPartial = "leader_partial",
+        /// No connection to the leader's peer port works; its own connections do.
+        LeaderInbound = "leader_inbound",
+        /// One member's peer port accepts no new connections.
+        NewInbound = "new_inbound",
+        /// Arbitrary outside of one majority; members may be down.
+        Random = "random",
+    }
 }
 
 names! {
@@ -245,7 +287,7 @@ const MIXED_MIN: usize = 3;
 
 impl FaultClass {
     /// All classes.
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 20] = [
         Self::None,
         Self::Partition,
         Self::Kill,
@@ -261,6 +303,10 @@ impl FaultClass {
         Self::Compact,
         Self::Power,
         Self::Wipe,
+        Self::Hold,
+        Self::Bandwidth,
+        Self::Links,
+        Self::HungDisk,
         Self::Mixed,
     ];
 
@@ -285,6 +331,10 @@ impl FaultClass {
             Self::Compact => "compact",
             Self::Power => "power",
             Self::Wipe => "wipe",
+            Self::Hold => "hold",
+            Self::Bandwidth => "bandwidth",
+            Self::Links => "links",
+            Self::HungDisk => "hung_disk",
             Self::Mixed => "mixed",
         }
     }
@@ -307,6 +357,10 @@ impl FaultClass {
             Self::Compact => "checkpoints and purges all the time, with laggards and kills",
             Self::Power => "the disk's power is cut (ext4 on a loop device; root)",
             Self::Wipe => "SIGKILL, and a start with an empty data directory (workload shards)",
+            Self::Hold => "peer connections are held across elections, and released in any order",
+            Self::Bandwidth => "links carry 128 kbit/s to 8 Mbit/s (tc)",
+            Self::Links => "asymmetric connectivity and blocked peer ports (nftables)",
+            Self::HungDisk => "fsync hangs on one coordinator (strace)",
             Self::Mixed => "all that this machine can do, several at once",
         }
     }
@@ -338,6 +392,10 @@ impl FaultClass {
             Self::Compact => all(Stress::ALL, FaultKind::Compact),
             Self::Power => all(Target::ALL, FaultKind::Power),
             Self::Wipe => all(&[Target::Leader, Target::One], FaultKind::Wipe),
+            Self::Hold => all(Stall::ALL, FaultKind::Hold),
+            Self::Bandwidth => all(Target::ALL, FaultKind::Bandwidth),
+            Self::Links => all(Reach::ALL, FaultKind::Links),
+            Self::HungDisk => all(&[Target::Leader, Target::One], FaultKind::HungDisk),
         }
     }
 
@@ -347,6 +405,7 @@ impl FaultClass {
             Self::None | Self::Mixed => 0,
             // The leader's place is taken, the cluster grows, it shrinks: each is something else.
             Self::Membership => 3,
+            Self::Links => 2,
             _ => 1,
         }
     }
@@ -354,9 +413,11 @@ impl FaultClass {
     /// How many changes of leader a run with it, of so many seconds, must see.
     pub(crate) fn leader_changes(self, seconds: u64) -> u64 {
         match self {
-            Self::None | Self::Loss | Self::Delay | Self::Clock | Self::Compact => 0,
+            Self::None | Self::Loss | Self::Delay | Self::Clock | Self::Bandwidth => 0,
+            // The followers can commit without the leader's disk, so it may keep the lead and serve.
+            Self::HungDisk => 0,
             // Only the first of its kinds is sure to hit the leader.
-            Self::Membership => 1,
+            Self::Membership | Self::Compact | Self::Links => 1,
             _ => (seconds / 30).max(1),
         }
     }
@@ -364,6 +425,7 @@ impl FaultClass {
     /// Whether one of its faults takes long, whatever the schedule says.
     pub(crate) const fn takes_long(self) -> bool {
         matches!(self, Self::Disk | Self::SlowDisk | Self::Restart | Self::Membership | Self::Power)
+            || matches!(self, Self::Hold | Self::Links | Self::HungDisk)
     }
 
     /// Whether its faults must not meet this class's: at most one at a time does something to the
@@ -373,9 +435,15 @@ impl FaultClass {
             matches!(
                 class,
                 Self::Disk | Self::SlowDisk | Self::Membership | Self::Power | Self::Compact
-            )
+            ) || class == Self::HungDisk
         };
-        self == other || (on_files(self) && on_files(other))
+        let are = |pair: [Self; 2]| pair == [self, other] || pair == [other, self];
+        self == other
+            || (on_files(self) && on_files(other))
+            // Both route a host's packets through the same device.
+            || are([Self::Hold, Self::Delay])
+            // A process cannot stop gracefully while its fsync hangs.
+            || are([Self::HungDisk, Self::Restart])
     }
 
     /// Whether these kinds of faults, as written, are what a run with this class must meet.
@@ -408,6 +476,10 @@ impl FaultKind {
             Self::Compact(_) => FaultClass::Compact,
             Self::Power(_) => FaultClass::Power,
             Self::Wipe(_) => FaultClass::Wipe,
+            Self::Hold(_) => FaultClass::Hold,
+            Self::Bandwidth(_) => FaultClass::Bandwidth,
+            Self::Links(_) => FaultClass::Links,
+            Self::HungDisk(_) => FaultClass::HungDisk,
         }
     }
 
@@ -418,7 +490,11 @@ impl FaultKind {
             | Self::Pause(target)
             | Self::Disk(target)
             | Self::Power(target)
+            | Self::Bandwidth(target)
+            | Self::HungDisk(target)
             | Self::Wipe(target) => target.name(),
+            Self::Hold(stall) => stall.name(),
+            Self::Links(reach) => reach.name(),
             Self::Loss(rate) => rate.name(),
             Self::Delay(lag) => lag.name(),
             Self::Clock(motion) => motion.name(),

@@ -7,6 +7,8 @@ pub(crate) mod ability;
 pub(crate) mod bootstrap;
 mod drive;
 pub(crate) mod fault;
+mod hold;
+mod links;
 mod members;
 pub(crate) mod schedule;
 pub(crate) mod topology;
@@ -107,6 +109,10 @@ impl Nemesis {
             if resting {
                 rest = Instant::now() + REST_EVERY;
                 continue;
+            }
+            if at_work.classes.is_empty() {
+                // A fault that is meant for the leader would otherwise hit a random member.
+                self.world.await_leader(stop).await;
             }
             self.begin_next(at_work);
             // One at a time: the calm comes after it, not during it.

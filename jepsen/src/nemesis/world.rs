@@ -3,7 +3,10 @@
 //! Owns nothing that is not also used by others. Must not know single faults.
 
 use std::{
-    sync::atomic::{AtomicU32, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
     time::Duration,
 };
 
@@ -20,10 +23,14 @@ use crate::{
     cluster::{Cluster, monitor::Monitor, node::Node},
     history::{CrashEvent, FaultId, What, record::Recorder},
     net::{Port, endpoint, nft::Firewall},
+    workload::probe::Probes,
 };
 
 /// How often a condition is looked at again.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// How long to wait for a leader.
+const LEADER_WITHIN: Duration = Duration::from_secs(5);
 
 /// What all faults of a run work with.
 pub(crate) struct World {
@@ -35,6 +42,8 @@ pub(crate) struct World {
     pub(crate) monitor: Monitor,
     /// Where it is told.
     pub(crate) recorder: Recorder,
+    /// Sends operations at moments that a fault chooses.
+    pub(crate) probes: Arc<Probes>,
     /// Who is a member, and on which host.
     pub(super) roll: Roll,
     faults: AtomicU32,
@@ -58,9 +67,10 @@ impl World {
         firewall: Firewall,
         monitor: Monitor,
         recorder: Recorder,
+        probes: Arc<Probes>,
     ) -> Self {
         let roll = Roll::founded(cluster.founders());
-        Self { cluster, firewall, monitor, recorder, roll, faults: AtomicU32::new(0) }
+        Self { cluster, firewall, monitor, recorder, probes, roll, faults: AtomicU32::new(0) }
     }
 
     /// The id of a new fault.
@@ -90,6 +100,18 @@ impl World {
             child.wait().await.context("reap a coordinator")?;
         }
         Ok(())
+    }
+
+    /// Waits for a leader. None: there is none in time, or `halt` came first.
+    pub(super) async fn await_leader(&self, halt: &CancellationToken) -> Option<MemberId> {
+        let until = Instant::now() + LEADER_WITHIN;
+        while Instant::now() < until && !halt.is_cancelled() {
+            if let Some(leader) = self.monitor.leader() {
+                return Some(leader);
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        None
     }
 
     /// Waits until a coordinator serves clients, or for so long.

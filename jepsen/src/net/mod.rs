@@ -3,6 +3,7 @@
 //! Owns addresses and the set of cut ways. Every coordinator is a host of its own; all clients
 //! together are one more. Must not know why a way is cut.
 
+pub(crate) mod bandwidth;
 pub(crate) mod delay;
 pub(crate) mod isolate;
 pub(crate) mod namespace;
@@ -13,6 +14,8 @@ pub(crate) mod tool;
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use quorate_core::MemberId;
+
+use crate::history::impairment::Impairment;
 
 /// The most coordinators that a run begins with.
 pub(crate) const NODES_MAX: u64 = 9;
@@ -63,7 +66,14 @@ impl Host {
 
 /// Where a coordinator serves, as `host:port`.
 pub(crate) fn endpoint(node: MemberId, port: Port) -> String {
-    format!("{}:{}", Host::Node(node).address(), port as u64 + node.get())
+    format!("{}:{}", Host::Node(node).address(), port.on(node))
+}
+
+impl Port {
+    /// Its number on a host.
+    const fn on(self, node: MemberId) -> u64 {
+        self as u64 + node.get()
+    }
 }
 
 impl CutSet {
@@ -100,8 +110,20 @@ impl CutSet {
         nodes.into_iter().collect()
     }
 
+    /// The links between members, and the members that are cut off from clients.
+    pub(crate) fn impairment(&self) -> Impairment {
+        let mut impairment = Impairment::default();
+        for way in self.iter() {
+            match way {
+                (Host::Node(from), Host::Node(to)) => impairment.links.insert((from, to)),
+                (Host::Node(node), _) | (_, Host::Node(node)) => impairment.members.insert(node),
+                (Host::Clients, Host::Clients) => continue,
+            };
+        }
+        impairment
+    }
+
     /// Whether a way is cut.
-    #[cfg(test)]
     pub(crate) fn has(&self, from: Host, to: Host) -> bool {
         self.ways.contains(&(from, to))
     }

@@ -41,7 +41,7 @@ pub(crate) fn command_on(node: MemberId) -> Command {
 }
 
 async fn host(node: MemberId) -> anyhow::Result<()> {
-    let (name, port) = (name(node), format!("v{node}"));
+    let (name, port) = (name(node), bridge_port(node));
     ip(&format!("netns add {name}")).await?;
     ip(&format!("link add {port} type veth peer name eth0 netns {name}")).await?;
     ip(&format!("link set {port} master {BRIDGE} up")).await?;
@@ -55,6 +55,12 @@ async fn ip(arguments: &str) -> anyhow::Result<()> {
     tool::run("ip", &arguments).await
 }
 
-fn name(node: MemberId) -> String {
+/// The bridge's end of a host's link.
+pub(super) fn bridge_port(node: MemberId) -> String {
+    format!("v{node}")
+}
+
+/// The name of a host's network namespace.
+pub(super) fn name(node: MemberId) -> String {
     format!("node{node}")
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use tokio::sync::Mutex;
 
-use super::{CutSet, tool};
+use super::{CutSet, HOSTS_MAX, Port, tool};
 use crate::history::FaultId;
 
 /// Of a hundred packets so many can be lost: each has a set of its own.
@@ -37,6 +37,19 @@ pub(crate) enum Disturbance {
     Cut(CutSet),
     /// On these ways so many of a hundred packets get lost; one of [`PERCENTS`].
     Lose(CutSet, u8),
+    /// Some ways are cut, and some peer connections blocked.
+    Filter(Filter),
+}
+
+/// What is dropped between coordinators, each from a sender to a receiver.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Filter {
+    /// All packets, which breaks the TCP connections that either side opened.
+    pub(crate) packets: CutSet,
+    /// Packets to the receiver's peer port. Connections that the receiver opened keep working.
+    pub(crate) connections: CutSet,
+    /// Only SYN packets to that port. Established connections keep working.
+    pub(crate) new_connections: CutSet,
 }
 
 impl Firewall {
@@ -71,6 +84,12 @@ fn table() -> String {
     let rule = |name: String, lot: String| format!(" ip saddr . ip daddr @{name}{lot} drop;");
     let mut sets = set("cut".to_owned());
     let mut rules = rule("cut".to_owned(), String::new());
+    let peer = Port::Peer as u64;
+    let to_peer = format!(" tcp dport {peer}-{}", peer + HOSTS_MAX);
+    for (name, flags) in [("blocked", ""), ("blocked_new", " tcp flags & (syn | ack) == syn")] {
+        sets.push_str(&set(name.to_owned()));
+        rules.push_str(&rule(name.to_owned(), format!("{to_peer}{flags}")));
+    }
     for percent in PERCENTS {
         sets.push_str(&set(format!("lose{percent}")));
         let lot = format!(" numgen random mod 100 < {percent}");
@@ -89,10 +108,16 @@ fn table() -> String {
 /// The transaction that leaves exactly these disturbances.
 fn render(faults: &BTreeMap<FaultId, Disturbance>) -> String {
     let cuts = faults.values().filter_map(|fault| match fault {
-        Disturbance::Cut(ways) => Some(ways),
+        Disturbance::Cut(ways) | Disturbance::Filter(Filter { packets: ways, .. }) => Some(ways),
         Disturbance::Lose(..) => None,
     });
     let mut text = replace("cut", cuts);
+    let filters = faults.values().filter_map(|fault| match fault {
+        Disturbance::Filter(filter) => Some(filter),
+        _ => None,
+    });
+    text.push_str(&replace("blocked", filters.clone().map(|it| &it.connections)));
+    text.push_str(&replace("blocked_new", filters.map(|it| &it.new_connections)));
     for percent in PERCENTS {
         let ways = faults.values().filter_map(|fault| match fault {
             Disturbance::Lose(ways, of) if *of == percent => Some(ways),
@@ -124,6 +149,7 @@ mod tests {
     use crate::net::Host;
 
     const EMPTY: &str = "flush set bridge quorate cut\n\
+        flush set bridge quorate blocked\nflush set bridge quorate blocked_new\n\
         flush set bridge quorate lose5\nflush set bridge quorate lose20\n\
         flush set bridge quorate lose30\nflush set bridge quorate lose60\n";
 

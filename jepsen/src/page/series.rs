@@ -357,6 +357,7 @@ mod tests {
         let fault = |id, node| {
             What::Fault(FaultEvent {
                 bootstrap: false,
+                impairs: None,
                 id: FaultId(id),
                 fault: FaultKind::Kill(Target::One),
                 detail: String::new(),

@@ -162,6 +162,10 @@ pub(crate) fn fault_class(class: &str) -> Class {
         "compact" => "f-compact",
         "power" => "f-power",
         "wipe" => "f-wipe",
+        "hold" => "f-hold",
+        "bandwidth" => "f-bandwidth",
+        "links" => "f-links",
+        "hung_disk" => "f-hung_disk",
         _ => "f-other",
     }
 }
@@ -189,6 +193,7 @@ mod tests {
         history.status(2, 2, 7, 1, 1);
         history.add(What::Fault(FaultEvent {
             bootstrap: false,
+            impairs: None,
             id: FaultId(1),
             fault: FaultKind::Pause(Target::One),
             detail: "{3}".to_owned(),
@@ -209,6 +214,7 @@ mod tests {
         for id in 1..=5 {
             history.add(What::Fault(FaultEvent {
                 bootstrap: false,
+                impairs: None,
                 id: FaultId(id),
                 fault: FaultKind::Pause(Target::One),
                 detail: String::new(),

@@ -16,7 +16,7 @@ use quorate_client::{
 use quorate_core::{MemberId, Revision};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
-    sync::oneshot,
+    sync::{oneshot, watch},
     time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
@@ -54,6 +54,8 @@ pub(crate) struct Bench {
     pub(crate) dir: PathBuf,
     /// The Python that runs workers. None: they are of the worker library.
     pub(crate) python: Option<PathBuf>,
+    /// While true, clients start no operations.
+    pub(super) is_suspended: watch::Sender<bool>,
     next_value: AtomicU64,
     next_process: AtomicU64,
 }
@@ -77,7 +79,7 @@ pub(crate) struct Habit {
 
 impl Bench {
     /// Nothing used yet.
-    pub(crate) const fn new(
+    pub(crate) fn new(
         recorder: Recorder,
         nodes: Vec<MemberId>,
         habits: Vec<Habit>,
@@ -86,7 +88,18 @@ impl Bench {
         python: Option<PathBuf>,
     ) -> Self {
         let (next_value, next_process) = (AtomicU64::new(1), AtomicU64::new(0));
-        Self { recorder, nodes, habits, binary, dir, python, next_value, next_process }
+        let is_suspended = watch::Sender::new(false);
+        Self {
+            recorder,
+            nodes,
+            habits,
+            binary,
+            dir,
+            python,
+            is_suspended,
+            next_value,
+            next_process,
+        }
     }
 
     /// A value that nobody has written.
@@ -251,9 +264,11 @@ impl Actor {
         }
         let gap = self.period.mul_f64(self.rng.random_range(0.5..1.5));
         self.due = (self.due + gap).max(Instant::now());
-        tokio::select! {
-            () = sleep_until(self.due) => {}
-            () = stop.cancelled() => {}
-        }
+        let due = async {
+            sleep_until(self.due).await;
+            // Cannot fail: the bench owns the sender.
+            drop(bench.is_suspended.subscribe().wait_for(|is_suspended| !is_suspended).await);
+        };
+        stop.run_until_cancelled(due).await;
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Registers {
 }
 
 /// The clients that work on the same register.
-struct Group {
+pub(super) struct Group {
     registers: Arc<Registers>,
     current: Mutex<Current>,
 }
@@ -53,7 +53,7 @@ impl Registers {
     }
 
     /// A group with a fresh register.
-    fn group(self: &Arc<Self>) -> Arc<Group> {
+    pub(super) fn group(self: &Arc<Self>) -> Arc<Group> {
         let current = Mutex::new(Current::fresh(self.fresh_key()));
         Arc::new(Group { registers: self.clone(), current })
     }
@@ -76,11 +76,22 @@ impl Registers {
 
     /// Makes a call and writes its beginning and its end into the history.
     async fn run_one(&self, client: &mut Client, process: Process, key: KeyId, call: Call) -> Step {
-        let line = |step| What::Op(OpEvent { process, node: client.node(), key, call, step });
+        self.record(client, process, key, call, false).await
+    }
+
+    async fn record(
+        &self,
+        client: &mut Client,
+        process: Process,
+        key: KeyId,
+        call: Call,
+        probe: bool,
+    ) -> Step {
+        let node = client.node();
+        let line = |step| What::Op(OpEvent { process, node, key, call, step, probe });
         self.bench.recorder.add(line(Step::Invoke));
         let step = client.call(key, call).await;
-        let node = client.node();
-        self.bench.recorder.add(What::Op(OpEvent { process, node, key, call, step: step.clone() }));
+        self.bench.recorder.add(line(step.clone()));
         step
     }
 }
@@ -123,6 +134,14 @@ impl Group {
             self.learn(key, call, &step);
             actor.rest(bench, step.stage(), &stop).await;
         }
+    }
+
+    /// Makes a call on the group's register, and records it as a probe.
+    pub(super) async fn probe(&self, client: &mut Client, process: Process, call: Call) -> Step {
+        let key = self.lock().key;
+        let step = self.registers.record(client, process, key, call, true).await;
+        self.learn(key, call, &step);
+        step
     }
 
     /// The next call: half of them reads, a quarter each writes and compare-and-swaps, of which

@@ -180,12 +180,18 @@ fn complete_at_the_end(lines: &[Line], healed: Nanos, copies: usize) -> Option<F
 
 fn work(lines: &[Line], start: &Start, carts: &BTreeMap<u32, Vec<&Increment>>) -> Vec<Work> {
     let refused = |line: &&Line| matches!(&line.what, What::Stranded(it) if it.cluster.is_none());
-    let moves = carts.values().map(|cart| {
-        by_count(cart).windows(2).filter(|pair| pair[0].host != pair[1].host).count() as u64
-    });
+    // Shards also move while the copies first join, which says nothing about the faults.
+    let first_fault = lines.iter().find(|it| matches!(&it.what, What::Fault(it) if !it.bootstrap));
+    let since = first_fault.map(|line| line.time).unwrap_or_default();
+    let is_move = |pair: &&[Acknowledged<'_>]| pair[0].host != pair[1].host && pair[0].at >= since;
+    let moves = carts.values().map(|cart| by_count(cart).windows(2).filter(is_move).count() as u64);
     let wipes = start.nemeses.iter().any(|it| matches!(it, FaultClass::Wipe | FaultClass::Mixed));
     vec![
-        Work { name: "changes of a cart's owner", done: moves.sum(), needed: 0 },
+        Work {
+            name: "changes of a cart's owner",
+            done: moves.sum(),
+            needed: start.minimum.leader_changes.min(1),
+        },
         Work {
             name: "stranded seeds that founded no cluster",
             done: lines.iter().filter(refused).count() as u64,

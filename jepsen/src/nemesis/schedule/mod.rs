@@ -4,16 +4,24 @@
 //! comes again, the first being one that hits the leader; so a short run meets each class. What a
 //! run must not end without comes before the rest. Must not know how a fault is made.
 
+#[cfg(test)]
+mod tests;
+
 use std::{collections::VecDeque, ops::Range, time::Duration};
 
 use quorate_core::MemberId;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
-    fault::{Barrier, Change, FaultClass, FaultKind, Lag, Motion, Order, Storm, Stress, Target},
-    topology,
+    fault::{
+        Barrier, Change, FaultClass, FaultKind, Lag, Motion, Order, Stall, Storm, Stress, Target,
+    },
+    links, topology,
 };
-use crate::net::CutSet;
+use crate::{
+    history::impairment::Impairment,
+    net::{CutSet, nft::Filter},
+};
 
 /// What to do to whom.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,6 +96,44 @@ pub(crate) enum Effect {
     CutPower,
     /// They are killed, lose their data, and are started when it is over.
     Wipe,
+    /// Their peer connections are held and released, in rounds that are drawn from the seed.
+    Hold {
+        /// Which connections, and under which load.
+        stall: Stall,
+        /// Seeds the rounds.
+        seed: u64,
+    },
+    /// Their links carry this many kbit/s in each direction.
+    Limit(u32),
+    /// Peer traffic is filtered while some members are down.
+    Links {
+        /// What is dropped.
+        filter: Filter,
+        /// Killed, and started when it is over.
+        down: Vec<MemberId>,
+    },
+}
+
+impl Effect {
+    /// What it impairs in a cluster of `nodes`. None: exactly the members that it hits.
+    pub(crate) fn impairs(&self, nodes: u64) -> Option<Impairment> {
+        match self {
+            Self::Cut(ways) | Self::Lose { ways, .. } => Some(ways.impairment()),
+            Self::Links { filter, down } => {
+                let mut all = Impairment::of_members(down);
+                for ways in [&filter.packets, &filter.connections, &filter.new_connections] {
+                    all.merge(&ways.impairment());
+                }
+                Some(all)
+            }
+            Self::Delay { .. } | Self::Step(_) | Self::Strobe(_) => Some(Impairment::default()),
+            // The history does not say who votes meanwhile, so no majority is known.
+            Self::Members(_) => {
+                Some(Impairment::of_members(&(1..=nodes).map(MemberId).collect::<Vec<_>>()))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// The schedule of one run.
@@ -106,6 +152,7 @@ struct Deck {
     cards: VecDeque<FaultKind>,
     dealt: bool,
     is_next_long: bool,
+    has_struck: bool,
 }
 
 /// How long faults and the calm between them last, in milliseconds.
@@ -119,6 +166,18 @@ const SHORT_RUN: Duration = Duration::from_secs(40);
 
 /// Longer than an election, the default session TTL of 10 s, and some writes of the next owner.
 const LONG_FAULT_MS: Range<u64> = 15_000..17_000;
+
+/// Longer than the bound of the liveness check.
+const LIVENESS_FAULT_MS: Range<u64> = 12_000..13_000;
+
+/// Several rounds of holds.
+const HOLD_FAULT_MS: Range<u64> = 6_000..8_000;
+
+/// The first fault of a class must cause an election, even if the first votes are split.
+const FIRST_FAULT_MIN: Duration = Duration::from_secs(3);
+
+/// Longer than any fault. The fsync continues when the fault is healed.
+const HANG: Duration = Duration::from_secs(600);
 
 /// The longest way that a clock is put forward or back, in seconds: a day.
 const STEP_SECONDS_MAX: i64 = 86_400;
@@ -137,11 +196,13 @@ impl Schedule {
         } else {
             Pace { calm_ms: 1_500..3_500, fault_ms: 2_500..6_000 }
         };
+        let first_long = classes.iter().find(|it| **it == FaultClass::Pause).or(classes.first());
         let deck = |class: &FaultClass| Deck {
             class: *class,
             cards: VecDeque::new(),
             dealt: false,
-            is_next_long: *class == FaultClass::Pause,
+            is_next_long: Some(class) == first_long,
+            has_struck: false,
         };
         Self {
             rng: StdRng::seed_from_u64(seed),
@@ -154,7 +215,8 @@ impl Schedule {
         }
     }
 
-    /// Makes every second fault of a class outlast a session, beginning with the first pause.
+    /// Makes every second fault of a class outlast a session, beginning with the first pause, or
+    /// without pauses with the first fault.
     pub(crate) fn outlasting_sessions(self, outlasts_sessions: bool) -> Self {
         Self { outlasts_sessions, ..self }
     }
@@ -175,8 +237,15 @@ impl Schedule {
         let deck = self.decks.iter_mut().find(|deck| deck.class == kind.class())?;
         let is_long = self.outlasts_sessions && deck.is_next_long;
         deck.is_next_long = !deck.is_next_long;
-        let stays_ms = if is_long { LONG_FAULT_MS } else { self.pace.fault_ms.clone() };
-        let stays = Duration::from_millis(self.rng.random_range(stays_ms));
+        let at_least = if deck.has_struck { Duration::ZERO } else { FIRST_FAULT_MIN };
+        deck.has_struck = true;
+        let stays_ms = match kind.class() {
+            _ if is_long => LONG_FAULT_MS,
+            FaultClass::Links | FaultClass::HungDisk => LIVENESS_FAULT_MS,
+            FaultClass::Hold => HOLD_FAULT_MS,
+            _ => self.pace.fault_ms.clone(),
+        };
+        let stays = Duration::from_millis(self.rng.random_range(stays_ms)).max(at_least);
         let (effect, nodes, detail) = self.effect(kind, leader);
         let detail = detail.unwrap_or_else(|| topology::names(&nodes));
         Some(Injection { kind, detail, nodes, effect, stays })
@@ -205,6 +274,19 @@ impl Schedule {
             FaultKind::Disk(target) => (Effect::Fill, self.pick(target, leader), None),
             FaultKind::Power(target) => (Effect::CutPower, self.pick(target, leader), None),
             FaultKind::Wipe(target) => (Effect::Wipe, self.pick(target, leader), None),
+            FaultKind::HungDisk(target) => {
+                (Effect::SlowBarriers(HANG), self.pick(target, leader), None)
+            }
+            FaultKind::Hold(stall) => {
+                let effect = Effect::Hold { stall, seed: self.rng.random() };
+                (effect, self.nodes.clone(), Some("in rounds".to_owned()))
+            }
+            FaultKind::Bandwidth(target) => self.bandwidth(target, leader),
+            FaultKind::Links(reach) => {
+                let leader = self.pick(Target::Leader, leader)[0];
+                let (filter, down, detail) = links::draw(reach, &self.nodes, leader, &mut self.rng);
+                (Effect::Links { filter, down }, self.nodes.clone(), Some(detail))
+            }
             FaultKind::Delay(lag) => self.delay(lag, leader),
             FaultKind::Clock(motion) => self.clock(motion, leader),
             FaultKind::SlowDisk(barrier) => self.barriers(barrier, leader),
@@ -227,6 +309,18 @@ impl Schedule {
                 (Effect::KillAndStart, self.pick(Target::All, leader), None)
             }
         }
+    }
+
+    fn bandwidth(
+        &mut self,
+        target: Target,
+        leader: Option<MemberId>,
+    ) -> (Effect, Vec<MemberId>, Option<String>) {
+        let nodes = self.pick(target, leader);
+        // From 128 kbit/s, which is less than the default load needs, to 8 Mbit/s.
+        let kbit = 128 << self.rng.random_range(0..=6_u32);
+        let detail = format!("{kbit} kbit/s for {}", topology::names(&nodes));
+        (Effect::Limit(kbit), nodes, Some(detail))
     }
 
     fn delay(
@@ -377,188 +471,5 @@ impl Schedule {
         nodes.truncate(count);
         nodes.sort_unstable();
         nodes
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    fn schedule(seed: u64, nodes: u64, classes: &[FaultClass]) -> Schedule {
-        let nodes = (1..=nodes).map(MemberId).collect();
-        let spare = Some(MemberId(9));
-        Schedule::new(seed, nodes, spare, classes, Duration::from_secs(60))
-    }
-
-    fn play(schedule: &mut Schedule, count: usize) -> Vec<Injection> {
-        (0..count).filter_map(|_| schedule.next(Some(MemberId(2)), &[])).collect()
-    }
-
-    fn real_classes() -> Vec<FaultClass> {
-        FaultClass::ALL.into_iter().filter(|class| !class.kinds(5).is_empty()).collect()
-    }
-
-    /// The first fault of this kind.
-    fn met(kind: FaultKind) -> Injection {
-        let mut schedule = schedule(5, 5, &[kind.class()]);
-        play(&mut schedule, 20).into_iter().find(|fault| fault.kind == kind).unwrap()
-    }
-
-    #[test]
-    fn equal_seeds_give_equal_faults() {
-        let classes = [FaultClass::Partition, FaultClass::Kill];
-        let one = play(&mut schedule(7, 5, &classes), 40);
-        assert_eq!(one, play(&mut schedule(7, 5, &classes), 40));
-        assert_ne!(one, play(&mut schedule(8, 5, &classes), 40));
-    }
-
-    #[test]
-    fn classes_take_turns_and_begin_with_the_leader() {
-        let faults = play(&mut schedule(1, 5, &[FaultClass::Partition, FaultClass::Kill]), 4);
-        let names: Vec<String> = faults.iter().map(|fault| fault.kind.to_string()).collect();
-        assert_eq!(names[0], "partition:leader_minority");
-        assert_eq!(names[1], "kill:leader");
-        assert!(names[2].starts_with("partition:"));
-        assert!(names[3].starts_with("kill:"));
-        assert_eq!(
-            (&faults[1].effect, faults[1].nodes.as_slice()),
-            (&Effect::Kill, &[MemberId(2)][..])
-        );
-    }
-
-    #[test]
-    fn every_kind_comes_once_before_any_comes_again() {
-        for nodes in [3, 5] {
-            let classes = real_classes();
-            let kinds: usize = classes.iter().map(|class| class.kinds(5).len()).sum();
-            let faults = play(&mut schedule(3, nodes, &classes), 7 * kinds);
-            for class in &classes {
-                let expected = class.kinds(usize::try_from(nodes).unwrap());
-                let met: BTreeSet<FaultKind> = faults
-                    .iter()
-                    .map(|fault| fault.kind)
-                    .filter(|kind| expected.contains(kind))
-                    .take(expected.len())
-                    .collect();
-                assert_eq!(met.len(), expected.len(), "{}", class.name());
-            }
-        }
-    }
-
-    #[test]
-    fn a_cluster_grows_and_shrinks_before_anything_comes_again() {
-        for (seed, nodes) in (0..40).flat_map(|seed| [(seed, 3), (seed, 5)]) {
-            let faults = play(&mut schedule(seed, nodes, &[FaultClass::Membership]), 3);
-            let kinds: Vec<String> = faults.iter().map(|fault| fault.kind.to_string()).collect();
-            let expected = ["membership:replace_leader", "membership:grow", "membership:shrink"];
-            assert_eq!(kinds, expected, "{nodes} nodes, seed {seed}");
-        }
-    }
-
-    #[test]
-    fn targets_have_their_size() {
-        let faults = play(&mut schedule(1, 5, &[FaultClass::Pause]), 4);
-        for fault in faults {
-            let expected = match fault.kind {
-                FaultKind::Pause(Target::Majority) => 3,
-                FaultKind::Pause(Target::All) => 5,
-                _ => 1,
-            };
-            assert_eq!(fault.nodes.len(), expected, "{}", fault.kind);
-        }
-    }
-
-    #[test]
-    fn every_second_fault_of_a_class_can_outlast_a_session() {
-        let mut schedule = schedule(1, 3, &FaultClass::OF_SERVICE).outlasting_sessions(true);
-        let long: Vec<_> =
-            play(&mut schedule, 8).iter().map(|it| it.stays.as_secs() > 10).collect();
-        assert_eq!(long, [false, false, true, false, true, true, false, true]);
-    }
-
-    #[test]
-    fn without_classes_there_are_no_faults() {
-        assert_eq!(schedule(1, 3, &[]).next(None, &[]), None);
-    }
-
-    #[test]
-    fn every_first_fault_of_a_class_that_can_hits_the_leader() {
-        for class in real_classes() {
-            let fault = &play(&mut schedule(4, 5, &[class]), 1)[0];
-            assert!(fault.nodes.contains(&MemberId(2)), "{}: {}", fault.kind, fault.detail);
-            assert!(!fault.detail.is_empty(), "{}", fault.kind);
-        }
-    }
-
-    #[test]
-    fn what_excludes_each_other_does_not_meet() {
-        let mut schedule = schedule(1, 5, &[FaultClass::Disk, FaultClass::Power, FaultClass::Kill]);
-        for _ in 0..20 {
-            let fault = schedule.next(None, &[FaultClass::Disk]).unwrap();
-            assert_eq!(fault.kind.class(), FaultClass::Kill);
-        }
-        assert_eq!(schedule.next(None, &[FaultClass::Disk, FaultClass::Kill]), None);
-    }
-
-    #[test]
-    fn clocks_move_the_way_that_their_name_says() {
-        let moved = |motion| met(FaultKind::Clock(motion)).effect;
-        assert!(matches!(moved(Motion::Forward), Effect::Step(by) if by > 0));
-        assert!(matches!(moved(Motion::Back), Effect::Step(by) if by < 0));
-        assert!(matches!(moved(Motion::Strobe), Effect::Strobe(by) if by > 0));
-        let step = met(FaultKind::Clock(Motion::LeaderStep));
-        assert_eq!(step.nodes, [MemberId(2)]);
-    }
-
-    #[test]
-    fn barriers_fail_or_are_slow_for_as_many_as_their_name_says() {
-        let hit = |barrier| {
-            let fault = met(FaultKind::SlowDisk(barrier));
-            (fault.effect, fault.nodes.len())
-        };
-        let slow = |ms| Effect::SlowBarriers(Duration::from_millis(ms));
-        assert_eq!(hit(Barrier::SlowLeader), (slow(300), 1));
-        assert_eq!(hit(Barrier::SlowMajority), (slow(100), 3));
-        assert_eq!(hit(Barrier::FailLeader), (Effect::FailingBarriers, 1));
-        assert_eq!(hit(Barrier::FailOne), (Effect::FailingBarriers, 1));
-        assert_eq!(hit(Barrier::FailMajority), (Effect::FailingBarriers, 3));
-    }
-
-    #[test]
-    fn members_come_from_the_spare_host_and_go_one_at_a_time() {
-        let changed = |change| {
-            let fault = met(FaultKind::Membership(change));
-            (fault.effect, fault.nodes.len())
-        };
-        let come = |hosts: &[u64]| Effect::Members(hosts.iter().copied().map(MemberId).collect());
-        assert_eq!(changed(Change::Grow), (come(&[9]), 0));
-        assert_eq!(changed(Change::Shrink), (come(&[]), 1));
-        assert_eq!(changed(Change::Replace), (come(&[9]), 1));
-        assert_eq!(met(FaultKind::Membership(Change::Grow)).hosts(), [MemberId(9)]);
-        assert_eq!(met(FaultKind::Membership(Change::Replace)).hosts().len(), 2);
-        assert_eq!(met(FaultKind::Membership(Change::ReplaceLeader)).nodes, [MemberId(2)]);
-    }
-
-    #[test]
-    fn everybody_is_restarted_once_and_leadership_plays_between_two() {
-        let mut rolling = met(FaultKind::Restart(Order::Rolling)).nodes;
-        rolling.sort_unstable();
-        assert_eq!(rolling, (1..=5).map(MemberId).collect::<Vec<_>>());
-        let two = met(FaultKind::Transfer(Storm::PingPong)).nodes;
-        assert!(two.len() == 2 && two.contains(&MemberId(2)) && two[0] != two[1], "{two:?}");
-        assert_eq!(met(FaultKind::Transfer(Storm::Random)).nodes.len(), 5);
-    }
-
-    #[test]
-    fn what_is_full_cut_off_late_or_under_stress_has_its_size() {
-        let size = |kind| met(kind).nodes.len();
-        assert_eq!(size(FaultKind::Disk(Target::Majority)), 3);
-        assert_eq!(size(FaultKind::Power(Target::All)), 5);
-        assert_eq!(size(FaultKind::Delay(Lag::Leader)), 1);
-        assert_eq!(size(FaultKind::Delay(Lag::Jitter)), 5);
-        assert_eq!(size(FaultKind::Compact(Stress::LagOne)), 1);
-        assert_eq!(size(FaultKind::Compact(Stress::KillAll)), 5);
     }
 }
