@@ -1,7 +1,7 @@
 //! The gRPC interface: no field, value or call of the released one is removed, renamed, renumbered
 //! or retyped. New ones are fine.
 //!
-//! `interface.txt` has a line for each, made from the .proto files.
+//! `interface.txt` has a line for each, made from the .proto files. Those of etcd's API begin with their package.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ fn the_grpc_interface_stays() -> anyhow::Result<()> {
             });
         check(
             release,
-            "fields, values and calls of proto/quorate/v1",
+            "fields, values and calls in proto/",
             "put the old name, number and type back, mark it `deprecated`, and add what is new beside \
          it under a new number.",
             broken.collect(),
@@ -44,13 +44,21 @@ fn the_grpc_interface_stays() -> anyhow::Result<()> {
 /// Every field, value and call by name, with what must not change.
 pub(crate) fn today() -> BTreeMap<String, String> {
     let folder = root().join("proto");
-    let files = std::fs::read_dir(folder.join("quorate/v1")).expect("the interface is in proto/");
+    let list = |name| std::fs::read_dir(folder.join(name)).expect("the interface is in proto/");
+    let files = ["quorate/v1", "etcd"].into_iter().flat_map(list);
     let files = files.map(|entry| entry.expect("a readable folder").path());
     let files = files.filter(|path| path.extension().is_some_and(|ending| ending == "proto"));
     let set = protox::compile(files, [&folder]).expect("the interface compiles");
     let mut items = BTreeMap::new();
-    for file in set.file.iter().filter(|file| file.package() == "quorate.v1") {
-        add_file(file, &mut items);
+    for file in &set.file {
+        if file.package() == "quorate.v1" {
+            add_file(file, &mut items);
+        } else if file.name().starts_with("etcd/") {
+            let mut own = BTreeMap::new();
+            add_file(file, &mut own);
+            let qualified = |(name, shape)| (format!("{}.{name}", file.package()), shape);
+            items.extend(own.into_iter().map(qualified));
+        }
     }
     items
 }

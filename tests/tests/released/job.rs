@@ -5,7 +5,8 @@
 //! Lines 21 to 40 are therefore redelivered, and must match their deduplication marks. Messages fail in
 //! all three ranges, and are retried at the end.
 //!
-//! While the old worker is registered, new ones write its marks. Once it has left, they write packed records.
+//! A worker of 0.1 wrote one mark per message, and so do new ones while it is registered. Once it has left, they write
+//! packed records, as later releases always do.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,6 +24,8 @@ use crate::{
     store::{self, BACKUP, DATA},
 };
 
+/// The folder with the job's network and programs.
+pub(crate) const FILES: &str = "job";
 const JOB_DATA: &str = "job-data";
 const JOB_BACKUP: &str = "job-backup.quorate";
 
@@ -88,9 +91,12 @@ impl Expected {
 #[tokio::test]
 async fn a_half_done_job_finishes_from_its_data_directory() -> Result<()> {
     for release in Release::WITH_WORKERS {
-        let member = prepare()?;
+        let mut member = prepare(&[FILES])?;
         store::unpack(&release.path(JOB_DATA), &member.folder().join(DATA))?;
-        finish(member, *release, |member| {
+        finish(&mut member, *release, |member| {
+            if !release.is_version_0_1() {
+                return Ok(());
+            }
             let refused = member.run("network reset job count-a --timeout 60s")?;
             ensure!(refused.stderr.contains("w1 is of version 0.1"), "{refused:?}");
             Ok(())
@@ -103,9 +109,9 @@ async fn a_half_done_job_finishes_from_its_data_directory() -> Result<()> {
 #[tokio::test]
 async fn a_half_done_job_finishes_with_shards() -> Result<()> {
     for release in Release::WITH_WORKERS {
-        let member = prepare()?;
+        let mut member = prepare(&[FILES])?;
         store::unpack(&release.path(JOB_DATA), &member.folder().join(DATA))?;
-        finish(member, *release, |member| {
+        finish(&mut member, *release, |member| {
             remove_old_worker(member)?;
             // The splitters too: the ids of their outputs must still match the marks.
             let file = member.folder().join("job.toml");
@@ -126,11 +132,11 @@ async fn a_half_done_job_finishes_with_shards() -> Result<()> {
 #[tokio::test]
 async fn a_half_done_job_finishes_from_its_backup() -> Result<()> {
     for release in Release::WITH_WORKERS {
-        let member = prepare()?;
+        let mut member = prepare(&[FILES])?;
         store::unpack(&release.path(JOB_BACKUP), &member.folder().join(BACKUP))?;
         member
             .succeed(&format!("snapshot restore {BACKUP} --config {CONFIG} --data-dir {DATA}"))?;
-        finish(member, *release, remove_old_worker).await?;
+        finish(&mut member, *release, remove_old_worker).await?;
     }
     Ok(())
 }
@@ -140,53 +146,41 @@ fn remove_old_worker(member: &Member) -> Result<()> {
     eventually(|| member.succeed("worker leave w1").map(drop))
 }
 
-/// `change` runs before the first new worker starts.
-async fn finish(
-    mut member: Member,
+/// Starts the coordinator and runs the job to its end. `change` runs before the first new worker starts.
+pub(crate) async fn finish(
+    member: &mut Member,
     release: Release,
-    change: fn(&Member) -> Result<()>,
+    change: impl FnOnce(&Member) -> Result<()>,
 ) -> Result<()> {
     member.start()?;
-    Expected::before_repair(1..=COUNTED).check(&member).context("as stored")?;
-    change(&member)?;
+    Expected::before_repair(1..=COUNTED).check(member).context("as stored")?;
+    change(member)?;
 
     let worker = member.worker("w2")?;
     let remaining = Expected::before_repair(ACKNOWLEDGED + 1..=LINES).output;
     let delivered = eventually(|| {
-        let missing = &remaining - &output(&member)?;
+        let missing = &remaining - &output(member)?;
         ensure!(missing.is_empty(), "not delivered: {missing:?}");
         Ok(())
     });
     delivered.with_context(|| worker.log())?;
     metrics::compare(release, metrics::WORKER_LIST, worker.metrics()?).await?;
     worker.stop()?;
-    Expected::before_repair(1..=LINES).check(&member).context("after resuming")?;
-    let repeated = &output(&member)? - &remaining;
+    Expected::before_repair(1..=LINES).check(member).context("after resuming")?;
+    let repeated = &output(member)? - &remaining;
     ensure!(repeated.is_empty(), "read again from before the stored offset: {repeated:?}");
 
     fs::remove_file(member.folder().join("broken"))?;
     let worker = member.worker("w3")?;
     member.succeed("network failed job --retry").with_context(|| worker.log())?;
     worker.stop()?;
-    Expected::of(1..=LINES, &[]).check(&member).context("after retrying the failed messages")
+    Expected::of(1..=LINES, &[]).check(member).context("after retrying the failed messages")
 }
 
 /// Runs the job until it stalls, kills worker and coordinator, and stores what they left.
 pub(crate) async fn record(release: Release) -> Result<()> {
-    let mut member = prepare()?;
-    fs::write(member.folder().join("hold"), "")?;
-    member.start()?;
-    member.wait_newest_level()?;
-    member.succeed("network apply job.toml")?;
-    // A short TTL, because the tests wait for this session to expire.
-    let worker = WorkerProcess::start(member.command()?, "w1", "5s")?;
-    let stalled = eventually(|| {
-        let offsets = rows(&member, "kv list networks/job/position/", ["value"])?;
-        let ready = offsets.iter().filter(|[it]| it.starts_with(&format!("{ACKNOWLEDGED} ")));
-        ensure!(ready.count() == SOURCES.len(), "offsets are {offsets:?}");
-        Expected::before_repair(1..=COUNTED).check(&member)
-    });
-    stalled.with_context(|| worker.log())?;
+    let mut member = prepare(&[FILES])?;
+    let worker = stall(&mut member)?;
     release.write(metrics::WORKER_LIST, &metrics::today(worker.metrics()?).await?)?;
     worker.kill()?;
     member.succeed(&format!("snapshot save {BACKUP}"))?;
@@ -195,9 +189,27 @@ pub(crate) async fn record(release: Release) -> Result<()> {
     store::pack(&member.folder().join(DATA), &release.path(JOB_DATA))
 }
 
-/// A member with the job's programs and input.
-fn prepare() -> Result<Member> {
-    let member = Member::prepare_with("job")?;
+/// Starts a new cluster and the worker `w1`, and runs the job until it stalls.
+pub(crate) fn stall(member: &mut Member) -> Result<WorkerProcess> {
+    fs::write(member.folder().join("hold"), "")?;
+    member.start()?;
+    member.wait_newest_level()?;
+    member.succeed("network apply job.toml")?;
+    // A short TTL, because the tests wait for this session to expire.
+    let worker = WorkerProcess::start(member.command()?, "w1", "5s")?;
+    let stalled = eventually(|| {
+        let offsets = rows(member, "kv list networks/job/position/", ["value"])?;
+        let ready = offsets.iter().filter(|[it]| it.starts_with(&format!("{ACKNOWLEDGED} ")));
+        ensure!(ready.count() == SOURCES.len(), "offsets are {offsets:?}");
+        Expected::before_repair(1..=COUNTED).check(member)
+    });
+    stalled.with_context(|| worker.log())?;
+    Ok(worker)
+}
+
+/// A member with the files of these folders, and the job's input.
+pub(crate) fn prepare(folders: &[&str]) -> Result<Member> {
+    let member = Member::prepare_with(folders)?;
     let text = |source| (1..=LINES).map(|number| line(source, number) + "\n").collect::<Vec<_>>();
     fs::write(member.folder().join("input.txt"), text("file").concat())?;
     fs::create_dir(member.folder().join("input"))?;
@@ -225,7 +237,7 @@ fn output(member: &Member) -> Result<BTreeSet<String>> {
 }
 
 /// Text fields of each row that a command prints, sorted.
-fn rows<const N: usize>(
+pub(crate) fn rows<const N: usize>(
     member: &Member,
     line: &str,
     fields: [&str; N],

@@ -82,7 +82,7 @@ pub(crate) fn record(release: Release) -> Result<()> {
 }
 
 fn start() -> Result<Member> {
-    let mut member = Member::prepare_with("lines")?;
+    let mut member = Member::prepare_with(&["lines"])?;
     member.start()?;
     member.wait_newest_level()?;
     member.succeed("network apply lines.toml")?;

@@ -16,6 +16,7 @@ mod metrics;
 #[expect(deprecated, reason = "written before anything was")]
 mod program;
 mod record;
+mod seeded;
 mod settings;
 mod store;
 
@@ -48,10 +49,19 @@ struct Release {
 
 impl Release {
     /// Oldest first.
-    const ALL: [Self; 2] =
-        [Self { commit: "380bb4d", level: 5 }, Self { commit: "0006497", level: 7 }];
+    const ALL: [Self; 3] = [
+        Self { commit: "380bb4d", level: 5 },
+        Self { commit: "0006497", level: 7 },
+        Self { commit: "d95f194", level: 8 },
+    ];
     /// The first release had neither `worker run` nor calls over HTTP.
     const WITH_WORKERS: &[Self] = Self::ALL.split_at(1).1;
+    /// 0.2.0 added seeds, quotas, etcd's API, shards, timers and packed deduplication records.
+    const WITH_SEEDS: &[Self] = Self::ALL.split_at(2).1;
+
+    fn is_version_0_1(self) -> bool {
+        self.level < 8
+    }
 
     fn path(self, name: &str) -> PathBuf {
         data_dir().join(self.commit).join(name)

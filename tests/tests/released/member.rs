@@ -26,6 +26,11 @@ use crate::{data_dir, http};
 /// The configuration with which the data was made, without where the member listens.
 pub(crate) const CONFIG: &str = "member.toml";
 
+/// A member's memory limit is part of the state and its hash, so it must not depend on the machine.
+const MEMORY_BYTES: u64 = 512 << 20;
+/// The feature level from which members report it.
+const QUOTAS_LEVEL: u64 = 8;
+
 /// Members in this process: each has ports of its own.
 static COUNT: AtomicU16 = AtomicU16::new(0);
 
@@ -33,6 +38,7 @@ static COUNT: AtomicU16 = AtomicU16::new(0);
 pub(crate) struct Member {
     folder: TempDir,
     client: SocketAddr,
+    peer: SocketAddr,
     metrics: SocketAddr,
     process: Option<Child>,
     first_status: Value,
@@ -41,27 +47,44 @@ pub(crate) struct Member {
 impl Member {
     /// A folder with the configuration and the files that released commands name. Nothing runs.
     pub(crate) fn prepare() -> Result<Self> {
-        Self::prepare_with("files")
+        Self::prepare_with(&["files"])
     }
 
-    /// The same with the files of another folder of `tests/data/released`.
-    pub(crate) fn prepare_with(files: &str) -> Result<Self> {
+    /// The same with the files of other folders of `tests/data/released`. A later file replaces an
+    /// earlier one of the same name, including the configuration.
+    pub(crate) fn prepare_with(folders: &[&str]) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("quorate-released-").tempdir()?;
-        let files = data_dir().join(files);
-        for file in fs::read_dir(&files)? {
-            let file = file?;
-            fs::copy(file.path(), folder.path().join(file.file_name()))?;
+        fs::copy(data_dir().join(CONFIG), folder.path().join(CONFIG))?;
+        for files in folders {
+            for file in fs::read_dir(data_dir().join(files))? {
+                let file = file?;
+                fs::copy(file.path(), folder.path().join(file.file_name()))?;
+            }
         }
         let [_, a, b, c] = std::process::id().to_be_bytes();
         let own = Ipv4Addr::new(127, 1 + a % 250, b, c);
         let port = 7400 + 10 * COUNT.fetch_add(1, Ordering::Relaxed);
         let [client, peer, metrics] = [port, port + 1, port + 2].map(|port| (own, port).into());
-        let listen = format!(
-            "\n[listen]\nclient = \"{client}\"\npeer = \"{peer}\"\nmetrics = \"{metrics}\"\n"
-        );
-        let config = fs::read_to_string(data_dir().join(CONFIG))?;
-        fs::write(folder.path().join(CONFIG), config + &listen)?;
-        Ok(Self { folder, client, metrics, process: None, first_status: Value::Null })
+        let member =
+            Self { folder, client, peer, metrics, process: None, first_status: Value::Null };
+        for (key, address) in [("client", client), ("peer", peer), ("metrics", metrics)] {
+            member.configure("listen", key, address.to_string())?;
+        }
+        Ok(member)
+    }
+
+    /// Sets a key of the configuration, for the next start.
+    pub(crate) fn configure(
+        &self,
+        section: &str,
+        key: &str,
+        value: impl Into<toml::Value>,
+    ) -> Result<()> {
+        let path = self.folder().join(CONFIG);
+        let mut config: toml::Table = fs::read_to_string(&path)?.parse()?;
+        let keys = config.entry(section).or_insert_with(|| toml::Table::new().into());
+        keys.as_table_mut().context("a section is a table")?.insert(key.to_owned(), value.into());
+        Ok(fs::write(path, config.to_string())?)
     }
 
     pub(crate) fn folder(&self) -> &Path {
@@ -70,6 +93,10 @@ impl Member {
 
     pub(crate) fn client(&self) -> SocketAddr {
         self.client
+    }
+
+    pub(crate) fn peer(&self) -> SocketAddr {
+        self.peer
     }
 
     pub(crate) fn metrics(&self) -> SocketAddr {
@@ -81,6 +108,7 @@ impl Member {
         let log = fs::File::create(self.folder().join("log"))?;
         let mut command = self.command()?;
         command.env_remove("QUORATE_ENDPOINTS").stdin(Stdio::null()).stdout(Stdio::null());
+        command.env("QUORATE_NODE_MEMORY_BYTES", MEMORY_BYTES.to_string());
         command.args(["serve", "--config", CONFIG, "--data-dir", "data"]).stderr(log);
         self.process = Some(command.spawn()?);
         let until = Instant::now() + HEALTHY_WITHIN;
@@ -92,9 +120,21 @@ impl Member {
             ensure!(Instant::now() < until, "no leader in {HEALTHY_WITHIN:?}:\n{}", log());
             std::thread::sleep(POLL);
         }
-        let status = self.run("GET /v1/cluster/status")?.stdout;
-        self.first_status = serde_json::from_str(status.lines().last().context("no status")?)?;
+        self.first_status = self.get("/v1/cluster/status")?;
+        // A restored member first reports its memory, which gives the store a quota.
+        if self.first_status["level"].as_u64() >= Some(QUOTAS_LEVEL) {
+            while self.get("/v1/quota/list")?["quotas"][0]["bytes_max"] == 0 {
+                ensure!(Instant::now() < until, "the store has no quota in {HEALTHY_WITHIN:?}");
+                std::thread::sleep(POLL);
+            }
+            self.first_status = self.get("/v1/cluster/status")?;
+        }
         Ok(())
+    }
+
+    fn get(&self, path: &str) -> Result<Value> {
+        let response = self.run(&format!("GET {path}"))?.stdout;
+        Ok(serde_json::from_str(response.lines().last().context("no response")?)?)
     }
 
     /// Its status right after it had applied its log.
@@ -133,10 +173,12 @@ impl Member {
     }
 
     /// Types a command with JSON output, to its end; one that shows a snapshot and would go on is
-    /// stopped after it. A line that starts with `GET` or `POST` is an HTTP request.
+    /// stopped after it. A line that starts with `GET` or `POST` is an HTTP request; those of
+    /// etcd's JSON gateway go to the client address.
     pub(crate) fn run(&self, line: &str) -> Result<Ran> {
         if line.starts_with("GET ") || line.starts_with("POST ") {
-            return http::request(self.metrics, line);
+            let is_etcd = line.starts_with("POST /v3/") || line == "GET /version";
+            return http::request(if is_etcd { self.client } else { self.metrics }, line);
         }
         let mut command = self.command()?;
         command.args(["--output", "json"]).args(words(line));

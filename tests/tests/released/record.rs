@@ -24,7 +24,7 @@ use quorate_tests::{
 use crate::{
     Release, answers, flags, http, interface, job, lines,
     member::{CONFIG, Member},
-    metrics,
+    metrics, seeded,
     store::{self, BACKUP, COMMANDS, DATA, RESTORED, STORED},
 };
 
@@ -72,6 +72,12 @@ fn record_the_interface() -> Result<()> {
 async fn record_the_workers() -> Result<()> {
     job::record(RELEASE).await?;
     lines::record(RELEASE)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "makes the data of a release, see the module"]
+async fn record_the_seeded_cluster() -> Result<()> {
+    seeded::record(RELEASE).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,7 +35,7 @@ pub(crate) const RESTORED: &str = "restored.txt";
 /// What is done with the data, each command with some of its flags.
 pub(crate) const COMMANDS: &str = "commands.txt";
 
-const REMEDY: &str = "an old shape on disk must still be read, and mean what it meant: decode what is \
+pub(crate) const REMEDY: &str = "an old shape on disk must still be read, and mean what it meant: decode what is \
     missing as its default, put new kinds, fields and variants last, and keep the hash of what has \
     none of them.";
 
@@ -43,7 +43,7 @@ const REMEDY: &str = "an old shape on disk must still be read, and mean what it 
 fn a_released_data_directory_opens_whole() -> Result<()> {
     for release in Release::ALL {
         let stored = release.read(STORED)?;
-        let broken = at_released_level(release, |member| {
+        let broken = at_released_level(release, Member::prepare, |member| {
             unpack_data(release, member)?;
             member.start().context(REMEDY)?;
             replay(member, &stored, Compare::Values)
@@ -86,9 +86,15 @@ fn released_commands_do_what_they_did() -> Result<()> {
 #[test]
 fn a_released_backup_is_restored() -> Result<()> {
     for release in Release::ALL {
-        let lists = release.read(RESTORED)?;
+        let mut lists = release.read(RESTORED)?;
+        if !release.is_version_0_1() {
+            // The restored member reports its memory, and the time of that command is part of the hash.
+            let start = lists.find("\"state_hash\":").context("the status has a hash")?;
+            let length = lists[start..].find(',').context("another field follows")?;
+            lists.replace_range(start..=start + length, "");
+        }
         let (offline, online) = offline_and_online(&lists)?;
-        let broken = at_released_level(release, |member| {
+        let broken = at_released_level(release, Member::prepare, |member| {
             unpack(&release.path(BACKUP), &member.folder().join(BACKUP))?;
             let mut broken = replay(member, offline, Compare::Values)?;
             member.start()?;
@@ -102,12 +108,13 @@ fn a_released_backup_is_restored() -> Result<()> {
 
 /// Compares answers of a member. It raises the level a second after it started, which changes the hash of its
 /// state: when that happened before its first status, a new member is asked.
-fn at_released_level(
+pub(crate) fn at_released_level(
     release: Release,
+    prepare: fn() -> Result<Member>,
     mut compare: impl FnMut(&mut Member) -> Result<Vec<Broken>>,
 ) -> Result<Vec<Broken>> {
     for _ in 0..10 {
-        let mut member = Member::prepare()?;
+        let mut member = prepare()?;
         let broken = compare(&mut member)?;
         if broken.is_empty() || member.first_status()["level"] == release.level {
             return Ok(broken);
