@@ -9,6 +9,13 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 const GENERATED: &[(&str, &str)] =
     &[("quorate-proto", "tonic-prost"), ("quorate-etcd-api", "tonic-prost")];
 
+/// Dependencies that only pin a version for embedders. `.ci/check-embedder` tests their effect.
+const PINS: &[(&str, &str)] = &[
+    ("quorate-storage", "openraft-macros"),
+    ("quorate-storage", "openraft-rt"),
+    ("quorate-storage", "openraft-rt-tokio"),
+];
+
 pub(crate) fn violations(root: &Path) -> Vec<String> {
     let metadata = MetadataCommand::new()
         .manifest_path(root.join("Cargo.toml"))
@@ -23,7 +30,8 @@ fn own(package: &Package) -> Vec<String> {
     let folder = package.manifest_path.parent().expect("a manifest lies in a folder");
     let (name, mut found) = (&package.name, Vec::new());
     for dependency in &package.dependencies {
-        let generated = GENERATED.contains(&(name.as_str(), dependency.name.as_str()));
+        let edge = (name.as_str(), dependency.name.as_str());
+        let exempt = GENERATED.contains(&edge) || PINS.contains(&edge);
         let places: &[&str] = match dependency.kind {
             DependencyKind::Normal => &["src"],
             DependencyKind::Build => &["build.rs"],
@@ -34,7 +42,7 @@ fn own(package: &Package) -> Vec<String> {
         let used = || places.iter().any(|place| mentions(folder.join(place).as_std_path(), &path));
         // The source of a binary may be outside its package.
         let mut binaries = package.targets.iter().filter(|target| target.is_bin());
-        if !generated && !used() && !binaries.any(|it| mentions(it.src_path.as_std_path(), &path)) {
+        if !exempt && !used() && !binaries.any(|it| mentions(it.src_path.as_std_path(), &path)) {
             found.push(format!("{name}: nothing in {places:?} uses {}", dependency.name));
         }
         if dependency.path.is_none() && dependency.req.comparators.is_empty() {
