@@ -7,6 +7,7 @@ use std::{net::SocketAddr, time::Duration};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_core::{Level, LogIndex, MemberId, Revision, Term};
 use quorate_proto::v1::{
     Consistency, Key, KeyBounds, Kind, MemberRole, Operation, Precondition, PutOperation,
@@ -15,6 +16,7 @@ use quorate_proto::v1::{
     cluster_service_client::ClusterServiceClient, operation, precondition, selector,
     store_service_client::StoreServiceClient, watch_service_client::WatchServiceClient,
 };
+use quorate_tls::{Certificates, Connector, Expected, Files};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -73,6 +75,21 @@ impl Status {
     }
 }
 
+/// The leader, when all statuses name the same one and the same last entry, which is applied.
+pub(crate) fn agreed(statuses: &[Result<Status>]) -> Option<MemberId> {
+    let first = statuses.first()?.as_ref().ok()?;
+    let leader = first.leader?;
+    let same = statuses.iter().all(|status| {
+        status.as_ref().is_ok_and(|status| {
+            status.leader == Some(leader)
+                && status.term == first.term
+                && status.applied == first.applied
+                && status.applied == status.last_log
+        })
+    });
+    same.then_some(leader)
+}
+
 /// Why a call has no answer, as far as tests look at it.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{code:?} {reason} {outcome} {field} {rule}: {message}")]
@@ -128,6 +145,16 @@ pub fn connect(id: MemberId, address: SocketAddr) -> Result<Coordinator> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
     let channel = endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).connect_lazy();
     Ok(Coordinator { id, channel })
+}
+
+/// Like [`connect`], with mutual TLS.
+pub(crate) fn connect_tls(id: MemberId, address: SocketAddr, files: Files) -> Result<Coordinator> {
+    let mut tcp = HttpConnector::new();
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    let connector = Connector::secured(tcp, Certificates::open(files)?, &Expected::Host, DEADLINE)?;
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+    Ok(Coordinator { id, channel: endpoint.connect_with_connector_lazy(connector) })
 }
 
 impl Coordinator {

@@ -24,7 +24,7 @@ use quorate_core::MemberId;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::calls::{self, Coordinator, Status};
+use crate::calls::{self, Coordinator, Status, agreed};
 
 /// How long a healthy cluster may take to elect a leader and catch up, on a busy machine.
 pub const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
@@ -227,6 +227,12 @@ impl Cluster {
     #[must_use]
     pub fn coordinator(&self, id: MemberId) -> Coordinator {
         self.member(id).coordinator.clone()
+    }
+
+    /// Replaces the connection to a member, such as by one with TLS.
+    pub(crate) fn use_connection(&mut self, coordinator: Coordinator) {
+        let member = self.member_mut(coordinator.id);
+        member.coordinator = coordinator;
     }
 
     /// Connections to all members.
@@ -553,21 +559,6 @@ impl Member {
         self.coordinator = calls::connect(self.id, client)?;
         Ok(())
     }
-}
-
-/// The leader, when all statuses name the same one and the same last entry, which is applied.
-fn agreed(statuses: &[Result<Status>]) -> Option<MemberId> {
-    let first = statuses.first()?.as_ref().ok()?;
-    let leader = first.leader?;
-    let same = statuses.iter().all(|status| {
-        status.as_ref().is_ok_and(|status| {
-            status.leader == Some(leader)
-                && status.term == first.term
-                && status.applied == first.applied
-                && status.applied == status.last_log
-        })
-    });
-    same.then_some(leader)
 }
 
 /// Where a member of the cluster at these ports serves clients, peers and metrics: on a loopback

@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 
 use super::{
     Binaries, Release, Shutdown,
+    tls::{ADMIN, Tls},
     worker::{TTL, WorkerProcess, command_in, eventually},
 };
 use crate::{
@@ -70,6 +71,7 @@ pub(super) struct Job<'a> {
     binaries: Binaries<'a>,
     folder: PathBuf,
     endpoints: String,
+    tls: Tls,
     workers: BTreeMap<&'static str, (Release, WorkerProcess)>,
     shutdowns: Vec<Shutdown>,
     /// Number of lines in the input.
@@ -89,8 +91,10 @@ impl<'a> Job<'a> {
         let input = File::create(folder.join("input.txt"))?;
         writer.spawn(write_input(input, folder.join("output.txt"), lines.clone()));
         let (endpoints, workers, shutdowns) = (cluster.endpoints(), BTreeMap::new(), Vec::new());
-        let mut job = Self { binaries, folder, endpoints, workers, shutdowns, lines, writer };
+        let tls = Tls::of(cluster);
+        let mut job = Self { binaries, folder, endpoints, tls, workers, shutdowns, lines, writer };
         for name in ["w1", "w2", "w3"] {
+            job.enroll(name)?;
             job.spawn(name, Release::Old)?;
         }
         job.apply(Release::Old)?;
@@ -235,23 +239,41 @@ impl<'a> Job<'a> {
         Ok(state)
     }
 
+    /// Gives a worker a certificate, and an account with only the permissions that it needs.
+    fn enroll(&self, name: &str) -> Result<()> {
+        self.tls.issue(self.binaries.old, &["worker", name, "--address", "127.0.0.1"])?;
+        let own = format!("write workers:{name}");
+        let mut role = vec!["role", "set", name];
+        for permission in [&own, "read workers", "write networks:job"] {
+            role.extend(["--allow", permission]);
+        }
+        self.run_words(Release::Old, &role)?;
+        self.run(Release::Old, &format!("account set {name} --role {name}")).map(drop)
+    }
+
     fn spawn(&mut self, name: &'static str, release: Release) -> Result<()> {
-        let mut command = self.command(release)?;
+        let mut command = self.command(release, name)?;
         command.env("RELEASE", release.to_string());
         self.workers.insert(name, (release, WorkerProcess::start(command, name, TTL)?));
         Ok(())
     }
 
     fn run(&self, release: Release, line: &str) -> Result<Ran> {
-        let mut command = self.command(release)?;
-        command.args(["--output", "json", "--timeout", "60s"]).args(line.split(' '));
+        self.run_words(release, &line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn run_words(&self, release: Release, words: &[&str]) -> Result<Ran> {
+        let mut command = self.command(release, ADMIN)?;
+        command.args(["--output", "json", "--timeout", "60s"]).args(words);
         let ran = finish(&mut command)?;
-        ensure!(ran.code == 0, "{release} quorate {line}: {ran:?}");
+        ensure!(ran.code == 0, "{release} quorate {}: {ran:?}", words.join(" "));
         Ok(ran)
     }
 
-    fn command(&self, release: Release) -> Result<Command> {
-        command_in(&self.folder, self.binaries.of(release), &self.endpoints)
+    fn command(&self, release: Release, account: &str) -> Result<Command> {
+        let mut command = command_in(&self.folder, self.binaries.of(release), &self.endpoints)?;
+        self.tls.authenticate(&mut command, account);
+        Ok(command)
     }
 }
 

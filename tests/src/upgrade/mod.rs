@@ -4,7 +4,9 @@
 //! 2. Under mixed workers, each coordinator is upgraded (the first also rolled back), and each leads at
 //!    every stage. The feature level rises after the last one, and not before.
 //! 3. Under new coordinators, the workers are upgraded, with rollbacks in between.
-//! 4. With only new workers, the job's state moves to packed deduplication records and to shards.
+//! 4. With only new workers, the job's stateful processes are sharded.
+//!
+//! All connections use mutual TLS, with certificates that the old release issued.
 //!
 //! Meanwhile a stateful job runs, and clients write, with and without sessions, and follow the change stream
 //! on every member ([`crate::crash::Load`]). Afterwards nothing acknowledged is lost, the job's counts are
@@ -12,6 +14,7 @@
 
 mod job;
 mod once;
+mod tls;
 pub mod worker;
 
 use std::{
@@ -32,6 +35,7 @@ use crate::{
 };
 use job::Job;
 use once::Once;
+use tls::Tls;
 
 /// Clients that write without a session, and with one.
 const CLIENTS: u32 = 2;
@@ -115,11 +119,16 @@ pub async fn replace_one_by_one(
     let binaries = Binaries { old, new };
     let mut cluster = Cluster::prepare(3)?;
     cluster.use_binary(old);
+    Tls::of(&cluster).enable(&mut cluster)?;
     for id in cluster.ids() {
         cluster.spawn(id)?;
     }
     let old_level = wait_raised(&cluster).await?;
     cluster.wait_healthy().await?;
+    tls::check_plaintext_is_refused(&cluster).await?;
+    say(format!(
+        "all coordinators are old: feature level {old_level}, mutual TLS, plaintext is refused"
+    ));
     let once = Once::start(&cluster, SESSIONS).await?;
     let mut job = Job::start(&cluster, binaries)?;
     let load = Load::start(&cluster, CLIENTS);
@@ -252,7 +261,7 @@ async fn same_states(cluster: &mut Cluster) -> Result<u64> {
 
 /// What a member says of its state after some log entries: revision and hash.
 async fn marks(cluster: &Cluster, id: MemberId) -> Result<BTreeMap<u64, (u64, u64)>> {
-    let peer = calls::connect(id, cluster.peer(id))?;
+    let peer = calls::connect_tls(id, cluster.peer(id), Tls::of(cluster).member(id))?;
     let request = IdentifyRequest { to: id.get(), ..IdentifyRequest::default() };
     let answer = RaftServiceClient::new(peer.channel()).identify(calls::timed(request)).await?;
     let marks = answer.into_inner().marks.into_iter();
