@@ -54,7 +54,9 @@ fn a_lost_majority_is_shown_by_everything() {
         let (code, rows, said) = status(&cluster.endpoints, &[]);
         (code == Some(4)).then_some((rows, said))
     });
-    assert!(roles(&rows).contains(&(leader, "candidate")), "{rows:?}");
+    // It becomes a follower when it has stepped down.
+    let has_role = |role| roles(&rows).contains(&(leader, role));
+    assert!(has_role("candidate") || has_role("follower"), "{rows:?}");
     assert_eq!(rows.iter().filter(|row| row["leader_id"] != Value::Null).count(), 0, "{rows:?}");
     assert!(said.contains("1 of 3 voters are reachable, and 2 are needed"), "{said}");
     for first in [leader, others[0]] {
