@@ -237,7 +237,10 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
+    use std::{
+        future::pending,
+        sync::atomic::{AtomicU64, Ordering},
+    };
 
     use futures::future;
     use quorate_storage::{Entry, LogId};
