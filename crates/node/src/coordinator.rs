@@ -49,6 +49,9 @@ pub use crate::{
     outcome::{Committed, Fate, Freshness, Role, Status, Unanswered},
 };
 
+/// How often a leadership transfer is repeated after its target has lost the election.
+const TRANSFER_RETRIES: usize = 2;
+
 /// What a [`Coordinator`] is made of.
 pub(crate) struct Parts {
     pub(crate) me: MemberId,
@@ -500,6 +503,26 @@ impl Coordinator {
     /// # Errors
     /// [`Unanswered`] when it does not lead by the deadline.
     pub async fn transfer_leader(
+        &self,
+        target: Option<MemberId>,
+        deadline: Instant,
+    ) -> Result<MemberId, Unanswered> {
+        let mut result = self.try_transfer(target, deadline).await;
+        // Another voter can win the election. Once a term has ended, no error may say that nothing was changed.
+        for _ in 0..TRANSFER_RETRIES {
+            let is_lost = matches!(
+                result,
+                Err(Unanswered::Unavailable { fate: Fate::Unknown, leader: Some(_), .. })
+            );
+            if !is_lost || target.is_none() || Instant::now() >= deadline {
+                break;
+            }
+            result = self.try_transfer(target, deadline).await.or(result);
+        }
+        result
+    }
+
+    async fn try_transfer(
         &self,
         target: Option<MemberId>,
         deadline: Instant,

@@ -153,16 +153,28 @@ async fn disks_that_are_all_slow_change_no_leader() {
     cluster.shutdown().await;
 }
 
-/// The target never hears of the transfer, and only the former leader can win an election.
+#[tokio::test(start_paused = true)]
+async fn a_transfer_to_a_member_that_has_just_stopped_changes_nothing() {
+    let (mut cluster, leader, others) = start(3, 9).await;
+    let before = term(&cluster, leader);
+    cluster.crash(others[0]);
+    let coordinator = cluster.coordinator(leader).unwrap();
+    let transfer = coordinator.transfer_leader(Some(others[0]), Instant::now() + 3 * SECOND).await;
+    assert_eq!(transfer.map_err(|error| error.fate()), Err(Fate::NotApplied));
+    assert_eq!(term(&cluster, leader), before);
+    cluster.shutdown().await;
+}
+
+/// The target can ask nobody for a vote, and neither can the third member.
 #[tokio::test(start_paused = true)]
 async fn a_failed_transfer_has_an_unknown_outcome_and_ends() {
     let (cluster, leader, others) = start(3, 7).await;
-    cluster.network().partition(&others[..1], &[leader, others[1]]);
-    cluster.network().block(others[1], leader);
+    cluster.network().partition(&others[..1], &others[1..]);
+    others.iter().for_each(|id| cluster.network().block(*id, leader));
     let coordinator = cluster.coordinator(leader).unwrap();
     let transfer = coordinator.transfer_leader(Some(others[0]), Instant::now() + SECOND).await;
     assert_eq!(transfer.map_err(|error| error.fate()), Err(Fate::Unknown));
-    serves_within(&cluster, &[leader], 15 * SECOND).await;
+    serves_within(&cluster, &[leader], 30 * SECOND).await;
     cluster.shutdown().await;
 }
 

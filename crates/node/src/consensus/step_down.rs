@@ -55,8 +55,8 @@ pub(crate) struct Limits {
 enum Reason {
     #[error("no quorum has responded for {0:?}")]
     NoQuorum(Duration),
-    #[error("its disk has not stored an entry in {own:?} that a quorum stored in {others:?}")]
-    SlowDisk { own: Duration, others: Duration },
+    #[error("its disk has not stored an entry after {0:?}, although a quorum has")]
+    SlowDisk(Duration),
     #[error("its disk has completed no fsync for {0:?}")]
     StalledDisk(Duration),
 }
@@ -188,8 +188,7 @@ impl Fitness {
         stored.into_iter().find_map(|entry| {
             let own = now - entry.appended_at;
             let others = *entry.others_took.get_or_insert(own);
-            (own > limits.lag_max + SLOWNESS_MAX * others)
-                .then_some(Reason::SlowDisk { own, others })
+            (own > limits.lag_max + SLOWNESS_MAX * others).then_some(Reason::SlowDisk(own))
         })
     }
 }
@@ -228,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_hung_disk_ends_the_term_sooner_if_the_others_work() {
-        assert!(matches!(first_reason(HUNG, 1, 0), Some((20..25, Reason::SlowDisk { .. }))));
+        assert!(matches!(first_reason(HUNG, 1, 0), Some((20..25, Reason::SlowDisk(_)))));
         assert!(matches!(first_reason(HUNG, HUNG, 0), Some((32..36, Reason::StalledDisk(_)))));
         assert_eq!(first_reason(5, 1, 0), None, "slow, but within the limit");
     }

@@ -112,28 +112,26 @@ pub(super) async fn hand_over(
     let elected = metrics.wait_until(|now| now.vote != before && now.current_leader.is_some());
     let late = |_| unknown(None, format!("member {target} did not become the leader in time"));
     let elected = tokio::time::timeout_at(patience, elected).await.map_err(late)?;
-    match elected
-        .map_err(|_| Unanswered::Stopped { fate: Fate::Unknown })?
-        .current_leader
-        .map(MemberId)
-    {
-        Some(leader) if leader == target || (leader != me && !is_chosen) => Ok(leader),
-        leader => {
-            Err(unknown(leader, format!("member {target} lost the election to another member")))
-        }
+    let elected = elected.map_err(|_| Unanswered::Stopped { fate: Fate::Unknown })?;
+    let leader = elected.current_leader.map_or(me, MemberId);
+    if leader == target || (leader != me && !is_chosen) {
+        return Ok(leader);
     }
+    Err(unknown(Some(leader), format!("member {leader} won the election, not member {target}")))
 }
 
-/// Waits until the target had all entries that the leader had a moment before. One that lags could not lead,
-/// and until others were elected nobody would.
+/// Waits until the target has responded again, and had all entries that the leader had a moment before. One that
+/// is restarting or lags could not lead, and until others were elected nobody would.
 async fn catch_up(raft: &Raft, target: MemberId, deadline: Instant) -> Result<(), Unanswered> {
     let config = raft.config();
     let [moment, heard_max] =
         [config.election_timeout_min, config.election_timeout_max].map(Duration::from_millis);
     let mut metrics = raft.metrics();
     let mut round: Option<(u64, Instant)> = None;
+    let asked_at = Instant::now();
+    raft.trigger().heartbeat().await.map_err(|_| Unanswered::Stopped { fate: Fate::NotApplied })?;
     loop {
-        let (matched, last) = {
+        let (has_responded, matched, last) = {
             let metrics = metrics.borrow_and_update();
             if !in_contact(&metrics, target.get(), heard_max)
                 && !never_heard(&metrics, target.get())
@@ -144,19 +142,26 @@ async fn catch_up(raft: &Raft, target: MemberId, deadline: Instant) -> Result<()
                 ));
             }
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&target.get()));
-            (matched.copied().flatten().map(|at| at.index), metrics.last_log_index)
+            let has_responded = in_contact(&metrics, target.get(), asked_at.elapsed());
+            (has_responded, matched.copied().flatten().map(|at| at.index), metrics.last_log_index)
         };
-        if matched >= last {
+        if has_responded && matched >= last {
             return Ok(());
         }
         match round {
-            Some((goal, _)) if matched < Some(goal) => {}
+            Some((goal, _)) if !has_responded || matched < Some(goal) => {}
             Some((_, began)) if began.elapsed() <= moment => return Ok(()),
             _ => round = last.map(|last| (last, Instant::now())),
         }
         match tokio::time::timeout_at(deadline, metrics.changed()).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(Unanswered::Stopped { fate: Fate::NotApplied }),
+            Err(_) if !has_responded => {
+                return Err(refused(
+                    raft,
+                    format!("member {target} does not respond to the leader"),
+                ));
+            }
             Err(_) => {
                 let behind = last.unwrap_or(0).saturating_sub(matched.unwrap_or(0));
                 let message =

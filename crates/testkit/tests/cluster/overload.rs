@@ -82,6 +82,8 @@ async fn a_flood_of_large_values_sheds_and_delays_only_its_own_caller() {
     let [leader, follower, other] = members(&cluster).await;
     let large = put("large", vec![7; 500_000]);
     for (noisy, quiet) in [(&leader, &follower), (&follower, &other)] {
+        // Opens its connection to the leader.
+        propose(quiet, put("small", "v")).await.unwrap().unwrap();
         let flood: Vec<_> = (0..150).map(|_| propose(noisy, large.clone())).collect();
         yield_now().await;
         let quiet = propose(quiet, large.clone()).await.unwrap().unwrap().outcome.revision;

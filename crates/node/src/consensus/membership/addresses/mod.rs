@@ -217,17 +217,19 @@ impl AddressKeeper {
         if missing.is_empty() {
             tracing::warn!(
                 slowest_response = ?now.elapsed(),
-                "there is no leader although all members respond. An election needs a round trip \
-                 and an fsync within raft.election_ms_min ({election_ms_min} ms): raise it and \
-                 raft.election_ms_max if links or disks are slower"
+                "this member is in contact with no leader although all members respond. If \
+                 `quorate status` shows one, check this member's disk and its peer port. If not: \
+                 an election needs a round trip and an fsync within raft.election_ms_min \
+                 ({election_ms_min} ms), so raise the election timeouts for slower links or disks"
             );
         } else {
             tracing::warn!(
                 missing = missing.join(", "),
-                "there is no leader, and some members are unreachable: start them. If they were \
+                "this member has no leader, and some members are unreachable: start them. If they were \
                  moved or replaced, list the current members in this member's configuration file \
                  (cluster.initial_members, join or seeds) and restart this member. If they run, \
-                 check that the round trip is below raft.election_ms_min ({election_ms_min} ms)"
+                 check firewalls, and that the round trip is below raft.election_ms_min \
+                 ({election_ms_min} ms)"
             );
         }
     }
