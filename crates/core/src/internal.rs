@@ -11,7 +11,14 @@ pub use crate::{
         ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX, parse_options,
         validate_config, validate_options,
     },
-    quota::{QuotaId, QuotaUsage, prefix_quotas, reported_memory, set_quota, store_quota},
+    quota::{
+        QuotaId, QuotaUsage,
+        disk::{
+            DiskBudget, disk_budget, disk_history_bytes_max, disk_refusal, is_disk_rule,
+            reported_disks, store_capacity,
+        },
+        last_backup_ms, prefix_quotas, reported_memory, set_quota, store_quota,
+    },
     shard::{
         PROTOCOL_LABEL, SHARDS_MAX, Shard, logical_id, logical_name, logical_spec, shard_counts,
         shard_of, sharded_spec,

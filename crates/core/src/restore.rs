@@ -40,7 +40,7 @@ impl State {
         for change in changes {
             self.replace(in_place(change));
         }
-        self.forget_memory();
+        self.forget_reports();
         self.identity = identity;
         self.without_history()
     }

@@ -6,6 +6,16 @@
 //!
 //! Durability needs nothing here: `File::sync_data` is `fdatasync` on Linux, and `F_FULLFSYNC` on macOS.
 
+/// Returns from the enclosing function with the result of the Linux implementation, if that is in use.
+macro_rules! on_linux {
+    ($call:expr) => {
+        #[cfg(target_os = "linux")]
+        if crate::linux::is_selected() {
+            return $call;
+        }
+    };
+}
+
 pub mod backoff;
 pub mod heap;
 #[cfg(target_os = "linux")]
@@ -13,26 +23,19 @@ mod linux;
 pub mod memory;
 mod portable;
 pub mod private;
+pub mod process;
 
 use std::{fs::File, io, path::Path, time::Duration};
 
-use rustix::fs::{FlockOperation, flock, statvfs};
-
-/// Returns from the enclosing function with the result of the Linux implementation, if that is in use.
-macro_rules! on_linux {
-    ($call:expr) => {
-        #[cfg(target_os = "linux")]
-        if linux::is_selected() {
-            return $call;
-        }
-    };
-}
+use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock, statvfs};
 
 /// The space of a file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DiskSpace {
     /// Bytes that an unprivileged process can still write.
     pub free_bytes: u64,
+    /// Bytes that this process can still write: as root, also the blocks that are reserved for root.
+    pub writable_bytes: u64,
     /// Its size in bytes.
     pub total_bytes: u64,
 }
@@ -93,5 +96,18 @@ pub fn try_lock(file: &File) -> io::Result<bool> {
 pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     let space = statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
-    Ok(DiskSpace { free_bytes: bytes(space.f_bavail), total_bytes: bytes(space.f_blocks) })
+    let (free_bytes, total_bytes) = (bytes(space.f_bavail), bytes(space.f_blocks));
+    // ext4 keeps 2% of its blocks, at most 16 MiB, even from root.
+    let of_root = bytes(space.f_bfree).saturating_sub((total_bytes / 50).min(16 << 20));
+    let is_root = rustix::process::geteuid().is_root();
+    let writable_bytes = if is_root { of_root.max(free_bytes) } else { free_bytes };
+    Ok(DiskSpace { free_bytes, writable_bytes, total_bytes })
+}
+
+/// Allocates the first `bytes` of a file without writing them.
+///
+/// # Errors
+/// When the disk is full, or the file system cannot do that.
+pub fn allocate(file: &File, bytes: u64) -> io::Result<()> {
+    Ok(fallocate(file, FallocateFlags::empty(), 0, bytes)?)
 }

@@ -42,7 +42,6 @@ use crate::{
     event::{Change, Event},
     id::Term,
     kind::Kind,
-    quota::QuotaId,
     rejection::Rejection,
     reply::{Outcome, Reply},
     setting::Settings,
@@ -155,7 +154,7 @@ fn run(
         Command::SetClockBack { to_ms } => state.set_clock_back(*to_ms),
         Command::SetQuota(command) => state.set_quota(command),
         Command::Etcd(EtcdCommand::Compact(to)) => state.raise_floor(*to),
-        Command::RetireMember { id } => state.write_quota(&QuotaId::Memory(*id), None),
+        Command::RetireMember { id } => state.forget_member(*id),
         _ => {}
     }
     let event = (!changes.is_empty()).then(|| state.commit(changes, origin.clone()));
@@ -176,6 +175,15 @@ fn can_keep(state: &State, outcome: &Outcome, room: u64) -> Result<(), Rejection
 /// An outcome that changed nothing.
 fn nothing(state: &State, result: Result<Reply, Rejection>) -> Applied {
     Applied { outcome: Outcome { revision: state.revision, result }, event: None }
+}
+
+/// What a transaction would change if it were applied next.
+pub(crate) fn changes_of(
+    state: &State,
+    command: &Command,
+    origin: &Origin,
+) -> Result<Vec<Change>, Rejection> {
+    evaluate(state, Stamp::at(state.time_ms), command, origin).map(|(_, changes)| changes)
 }
 
 /// What the command would return and change.

@@ -3,8 +3,8 @@
 //! Invariant: no match here has a wildcard, so that whoever adds a variant is asked for its level.
 
 use super::{
-    Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_ETCD,
-    WITH_EVICTIONS, WITH_QUOTAS, WITH_THROUGHPUT,
+    Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_DISKS,
+    WITH_ETCD, WITH_EVICTIONS, WITH_QUOTAS, WITH_THROUGHPUT,
 };
 use crate::{
     alert::{AlertContent, Severity},
@@ -14,6 +14,7 @@ use crate::{
     key::{Key, Kind, LoadId},
     plan::Basis,
     pool::Holder,
+    quota::QuotaId,
     setting::{self, SETTINGS},
 };
 
@@ -75,7 +76,7 @@ impl Command {
             Self::ReportThroughput { seen: _ } => WITH_THROUGHPUT,
             Self::ReshapeNetwork(_) => WITH_DESCRIPTIONS,
             Self::DefineNetwork(command) => command.options.since().max(WITH_DEFINITIONS),
-            Self::SetQuota(_) => WITH_QUOTAS,
+            Self::SetQuota(command) => command.id.since(),
             Self::Evict(_) => WITH_EVICTIONS,
             Self::Etcd(_) => WITH_ETCD,
         }
@@ -135,6 +136,15 @@ impl Guard {
 impl Basis {
     fn since(&self) -> Level {
         newest(self.records.iter().map(|(key, _)| key.kind.since()))
+    }
+}
+
+impl QuotaId {
+    fn since(&self) -> Level {
+        match self {
+            Self::Store | Self::Prefix(_) | Self::Memory(_) | Self::Floor => WITH_QUOTAS,
+            Self::Disk(_) | Self::Backup | Self::Refusal(_) => WITH_DISKS,
+        }
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Data may grow up to the quota. Each other [`Class`] may grow while the total is within the quota plus one
 //! reserve, or while the class itself is within one reserve. So sessions and locks work even in a store that
-//! is far above a lowered quota, and they add at most four reserves to it.
+//! is far above a lowered quota, and each class adds at most one reserve to it. The reserve for spilled messages
+//! is open only to workers; what others write below `spilled/` is data.
 //!
 //! Invariant: a command that makes no class grow is never rejected.
 
@@ -10,10 +11,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::usage::{Class, Usage};
+use super::usage::{Class, Usage, is_spilled};
 use crate::{
-    command::Command,
+    command::{Command, Guard},
     event::Change,
+    key::{Key, Kind},
+    level::WITH_BOUNDED_SPILLS,
     rejection::{Reason, Rejection},
     state::State,
 };
@@ -22,9 +25,19 @@ use crate::{
 const QUOTA_PER_RESERVE_BYTE: u64 = 16;
 const STORE_RESERVE_BYTES_MIN: u64 = 4 << 20;
 const PREFIX_RESERVE_BYTES_MIN: u64 = 64 << 10;
+const JOURNAL_RESERVE_BYTES: u64 = 64 << 10;
 /// When the reserve for replies is used up, a session can still keep this many replies of this size.
 const MINIMAL_WINDOW: u64 = 8;
 const MINIMAL_REPLY_BYTES: u64 = 4 << 10;
+
+/// A quota with its reserves, in bytes.
+#[derive(Clone, Copy)]
+struct Limit {
+    bytes_max: u64,
+    reserve: u64,
+    /// The reserve of [`Class::Spilled`].
+    spilled: u64,
+}
 
 impl State {
     /// Rejects changes that exceed the quota of the store or of a prefix.
@@ -38,22 +51,35 @@ impl State {
         }
         let mut of_store = Usage::default();
         let mut of_prefixes = BTreeMap::<&Bytes, _>::new();
+        let mut is_spill = self.is_from_worker(command);
         for Change { key, previous, current, .. } in changes {
             let [before, after] = [previous, current].map(|it| it.as_deref().map(|it| &it.value));
             let growth = Usage::growth(key, before, after);
+            is_spill &= growth.bytes(Class::Spilled) == 0 || is_spilled(key);
             of_store += growth;
             for (prefix, quota) in self.quotas.covering(key) {
                 of_prefixes.entry(prefix).or_insert((quota, Usage::default())).1 += growth;
             }
         }
-        self.within_store_quota(of_store)?;
+        // Freed spilled bytes are never credited to data, which would turn the reserve into data.
+        let judged = |growth: Usage| match self.level >= WITH_BOUNDED_SPILLS {
+            true if !is_spill && growth.bytes(Class::Spilled) > 0 => {
+                growth.counting(Class::Spilled, Class::Data)
+            }
+            _ => growth,
+        };
+        self.within_store_quota(judged(of_store))?;
+        // A prefix's own reserve is too small for spilled messages, so they get the size of the store's.
+        let spilled = match self.level >= WITH_BOUNDED_SPILLS {
+            true => store_reserve(self.quotas.store_limit().unwrap_or(0)),
+            false => u64::MAX,
+        };
         for (prefix, (quota, growth)) in of_prefixes {
-            // A prefix's reserve is too small for spilled messages; the store's bounds them.
-            let mut over =
-                over_quota(quota.bytes_max, PREFIX_RESERVE_BYTES_MIN, quota.usage, growth);
-            if over.any(|class| class != Class::Spilled) {
+            let bytes_max = quota.bytes_max;
+            let reserve = (bytes_max / QUOTA_PER_RESERVE_BYTE).max(PREFIX_RESERVE_BYTES_MIN);
+            if !self.fits(Limit { bytes_max, reserve, spilled }, quota.usage, judged(growth)) {
                 let name = format!("quota of prefix {}", String::from_utf8_lossy(prefix));
-                return Err(exceeded(&name, quota.bytes_max, quota.usage, growth));
+                return Err(exceeded(&name, bytes_max, quota.usage, growth));
             }
         }
         Ok(())
@@ -78,29 +104,50 @@ impl State {
 
     fn within_store_quota(&self, growth: Usage) -> Result<(), Rejection> {
         let usage = self.store_usage();
-        match self.quotas.store_limit() {
-            Some(max) if over_quota(max, STORE_RESERVE_BYTES_MIN, usage, growth).count() > 0 => {
-                Err(exceeded("store quota", max, usage, growth))
+        let is_over = |bytes_max| {
+            let reserve = store_reserve(bytes_max);
+            !self.fits(Limit { bytes_max, reserve, spilled: reserve }, usage, growth)
+        };
+        match (self.quotas.store_limit(), self.quotas.disk) {
+            (Some(max), _) if is_over(max) => Err(exceeded("store quota", max, usage, growth)),
+            (_, Some(disk)) if is_over(disk.store_bytes_max()) => {
+                Err(disk.exceeded(usage.total(), growth.total()))
             }
             _ => Ok(()),
         }
     }
+
+    /// Whether every class that grows stays within the limit or its reserve.
+    fn fits(&self, limit: Limit, usage: Usage, growth: Usage) -> bool {
+        let [after, growth] = [usage + growth, growth].map(|it| match self.level {
+            level if level >= WITH_BOUNDED_SPILLS => it,
+            _ => it.counting(Class::Journal, Class::Spilled),
+        });
+        Class::ALL.into_iter().filter(|class| growth.bytes(*class) > 0).all(|class| {
+            let reserve = match class {
+                Class::Data => return after.total() <= limit.bytes_max,
+                Class::Spilled => limit.spilled,
+                Class::Journal => JOURNAL_RESERVE_BYTES,
+                Class::Control | Class::Locks | Class::Replies => limit.reserve,
+            };
+            after.total() <= limit.bytes_max + limit.reserve || after.bytes(class) <= reserve
+        })
+    }
+
+    /// Whether a command is a transaction that the session of a registered worker guards.
+    fn is_from_worker(&self, command: &Command) -> bool {
+        let Command::Transaction(transaction) = command else { return false };
+        transaction.guards.iter().any(|guard| {
+            let Guard::Session(session) = guard else { return false };
+            let first = Key { kind: Kind::Worker, bytes: Bytes::new() };
+            let held = self.bound_to(*session).and_then(|keys| keys.range(first..).next());
+            held.is_some_and(|key| key.kind == Kind::Worker)
+        })
+    }
 }
 
-/// The classes that grow and do not fit.
-fn over_quota(
-    bytes_max: u64,
-    reserve_min: u64,
-    usage: Usage,
-    growth: Usage,
-) -> impl Iterator<Item = Class> {
-    let reserve = (bytes_max / QUOTA_PER_RESERVE_BYTE).max(reserve_min);
-    let after = usage + growth;
-    let fits = move |class| match class {
-        Class::Data => after.total() <= bytes_max,
-        _ => after.total() <= bytes_max + reserve || after.bytes(class) <= reserve,
-    };
-    Class::ALL.into_iter().filter(move |class| growth.bytes(*class) > 0 && !fits(*class))
+fn store_reserve(bytes_max: u64) -> u64 {
+    (bytes_max / QUOTA_PER_RESERVE_BYTE).max(STORE_RESERVE_BYTES_MIN)
 }
 
 fn exceeded(name: &str, bytes_max: u64, usage: Usage, growth: Usage) -> Rejection {

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! each member reports its memory --> the smallest --> default store quota, default size of the history
+//! each voter reports its disk    --> the majority's --> a limit of store and history, whatever is set
 //! an administrator sets a quota  -------------------> store quota, prefix quotas
 //! ```
 //!
@@ -10,6 +11,7 @@
 //!
 //! Invariants: usage follows from the records; a state without limits behaves as in earlier releases.
 
+pub(crate) mod disk;
 mod enforce;
 #[cfg(test)]
 mod tests;
@@ -21,7 +23,7 @@ use bytes::Bytes;
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 
-use self::usage::Usage;
+use self::{disk::DiskBudget, usage::Usage};
 use crate::{
     command::Command,
     hash,
@@ -62,6 +64,12 @@ pub enum QuotaId {
     Memory(MemberId),
     /// How far back etcd's API reads. This limit is a revision, which compaction raises.
     Floor,
+    /// The disk budget of a voter, as it reported it.
+    Disk(MemberId),
+    /// When the last complete backup was taken, in milliseconds since 1970.
+    Backup,
+    /// Never stored: stands in for a write of this size that this member's disk cannot take.
+    Refusal(MemberId),
 }
 
 /// A limit in bytes.
@@ -100,6 +108,11 @@ pub(crate) struct Quotas {
     memory: OrdMap<MemberId, u64>,
     /// The smallest of `memory`.
     smallest: Option<(u64, MemberId)>,
+    disks: OrdMap<MemberId, u64>,
+    /// The one of `disks` that limits the store.
+    disk: Option<DiskBudget>,
+    smallest_disk: u64,
+    backup_ms: Option<u64>,
     prefixes: OrdMap<Bytes, PrefixQuota>,
     /// Of all records, without the replies that sessions keep.
     usage: Usage,
@@ -146,6 +159,12 @@ pub fn reported_memory(state: &State, member: MemberId) -> Option<u64> {
     state.quotas.memory.get(&member).copied()
 }
 
+/// When the last complete backup was taken, in milliseconds since 1970.
+#[must_use]
+pub fn last_backup_ms(state: &State) -> Option<u64> {
+    state.quotas.backup_ms
+}
+
 impl SetQuota {
     pub(crate) fn validate(&self, state: &State) -> Result<(), Rejection> {
         let Some(bytes) = self.bytes else { return Ok(()) };
@@ -153,7 +172,12 @@ impl SetQuota {
             return Err(Rejection::invalid("bytes_max", format!("from 1 to {LIMIT_BYTES_MAX}")));
         }
         match &self.id {
-            QuotaId::Store => Ok(()),
+            QuotaId::Store | QuotaId::Backup => Ok(()),
+            QuotaId::Refusal(member) => {
+                let unknown = DiskBudget { member: *member, bytes: DiskBudget::EXHAUSTED };
+                let disk = state.quotas.disk.unwrap_or(unknown);
+                Err(disk.exceeded(state.store_usage().total(), bytes))
+            }
             QuotaId::Floor => Err(Rejection::invalid("id", "only a compaction raises the floor")),
             QuotaId::Prefix(prefix) => {
                 if !(1..=PREFIX_BYTES_MAX).contains(&prefix.len())
@@ -169,12 +193,14 @@ impl SetQuota {
                 }
                 Ok(())
             }
-            QuotaId::Memory(id) => match state.value::<Member>(&Key::member(*id)) {
-                Some(member) if member.state == MemberState::Removed => {
-                    Err(Rejection::invalid("id", "must not be a removed member"))
+            QuotaId::Memory(id) | QuotaId::Disk(id) => {
+                match state.value::<Member>(&Key::member(*id)) {
+                    Some(member) if member.state == MemberState::Removed => {
+                        Err(Rejection::invalid("id", "must not be a removed member"))
+                    }
+                    _ => Ok(()),
                 }
-                _ => Ok(()),
-            },
+            }
         }
     }
 }
@@ -213,14 +239,20 @@ impl State {
         Ok(())
     }
 
-    /// Forgets the memory of all members: a restored cluster has other ones.
-    pub(crate) fn forget_memory(&mut self) {
-        for member in self.quotas.memory.clone().keys() {
-            self.write_quota(&QuotaId::Memory(*member), None);
-        }
+    /// Forgets all that members have reported: a restored cluster has other ones, and no backup yet.
+    pub(crate) fn forget_reports(&mut self) {
+        let Quotas { memory, disks, .. } = self.quotas.clone();
+        memory.keys().chain(disks.keys()).for_each(|member| self.forget_member(*member));
+        self.write_quota(&QuotaId::Backup, None);
     }
 
-    pub(crate) fn write_quota(&mut self, id: &QuotaId, record: Option<Arc<Versioned<Record>>>) {
+    /// Forgets the memory and the disk of a member.
+    pub(crate) fn forget_member(&mut self, member: MemberId) {
+        self.write_quota(&QuotaId::Memory(member), None);
+        self.write_quota(&QuotaId::Disk(member), None);
+    }
+
+    fn write_quota(&mut self, id: &QuotaId, record: Option<Arc<Versioned<Record>>>) {
         let bytes = match record.as_deref() {
             Some(Versioned { value: Record::Quota(limit), .. }) => Some(limit.0),
             _ => None,
@@ -230,6 +262,10 @@ impl State {
             (QuotaId::Store, _) => self.quotas.store_bytes_max = bytes,
             (QuotaId::Memory(member), Some(bytes)) => _ = self.quotas.memory.insert(*member, bytes),
             (QuotaId::Memory(member), None) => _ = self.quotas.memory.remove(member),
+            (QuotaId::Disk(member), Some(bytes)) => _ = self.quotas.disks.insert(*member, bytes),
+            (QuotaId::Disk(member), None) => _ = self.quotas.disks.remove(member),
+            (QuotaId::Backup, _) => self.quotas.backup_ms = bytes,
+            (QuotaId::Refusal(_), _) => return,
             (QuotaId::Prefix(prefix), Some(bytes_max)) => {
                 let prefix = Bytes::from(prefix.clone());
                 let known = self.quotas.prefixes.get(&prefix).map(|quota| quota.usage);
@@ -240,6 +276,8 @@ impl State {
         }
         let (quotas, key) = (&mut self.quotas, Key::of::<QuotaLimit>(id));
         quotas.smallest = quotas.memory.iter().map(|(member, bytes)| (*bytes, *member)).min();
+        quotas.smallest_disk = quotas.disks.values().copied().min().unwrap_or(0);
+        quotas.disk = DiskBudget::of_majority(&quotas.disks);
         let before = hash::optional(&key, quotas.records.get(&key).map(Arc::as_ref));
         let after = hash::optional(&key, record.as_deref());
         quotas.sum = quotas.sum.wrapping_sub(before).wrapping_add(after);
@@ -257,7 +295,8 @@ impl State {
             Name::new("history_bytes_max")
                 .is_ok_and(|name| self.get(&Key::setting(&name)).is_none())
         };
-        affordable.filter(|bytes| *bytes < setting && is_default()).unwrap_or(setting)
+        let bytes = affordable.filter(|bytes| *bytes < setting && is_default()).unwrap_or(setting);
+        disk::disk_history_bytes_max(self).map_or(bytes, |max| bytes.min(max))
     }
 
     /// Whether the usage that is kept incrementally is that of the records.
@@ -353,6 +392,8 @@ impl RecordId for QuotaId {
             ("floor", "") => Some(Self::Floor),
             ("prefix", prefix) if !prefix.is_empty() => Some(Self::Prefix(prefix.to_owned())),
             ("memory", member) => MemberId::parse(member).map(Self::Memory),
+            ("disk", member) => MemberId::parse(member).map(Self::Disk),
+            ("backup", "") => Some(Self::Backup),
             _ => None,
         }
     }
@@ -363,6 +404,9 @@ impl RecordId for QuotaId {
             Self::Floor => "floor:".into(),
             Self::Prefix(prefix) => format!("prefix:{prefix}").into(),
             Self::Memory(member) => format!("memory:{member}").into(),
+            Self::Disk(member) => format!("disk:{member}").into(),
+            Self::Backup => "backup:".into(),
+            Self::Refusal(member) => format!("refusal:{member}").into(),
         }
     }
 }

@@ -4,8 +4,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    Call, Entry, Grant, Identity, Level, Operation, Reason, Request, RestoreEpoch, Serial,
-    SessionId, Stamp, Transaction, apply, apply_request,
+    Call, Entry, Grant, Guard, Identity, Level, Operation, Origin, Reason, Request, RestoreEpoch,
+    Serial, SessionId, Stamp, Transaction, apply, apply_request,
     checkpoint::Builder,
     codec,
     fixtures::{accept, chain, empty_state, name, open_session, partition, put, register_worker},
@@ -182,10 +182,107 @@ fn a_source_can_spill_into_a_full_network_and_a_full_store() {
         fill(&mut state, |at| write(format!("networks/net/state/spilled/{at}"), 0, None)),
         0
     );
-    assert_eq!(
-        fill(&mut state, |at| write(format!("networks/net/spilled/{at}"), 1_000_000, None)),
-        4
-    );
+    let worker = register_worker(&mut state, "w").session;
+    assert_eq!(fill(&mut state, |at| guarded(worker, format!("networks/net/spilled/{at}"))), 4);
+    accept(&mut state, &write("networks/net/suspend/journal", 200, None));
+}
+
+/// Writes 1 MB under the guard of a session.
+fn guarded(session: SessionId, key: String) -> Command {
+    let mut command = write(key, 1_000_000, None);
+    if let Command::Transaction(transaction) = &mut command {
+        transaction.guards.push(Guard::Session(session));
+    }
+    command
+}
+
+#[test]
+fn no_key_name_is_exempt_from_a_quota() {
+    for id in [prefix("networks/"), QuotaId::Store] {
+        for key in ["n/spilled/#", "n/suspend/#", "n#/suspend/journal"] {
+            let key = |at: u64| format!("networks/{}", key.replace('#', &at.to_string()));
+            let mut state = state_with(id.clone(), MIB);
+            let session = open_session(&mut state, "");
+            assert_eq!(fill(&mut state, |at| guarded(session, key(at))), 1);
+            assert_eq!(fill(&mut state, |at| write(key(at + 1), 100_000, None)), 0);
+        }
+    }
+    let mut state = state_with(prefix("networks/"), 1);
+    let worker = register_worker(&mut state, "w").session;
+    assert_eq!(fill(&mut state, |at| guarded(worker, format!("networks/n/suspend/{at}"))), 0);
+    assert_eq!(fill(&mut state, |at| guarded(worker, format!("networks/n/spilled/{at}"))), 4);
+    let journal = |at| write(format!("networks/n{at}/suspend/journal"), 4_000, None);
+    assert_eq!(fill(&mut state, journal), 15);
+}
+
+#[test]
+fn level_8_keeps_its_exemptions() {
+    let mut state = empty_state();
+    accept(&mut state, &Command::RaiseLevel { to: Level::new(8) });
+    accept(&mut state, &set_quota(prefix("networks/"), Some(1)));
+    accept(&mut state, &set_quota(QuotaId::Store, Some(1)));
+    assert_eq!(fill(&mut state, |at| write(format!("networks/n/suspend/{at}"), 1 << 20, None)), 3);
+    let journal = |at| write(format!("networks/n{at:03}/suspend/journal"), 4_000, None);
+    assert_eq!(fill(&mut state, journal), 244);
+    assert_eq!(reason(&mut state, &disk(1, 1)), Some(Reason::LevelTooLow));
+}
+
+fn disk(member: u64, bytes: u64) -> Command {
+    set_quota(QuotaId::Disk(MemberId(member)), Some(bytes))
+}
+
+#[test]
+fn the_disks_of_a_majority_limit_store_and_history() {
+    let mut state = state_with(QuotaId::Store, 500 * MIB);
+    for (member, mib) in [(1, 33), (2, 64), (3, 1_000)] {
+        accept(&mut state, &disk(member, mib * MIB));
+    }
+    assert_eq!(fill(&mut state, |at| write(format!("k/{at}"), 1_000_000, None)), 8);
+    assert!(state.history().bytes() <= 4 * MIB);
+    assert_eq!(disk::store_capacity(&reloaded(&state)), Some((8 * MIB, "disk of member 2".into())));
+    let mut larger = state.clone();
+    accept(&mut larger, &disk(2, 1_000 * MIB));
+    assert_eq!(disk::disk_history_bytes_max(&larger), Some(16 * MIB));
+    accept(&mut state, &Command::RetireMember { id: MemberId(3) });
+    accept(&mut state, &delete("k/0"));
+    let refused = apply(&mut state, Stamp::at(1), &write("k/0", 0, None)).outcome.result;
+    assert_eq!(refused.unwrap_err().rule, "disk of member 1 = 262144");
+    let owner = register_worker(&mut state, "w");
+    accept(&mut state, &write("lock", 100, Some(owner.session)));
+    let identity = Identity { restore_epoch: RestoreEpoch(2), ..state.identity() };
+    assert_eq!(disk::disk_budget(&state.restored(identity)), None);
+}
+
+#[test]
+fn a_refusal_stands_in_for_a_large_write_exactly_once() {
+    let mut state = state_with(QuotaId::Disk(MemberId(1)), 36 * MIB);
+    let session = open_session(&mut state, "");
+    let call = |state: &mut State, command: &Command, serial| {
+        let call = Call { session, serial: Serial(serial), acknowledged: Serial(0), digest: 0 };
+        let request = Request { call: Some(call), ..command.clone().into() };
+        apply_request(state, Stamp::at(1), &request).outcome.result.map(drop)
+    };
+    let refusal = |state: &State, it: &Command| disk::disk_refusal(state, it, &Origin::default());
+    let (first, second) = (write("a", 600_000, None), write("b", 600_000, None));
+    assert_eq!((refusal(&state, &first), call(&mut state, &first, 1)), (None, Ok(())));
+    assert_eq!(refusal(&state, &first), None, "an overwrite fits");
+    let stand_in = refusal(&state, &second).unwrap();
+    assert_eq!(call(&mut state, &stand_in, 1), Ok(()), "a retry of what was applied");
+    let rejection = call(&mut state, &stand_in, 2).unwrap_err();
+    assert!(rejection.message.starts_with("the disk of member 1 is full"), "{rejection}");
+    accept(&mut state, &disk(1, 1_000 * MIB));
+    assert_eq!(call(&mut state, &second, 2), Err(rejection), "an attempt that was delayed");
+
+    accept(&mut state, &disk(1, DiskBudget::EXHAUSTED));
+    assert!(refusal(&state, &first).is_some() && refusal(&state, &delete("a")).is_none());
+}
+
+#[test]
+fn the_time_of_the_last_backup_is_kept_until_a_restore() {
+    let state = state_with(QuotaId::Backup, 20);
+    assert_eq!(last_backup_ms(&reloaded(&state)), Some(20));
+    let identity = Identity { restore_epoch: RestoreEpoch(2), ..state.identity() };
+    assert_eq!(last_backup_ms(&state.restored(identity)), None);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Invariant: it is computed from lengths alone. It is a rule of apply, so changing it needs a feature level.
 
 use std::{
-    array,
+    array, mem,
     ops::{Add, AddAssign},
     sync::Arc,
 };
@@ -22,8 +22,9 @@ const BINDING_OVERHEAD: u64 = 128;
 const SESSION_OVERHEAD: u64 = 2_048;
 /// Structured records consist of many small allocations, which [`Record::size`] underestimates.
 const STRUCTURE_FACTOR: u64 = 4;
-/// The largest key and value of a session-bound entry that counts as a lock.
+/// The largest key and value that count as a lock or a journal.
 const LOCK_BYTES_MAX: u64 = 4 << 10;
+const SPILLED: &[u8] = b"/spilled/";
 
 /// Every class but `Data` has a reserve of its own, so that it keeps working in a full store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,11 +39,13 @@ pub(super) enum Class {
     Replies,
     /// The only copy of messages that a source saved when it stopped.
     Spilled,
+    /// The journal of a command that frees a network's state.
+    Journal,
 }
 
 impl Class {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Data, Self::Control, Self::Locks, Self::Replies, Self::Spilled];
+    pub(super) const ALL: [Self; 6] =
+        [Self::Data, Self::Control, Self::Locks, Self::Replies, Self::Spilled, Self::Journal];
 }
 
 /// Bytes by class, or a change of them.
@@ -77,6 +80,12 @@ impl Usage {
         u64::try_from(self.0.iter().sum::<i64>()).unwrap_or(0)
     }
 
+    /// The same, with the bytes of one class counted as another.
+    pub(super) fn counting(mut self, class: Class, as_class: Class) -> Self {
+        self.0[as_class as usize] += mem::take(&mut self.0[class as usize]);
+        self
+    }
+
     fn of(class: Class, bytes: u64) -> Self {
         let mut usage = Self::default();
         usage.0[class as usize] = bytes.cast_signed();
@@ -84,8 +93,14 @@ impl Usage {
     }
 
     fn of_record(key: &Key, record: &Record) -> Self {
-        let data = if is_spilled(key) { Class::Spilled } else { Class::Data };
-        let (key, value) = (size::len(&key.bytes), record.size());
+        let (below_network, key, value) =
+            (below_network(key), size::len(&key.bytes), record.size());
+        let data = match below_network {
+            b"/suspend/journal" if key + value <= LOCK_BYTES_MAX => Class::Journal,
+            // The second one only for level 8. From level 9 on, `enforce` gives it no reserve.
+            it if it.starts_with(SPILLED) || it.starts_with(b"/suspend/") => Class::Spilled,
+            _ => Class::Data,
+        };
         let structure = STRUCTURE_FACTOR * value;
         let (class, bytes) = match record {
             // They are few, and must remain changeable in a full store.
@@ -104,11 +119,16 @@ impl Usage {
     }
 }
 
-/// Whether a key is below `networks/NAME/spilled/`, or is the journal of a command that frees a network's state.
-fn is_spilled(key: &Key) -> bool {
+/// Whether a key is below `networks/NAME/spilled/`.
+pub(super) fn is_spilled(key: &Key) -> bool {
+    below_network(key).starts_with(SPILLED)
+}
+
+/// What follows `networks/NAME` in a key. Empty for other keys.
+fn below_network(key: &Key) -> &[u8] {
     let rest = key.bytes.strip_prefix(b"networks/").unwrap_or_default();
     let name_bytes = rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len());
-    [&b"/spilled/"[..], b"/suspend/"].iter().any(|area| rest[name_bytes..].starts_with(area))
+    &rest[name_bytes..]
 }
 
 impl Add for Usage {

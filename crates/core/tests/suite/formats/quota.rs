@@ -17,4 +17,6 @@ pub(super) fn add(golden: &mut Golden) {
     let first = Key { kind: Kind::Quota, bytes: "".into() };
     golden.add("quota.records", &state.records_from(&first).collect::<Vec<_>>());
     golden.add_text("quota.used_bytes", &store_quota(&state).used_bytes.to_string());
+    let reports = [QuotaId::Disk(MemberId(9)), QuotaId::Backup, QuotaId::Refusal(MemberId(9))];
+    golden.add("quota.disk_commands", &reports.map(|id| set_quota(id, Some(1 << 30))));
 }
