@@ -72,7 +72,67 @@
           },
           "annotations": {
             "summary": "A data directory is running out of space",
-            "description": "`quorate health` shows which one. A coordinator stops when its disk is full."
+            "description": "`quorate health` shows which one. When most disks are full, writes that add data fail."
+          }
+        },
+        {
+          "alert": "QuorateDiskNearlyFull",
+          "expr": "quorate_disk_free_bytes / quorate_disk_size_bytes < 0.15",
+          "for": "5m",
+          "labels": {
+            "severity": "warning"
+          },
+          "annotations": {
+            "summary": "The disk of {{ $labels.instance }} has less than 15% of free space",
+            "description": "Free or add disk space, or delete data."
+          }
+        },
+        {
+          "alert": "QuorateStoreNearDiskLimit",
+          "expr": "max by (job) (quorate_store_used_bytes / quorate_store_disk_limit_bytes) > 0.8",
+          "for": "1m",
+          "labels": {
+            "severity": "warning"
+          },
+          "annotations": {
+            "summary": "The store uses more than 80% of what the disks can hold",
+            "description": "At the limit, writes that add data fail. Delete data, or free or add disk space."
+          }
+        },
+        {
+          "alert": "QuorateMemoryHigh",
+          "expr": "quorate_process_resident_memory_bytes / quorate_process_memory_limit_bytes > 0.85",
+          "for": "5m",
+          "labels": {
+            "severity": "warning"
+          },
+          "annotations": {
+            "summary": "{{ $labels.instance }} uses more than 85% of its memory limit",
+            "description": "At the limit it is killed. Add memory, or lower the store quota and delete data."
+          }
+        },
+        {
+          "alert": "QuorateDescriptorsHigh",
+          "expr": "quorate_process_open_fds / quorate_process_max_fds > 0.8",
+          "for": "5m",
+          "labels": {
+            "severity": "warning"
+          },
+          "annotations": {
+            "summary": "{{ $labels.instance }} uses more than 80% of its file descriptors",
+            "description": "Raise the limit of open files, or find the client that opens so many connections."
+          }
+        },
+        {
+          "alert": "QuorateBackupOld",
+          "expr": "time() - max by (job) (quorate_last_backup_timestamp_seconds) > 26 * 3600",
+          "for": "60m",
+          "labels": {
+            "severity": "warning"
+          },
+          "annotations": {
+            "summary": "The cluster has no backup from the last 26 hours",
+            "description": "Check the job that runs `quorate snapshot save`."
           }
         },
         {

@@ -1,10 +1,12 @@
 //! A small file system in a mount namespace of its own, for a disk that gets full.
 //!
 //! Needs `unshare`, `nsenter` and `mount`, and either root or user namespaces: where it cannot be
-//! had, [`Volume::mount`] says why, and the test is to be skipped with that.
+//! had, [`Volume::mount`] says why, and the test is to be skipped with that. ext4 also needs root
+//! and a loop device.
 
 use std::{
-    io::{BufRead, BufReader},
+    fs::File,
+    io::{BufRead, BufReader, ErrorKind, Write},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
@@ -13,6 +15,9 @@ use anyhow::{Context, Result, ensure};
 
 /// Mounts, says so, and keeps the namespace until its standard input ends.
 const KEEPER: &str = "mount -t tmpfs -o size=$1 tmpfs \"$0\" && echo mounted && exec cat";
+/// The same with an ext4 image. The loop device is released with the namespace.
+const EXT4_KEEPER: &str = "truncate -s $1 \"$0.img\" && PATH=$PATH:/usr/sbin:/sbin mkfs.ext4 -q \"$0.img\" \
+    && mount -o loop \"$0.img\" \"$0\" && echo mounted && exec cat";
 
 /// See the module. It is gone, with what is on it, when it is dropped.
 #[derive(Debug)]
@@ -29,11 +34,23 @@ impl Volume {
     /// # Errors
     /// Why there can be none here.
     pub fn mount(path: &Path, size: &str) -> Result<Self> {
+        Self::keep(KEEPER, path, size)
+    }
+
+    /// As [`Volume::mount`], with ext4 in the file `PATH.img`.
+    ///
+    /// # Errors
+    /// Why there can be none here.
+    pub fn mount_ext4(path: &Path, size: &str) -> Result<Self> {
+        Self::keep(EXT4_KEEPER, path, size)
+    }
+
+    fn keep(script: &str, path: &Path, size: &str) -> Result<Self> {
         std::fs::create_dir_all(path)?;
         let user_namespace = !rustix::process::geteuid().is_root();
         let mut command = Command::new("unshare");
         command.args(if user_namespace { &["-Urm"][..] } else { &["-m"] });
-        command.args(["sh", "-c", KEEPER]).arg(path).arg(size);
+        command.args(["sh", "-c", script]).arg(path).arg(size);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let keeper = command.spawn().context("unshare")?;
         let mut volume = Self { path: path.to_path_buf(), keeper, user_namespace };
@@ -55,7 +72,37 @@ impl Volume {
         command
     }
 
-    /// Makes it larger.
+    /// The path at which this process sees it.
+    #[must_use]
+    pub fn root(&self) -> PathBuf {
+        format!("/proc/{}/root{}", self.keeper.id(), self.path.display()).into()
+    }
+
+    /// Takes all free space with a file, as another program would, and returns the file's path.
+    ///
+    /// # Errors
+    /// When a write fails for another reason than the full disk.
+    pub fn fill(&self) -> Result<PathBuf> {
+        let path = self.root().join("foreign");
+        let mut file = File::options().create(true).append(true).open(&path)?;
+        loop {
+            match file.write_all(&[1; 1 << 14]) {
+                Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(path),
+                written => written?,
+            }
+        }
+    }
+
+    /// The free space, in bytes.
+    ///
+    /// # Errors
+    /// When it is gone.
+    pub fn free_bytes(&self) -> Result<u64> {
+        let space = rustix::fs::statvfs(self.root())?;
+        Ok(space.f_bavail * space.f_frsize)
+    }
+
+    /// Makes a `tmpfs` larger.
     ///
     /// # Errors
     /// When it cannot be done.

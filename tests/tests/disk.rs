@@ -1,16 +1,17 @@
-//! A coordinator whose disk is full, or does not sync, stops with a message and an exit code, and
-//! never goes on with what it may have lost. Started again with a disk that works, it has everything
-//! that was acknowledged.
+//! A cluster whose disks fill up rejects growth, keeps running, and recovers through deletes. A coordinator whose
+//! disk fails stops with a message and an exit code, and never continues with what it may have lost.
 
 use std::{
-    collections::BTreeMap,
+    fs,
+    path::Path,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_core::MemberId;
 use quorate_proto::v1::Consistency;
 use quorate_tests::{
+    calls::Failure,
     cluster::{Cluster, HEALTHY_WITHIN, POLL},
     command::quorate,
     crash::Load,
@@ -19,124 +20,284 @@ use quorate_tests::{
 
 /// How long a busy coordinator takes until its disk fails, and then to its end: it finishes open calls.
 const ENDS_WITHIN: Duration = Duration::from_secs(90);
-const FULL: &str = "40m";
-const LARGER: &str = "400m";
-const VALUE_BYTES: usize = 20_000;
-/// How often it is started while there is no room.
-const RESTARTS: u32 = 3;
-const FULL_MESSAGE: &str = "No space left on device";
-/// More than fit.
-const WRITES_MAX: usize = 10_000;
-const WRITES_MIN: usize = 100;
+const MIB: u64 = 1 << 20;
+const VALUE_BYTES: usize = 256 << 10;
+/// More than fit on any of the disks.
+const WRITES_MAX: usize = 2_000;
+
+/// A cluster with a volume for each member. The members end before the volumes.
+struct Rig {
+    cluster: Cluster,
+    volumes: Vec<Volume>,
+}
+
+impl Rig {
+    /// None: the test is skipped.
+    async fn start(
+        mount: fn(&Path, &str) -> Result<Volume>,
+        sizes: &[&str],
+    ) -> Result<Option<Self>> {
+        if quorate_skip::missing_programs(&["unshare", "nsenter", "mount"]) {
+            return Ok(None);
+        }
+        let cluster = Cluster::prepare(sizes.len() as u64)?;
+        let ids = cluster.ids().into_iter().zip(sizes);
+        let volumes = ids.map(|(id, size)| mount(cluster.data_dir(id), size)).collect();
+        let mut rig = match volumes {
+            Ok(volumes) => Self { cluster, volumes },
+            Err(why) => {
+                quorate_skip::platform(format!("cannot mount a volume: {why:#}"));
+                return Ok(None);
+            }
+        };
+        rig.spawn_all()?;
+        rig.cluster.wait_healthy().await?;
+        Ok(Some(rig))
+    }
+
+    fn spawn_all(&mut self) -> Result<()> {
+        for (id, volume) in self.cluster.ids().into_iter().zip(&self.volumes) {
+            let entering = volume.entering();
+            self.cluster
+                .spawn_under(id, &entering.iter().map(String::as_str).collect::<Vec<_>>())?;
+        }
+        Ok(())
+    }
+
+    async fn crash_and_restart(&mut self) -> Result<()> {
+        self.cluster.kill_all()?;
+        self.spawn_all()?;
+        self.cluster.wait_healthy().await.map(drop)
+    }
+
+    /// Writes through the last member, and retries as a client would. Some: the disks are full.
+    async fn put(&mut self, key: &str, number: usize) -> Result<Option<Failure>> {
+        let until = Instant::now() + ENDS_WITHIN;
+        let coordinator = self.cluster.coordinator(MemberId(self.volumes.len() as u64));
+        loop {
+            let Err(failure) = coordinator.put(key, &value(number)).await else { return Ok(None) };
+            if failure.reason == "QUOTA_EXCEEDED" {
+                ensure!(failure.rule.starts_with("disk of member") && failure.not_applied());
+                return Ok(Some(failure));
+            }
+            self.ensure_running()?;
+            ensure!(Instant::now() < until, "{failure}\n{}", self.cluster.logs());
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Adds keys from this number on until that is rejected. Returns the first that was not added.
+    async fn fill(&mut self, from: usize) -> Result<usize> {
+        for number in from..WRITES_MAX {
+            if let Some(failure) = self.put(&format!("k/{number:04}"), number).await? {
+                self.show(&format!("write {number} fails: {failure}"))?;
+                return Ok(number);
+            }
+        }
+        bail!("no write was rejected")
+    }
+
+    async fn ensure_kept(&self, count: usize) -> Result<()> {
+        let coordinator = self.cluster.coordinator(self.cluster.wait_leader().await?);
+        for number in 0..count {
+            let found =
+                coordinator.get(&format!("k/{number:04}"), Consistency::Linearizable).await?;
+            ensure!(found.is_some_and(|it| it == value(number)), "write {number} is lost");
+        }
+        Ok(())
+    }
+
+    fn ensure_running(&mut self) -> Result<()> {
+        ensure!(self.cluster.ended()?.is_empty(), "a member exited\n{}", self.cluster.logs());
+        Ok(())
+    }
+
+    /// Runs a command that must succeed, and returns all that it prints.
+    fn run(&self, line: &str) -> Result<String> {
+        let ran = quorate(&self.cluster, &line.split(' ').collect::<Vec<_>>())?;
+        print!("$ quorate {line}\n{}{}", ran.stderr, ran.stdout);
+        ensure!(ran.code == 0, "{ran:?}\n{}", self.cluster.logs());
+        Ok(ran.stderr + &ran.stdout)
+    }
+
+    fn free_mib(&self) -> Result<Vec<u64>> {
+        self.volumes.iter().map(|volume| Ok(volume.free_bytes()? / MIB)).collect()
+    }
+
+    fn show(&self, event: &str) -> Result<()> {
+        println!("{event}; free MiB: {:?}", self.free_mib()?);
+        Ok(())
+    }
+
+    async fn until(
+        &mut self,
+        what: &str,
+        holds: impl AsyncFn(&mut Self) -> Result<bool>,
+    ) -> Result<()> {
+        let until = Instant::now() + ENDS_WITHIN;
+        while !holds(self).await? {
+            self.ensure_running()?;
+            ensure!(Instant::now() < until, "never: {what}\n{}", self.cluster.logs());
+            tokio::time::sleep(POLL).await;
+        }
+        self.ensure_running()?;
+        self.show(what)
+    }
+
+    async fn until_writes_resume(&mut self) -> Result<()> {
+        self.until("writes resume", async |rig| Ok(rig.put("after", 0).await?.is_none())).await
+    }
+
+    async fn until_checkpoints_are_small(&mut self) -> Result<()> {
+        let are_small = async |rig: &mut Self| {
+            let mut largest = 0_f64;
+            for id in rig.cluster.ids() {
+                largest =
+                    largest.max(rig.cluster.metric(id, "quorate_storage_checkpoint_bytes").await?);
+            }
+            Ok(largest < 4e6)
+        };
+        self.until("the checkpoints are small", are_small).await
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_stops_the_coordinator_and_loses_nothing() -> Result<()> {
-    if quorate_skip::missing_programs(&["unshare", "nsenter", "mount"]) {
-        return Ok(());
+async fn ext4_volumes_that_fill_together_are_emptied_by_deletes() -> Result<()> {
+    let Some(mut rig) = Rig::start(Volume::mount_ext4, &["256m"; 3]).await? else { return Ok(()) };
+    rig.show("started")?;
+    let count = rig.fill(0).await?;
+    ensure!(count >= 150, "only {count} writes");
+    ensure!(rig.run("quota set 1GiB")?.contains("warning: this quota is above"));
+    // Both write more than a disk holds.
+    for number in 0..1_100 {
+        rig.put(&format!("k/{:04}", number % count), number % count).await?;
+        rig.put(&format!("k/{:04}", count + number % 8), count + number % 8).await?;
     }
-    let mut cluster = Cluster::prepare(1)?;
-    let id = MemberId(1);
-    let volume = match Volume::mount(cluster.data_dir(id), FULL) {
-        Ok(volume) => volume,
-        Err(why) => {
-            quorate_skip::platform(format!("cannot mount a tmpfs: {why:#}"));
-            return Ok(());
-        }
+    rig.show("275 MiB of overwrites and 275 MiB of further writes later")?;
+    rig.crash_and_restart().await?;
+    rig.ensure_kept(count).await?;
+    rig.show("all members were killed and restarted, and lost nothing")?;
+    rig.fill(count).await?;
+    rig.run("lock job -- true")?;
+    let alerts =
+        async |rig: &mut Rig| Ok(quorate(&rig.cluster, &["health"])?.stdout.contains("disk-1"));
+    rig.until("the alert is raised", alerts).await?;
+
+    let full = rig.free_mib()?;
+    rig.run("kv delete --prefix k/")?;
+    rig.until_checkpoints_are_small().await?;
+    let is_free = async |rig: &mut Rig| {
+        Ok(rig.free_mib()?.iter().zip(&full).all(|(now, full)| *now >= full + 32))
     };
-    let entering = volume.entering();
-    let entering: Vec<&str> = entering.iter().map(String::as_str).collect();
-    cluster.spawn_under(id, &entering)?;
-    cluster.wait_healthy().await?;
+    rig.until("the space is free", is_free).await?;
+    rig.until_writes_resume().await
+}
 
-    let coordinator = cluster.coordinator(id);
-    let mut acknowledged = Vec::new();
-    let failure = loop {
-        let number = acknowledged.len();
-        ensure!(number < WRITES_MAX, "the disk is not full after {number} writes");
-        match coordinator.put(&format!("k{number:05}"), &value(number)).await {
-            Ok(_) => acknowledged.push(number),
-            Err(failure) => break failure,
-        }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_reserve_outlasts_another_program_that_fills_every_disk() -> Result<()> {
+    let Some(mut rig) = Rig::start(Volume::mount, &["256m"; 3]).await? else { return Ok(()) };
+    for number in 0..120 {
+        ensure!(rig.put(&format!("k/{number:04}"), number).await?.is_none());
+    }
+    let foreign = rig.volumes.iter().map(Volume::fill).collect::<Result<Vec<_>>>()?;
+    let count = rig.fill(120).await?;
+    for number in 0..300 {
+        rig.put("k/0000", 0).await?;
+        rig.put("more", number).await?;
+    }
+    rig.volumes.iter().try_for_each(|volume| volume.fill().map(drop))?;
+    rig.crash_and_restart().await?;
+    rig.ensure_kept(count).await?;
+    rig.run("lock job -- true")?;
+    rig.run("kv delete --prefix k/")?;
+    rig.until_checkpoints_are_small().await?;
+    foreign.iter().try_for_each(fs::remove_file)?;
+    rig.until_writes_resume().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_small_disk_stops_neither_writes_nor_its_member() -> Result<()> {
+    let sizes = ["128m", "1g", "1g"];
+    let Some(mut rig) = Rig::start(Volume::mount, &sizes).await? else { return Ok(()) };
+    let small = MemberId(1);
+    lead(&rig.cluster, small).await?;
+    for number in 0..600 {
+        ensure!(rig.put(&format!("k/{number:04}"), number).await?.is_none(), "write {number}");
+    }
+    rig.ensure_running()?;
+    ensure!(rig.cluster.wait_leader().await? != small);
+    for hundred in 0..6 {
+        rig.run(&format!("kv delete --prefix k/0{hundred}"))?;
+    }
+    let has_caught_up = async |rig: &mut Rig| {
+        rig.put("after", 0).await?;
+        Ok(rig.cluster.coordinator(small).get("after", Consistency::Local).await?.is_some())
     };
-    ensure!(acknowledged.len() >= WRITES_MIN, "only {} writes", acknowledged.len());
-    ensures_stopped(&mut cluster, id, FULL_MESSAGE)?;
-    ensure!(coordinator.get("k00000", Consistency::Local).await.is_err(), "nobody answers");
+    rig.until("the small member has caught up", has_caught_up).await
+}
 
-    for start in 1..=RESTARTS {
-        cluster.spawn_under(id, &entering)?;
-        let met = on_a_full_disk(&mut cluster, id, &mut acknowledged).await?;
-        println!("start {start} on the full disk: {met}; acked={}", acknowledged.len());
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_without_space_leaves_nothing_behind_and_loses_nothing() -> Result<()> {
+    let Some(mut rig) = Rig::start(Volume::mount, &["1g"]).await? else { return Ok(()) };
+    for number in 0..100 {
+        ensure!(rig.put(&format!("k/{number:04}"), number).await?.is_none());
     }
+    rig.cluster.kill_all()?;
+    // Another program has taken the reserve, and the space of the database that the start rebuilds.
+    let root = rig.volumes[0].root();
+    drop(fs::remove_dir_all(root.join("recovery.tmp")));
+    fs::remove_dir_all(root.join("log"))?;
+    rig.volumes[0].resize("40m")?;
+    let free = rig.volumes[0].free_bytes()?;
+    for _ in 0..2 {
+        rig.spawn_all()?;
+        let status = rig.cluster.wait_exit(MemberId(1), ENDS_WITHIN)?;
+        let log = rig.cluster.logs();
+        ensure!(status.code() == Some(1) && log.contains("No space left on device"), "{log}");
+        ensure!(rig.volumes[0].free_bytes()? >= free, "the failed start keeps space");
+    }
+    rig.volumes[0].resize("140m")?;
+    rig.spawn_all()?;
+    rig.cluster.wait_healthy().await?;
+    rig.ensure_kept(100).await?;
+    rig.run("kv delete --prefix k/")?;
+    rig.until_writes_resume().await
+}
 
-    volume.resize(LARGER)?;
-    cluster.spawn_under(id, &entering)?;
-    cluster.wait_healthy().await?;
-    let (_, records) = coordinator.entries("k").await?;
-    ensure!(records.len() >= acknowledged.len(), "{} of {acknowledged:?}", records.len());
-    let there: BTreeMap<_, _> = records
-        .iter()
-        .filter_map(|record| {
-            Some((&record.key.as_ref()?.key[..], quorate_tests::calls::value(record)))
-        })
-        .collect();
-    for number in &acknowledged {
-        let key = format!("k{number:05}");
-        let found = there.get(key.as_bytes()).with_context(|| format!("{key} is lost"))?;
-        ensure!(found[..] == value(*number), "{key} differs");
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_member_exports_its_resources_and_the_last_backup() -> Result<()> {
+    const BACKUP: &str = "quorate_last_backup_timestamp_seconds";
+    let mut rig = Rig { cluster: Cluster::start(3).await?, volumes: Vec::new() };
+    let times = async |rig: &Rig| {
+        let mut times = Vec::new();
+        for id in rig.cluster.ids() {
+            times.push(rig.cluster.metric(id, BACKUP).await.ok());
+        }
+        times
+    };
+    rig.until("no backup", async |rig| Ok(times(rig).await == [Some(0.0); 3])).await?;
+    rig.run(&format!("snapshot save {}", rig.cluster.folder().join("backup").display()))?;
+    let is_known = async |rig: &mut Rig| {
+        let times = times(rig).await;
+        Ok(times[0] > Some(1e9) && times == [times[0]; 3])
+    };
+    rig.until("all know the backup", is_known).await?;
+    rig.cluster.kill_all()?;
+    rig.cluster.ids().into_iter().try_for_each(|id| rig.cluster.spawn(id))?;
+    rig.until("all remember the backup", is_known).await?;
+    for (used, max) in [
+        ("quorate_process_open_fds", "quorate_process_max_fds"),
+        ("quorate_process_resident_memory_bytes", "quorate_process_memory_limit_bytes"),
+        ("quorate_disk_free_bytes", "quorate_disk_size_bytes"),
+    ] {
+        let metric = async |name| rig.cluster.metric(MemberId(1), name).await;
+        ensure!((1.0..metric(max).await?).contains(&metric(used).await?), "{used}");
     }
-    coordinator.put("after", b"v").await?;
-    println!("acked={} lost=0, then: {failure}", acknowledged.len());
     Ok(())
 }
 
-/// Started on a disk that has no room, it refuses and says why, or serves what it has until it is
-/// to write what does not fit, and then says why it stops.
-async fn on_a_full_disk(
-    cluster: &mut Cluster,
-    id: MemberId,
-    acknowledged: &mut Vec<usize>,
-) -> Result<&'static str> {
-    let coordinator = cluster.coordinator(id);
-    let until = Instant::now() + HEALTHY_WITHIN;
-    let leads = async || coordinator.status().await.is_ok_and(|status| status.leads());
-    while !leads().await {
-        match cluster.wait_exit(id, POLL) {
-            Ok(status) => {
-                let log = cluster.log(id);
-                ensure!(status.code() == Some(1), "it ended with {status}; {log}");
-                ensure!(log.contains(FULL_MESSAGE), "{log}");
-                return Ok("refused");
-            }
-            Err(running) => {
-                ensure!(Instant::now() < until, "it neither serves nor ends: {running}")
-            }
-        }
-    }
-    // A write of its own, such as a checkpoint, may stop it before this read.
-    let Ok((_, records)) = coordinator.entries("k").await else {
-        return ensures_stopped(cluster, id, FULL_MESSAGE).map(|()| "stopped");
-    };
-    ensure!(records.len() >= acknowledged.len(), "{} of {acknowledged:?}", records.len());
-    // What was unknown may have been applied, so from here on numbers are left out.
-    let first = acknowledged.last().map_or(0, |last| last + 2);
-    for number in first..first + WRITES_MAX {
-        match coordinator.put(&format!("k{number:05}"), &value(number)).await {
-            Ok(_) => acknowledged.push(number),
-            Err(_) => break,
-        }
-    }
-    ensures_stopped(cluster, id, FULL_MESSAGE)?;
-    Ok("served")
-}
-
 fn value(number: usize) -> Vec<u8> {
-    // Not to be compressed.
-    let mut draw = number as u64;
-    let next = || {
-        draw = draw.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        draw.to_be_bytes()[0]
-    };
-    std::iter::repeat_with(next).take(VALUE_BYTES).collect()
+    number.to_be_bytes().repeat(VALUE_BYTES / size_of::<usize>())
 }
 
 /// The failing call, what it fails with, and from which call on.

@@ -1,7 +1,7 @@
 //! How an error of the client library is told to a person: exit code, one line, hints.
 
 use quorate_client::{Code, Error, ErrorKind};
-use quorate_core::{Name, setting::definition};
+use quorate_core::{Name, internal::is_disk_rule, setting::definition};
 use quorate_proto::Reason;
 
 use crate::failure::{Exit, Failure};
@@ -51,6 +51,10 @@ fn advice(error: &Error) -> Option<String> {
         ),
         Reason::SessionExpired => Some("`quorate session list` shows the live sessions".to_owned()),
         Reason::LimitExceeded => raise(error.rule()),
+        Reason::QuotaExceeded if is_disk_rule(error.rule()) => Some(
+            "`quorate health` shows which disks are full; writes resume when there is space"
+                .to_owned(),
+        ),
         Reason::QuotaExceeded => Some(
             "`quorate quota list` shows the usage; `quorate quota set SIZE` changes a quota"
                 .to_owned(),

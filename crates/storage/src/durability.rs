@@ -126,6 +126,8 @@ pub(crate) struct Keeper {
     at: usize,
     /// Bytes to which the journal may grow in the append-only layout.
     grown_bytes: usize,
+    /// How much of the journal a small disk can afford to use.
+    pub(crate) affordable_bytes: usize,
     /// Changed only right before a settlement.
     pub(crate) layout: Layout,
     /// The record as it is written next. Changed freely, durable after [`Keeper::settle`] or
@@ -169,7 +171,18 @@ impl Keeper {
         // No room before a settlement.
         let at = record.journal.bytes();
         let next = other(slot);
-        Ok(Self { disk, next, at, grown_bytes: 0, layout, record, settled, blocks, found })
+        Ok(Self {
+            disk,
+            next,
+            at,
+            grown_bytes: 0,
+            affordable_bytes: usize::MAX,
+            layout,
+            record,
+            settled,
+            blocks,
+            found,
+        })
     }
 
     /// Lets the journal grow beyond this first size, once the layout is append-only.
@@ -214,11 +227,15 @@ impl Keeper {
 
     /// Whether the journal reaches up to this byte, after it grew if it may.
     fn make_room(&mut self, end: usize) -> io::Result<bool> {
-        let old = self.record.journal.bytes();
-        if end <= old || end > self.grown_bytes || self.layout == Layout::InPlace {
+        // Also in a journal that grew while the disk had more space: this bounds the open database.
+        if self.at > 0 && end > self.affordable_bytes {
+            return Ok(false);
+        }
+        let (old, max) = (self.record.journal.bytes(), self.grown_bytes.min(self.affordable_bytes));
+        if end <= old || end > max || self.layout == Layout::InPlace {
             return Ok(end <= old);
         }
-        let new = (old + old.min(GROWTH_STEP_BYTES)).clamp(end, self.grown_bytes);
+        let new = (old + old.min(GROWTH_STEP_BYTES)).clamp(end, max);
         self.record.journal.bytes = u32::try_from(new).map_err(io::Error::other)?;
         self.disk.write_journal(old, &self.record.journal.blank(old))?;
         // Both slots: if one were damaged later, the other would hide the frames in the new part.

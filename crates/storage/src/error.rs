@@ -1,7 +1,9 @@
-//! What can go wrong here. None of it is retried: a coordinator that cannot write, or that cannot
-//! read what it wrote, must stop.
+//! What can go wrong here. A coordinator that cannot write its log, or read what it wrote, must stop.
+//! Only checkpoints and temporary copies that lack space are retried.
 
 use std::{io, path::PathBuf, time::Duration};
+
+use crate::disk::NoSpace;
 
 /// Why a disk was not opened.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +35,10 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    pub(crate) fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::StorageFull)
+    }
+
     /// What an I/O error stands for: a database that was opened by a read, or damage that sled found.
     pub(crate) fn unwrapped(self) -> Self {
         let Self::Io(error) = self else { return self };
@@ -69,6 +75,15 @@ pub enum CheckpointError {
     /// The disk failed.
     #[error("checkpoint: {0}")]
     Io(#[from] io::Error),
+}
+
+impl CheckpointError {
+    /// Whether the disk is intact and only lacks space, so that another try can succeed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_out_of_space(&self) -> bool {
+        matches!(self, Self::Io(error) if NoSpace::caused(error))
+    }
 }
 
 impl From<CheckpointError> for io::Error {

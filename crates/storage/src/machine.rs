@@ -59,6 +59,7 @@ impl StateMachine {
         executor: Executor,
     ) -> Self {
         log.know_level(state.level());
+        checkpoints.space().note_state(&state);
         let published = Arc::new(Published::new(view(state, &meta, 0)));
         Self { last: meta.last_log_id, published, checkpoints, log, metrics, executor }
     }
@@ -113,6 +114,7 @@ impl StateMachine {
             (view.index, view.term) = (index, term);
             self.published.mark(index, &view.state);
             self.log.know_level(view.state.level());
+            self.checkpoints.space().note_state(&view.state);
             outcomes.unwrap_or_default()
         };
         let outcomes = match batch.as_ref().is_some_and(is_brief) {
@@ -214,8 +216,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> CheckpointBuilder {
-        let View { state, membership, .. } = View::clone(&self.published.load());
-        CheckpointBuilder::new(self.checkpoints.clone(), state, self.last, membership)
+        CheckpointBuilder::new(self.checkpoints.clone(), self.published.clone(), self.last)
     }
 
     async fn install_snapshot(
@@ -239,6 +240,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         })?;
         self.last = meta.last_log_id;
         self.log.know_level(state.level());
+        self.checkpoints.space().note_state(&state);
         self.published.forget_marks();
         self.metrics.installs.fetch_add(1, Ordering::Relaxed);
         let installs = self.published.load().installs + 1;

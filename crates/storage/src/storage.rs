@@ -23,7 +23,7 @@ pub use crate::executor::Executor;
 use crate::{
     checkpoint::{Checkpoints, Generations, Home},
     confirmations::{self, Confirmations},
-    disk::Disk,
+    disk::{Disk, Space},
     durability::{Keeper, Layout},
     error::{CheckpointError, Fatal, OpenError},
     executor::{both, run},
@@ -121,6 +121,20 @@ enum Phase {
 enum Running {
     Thread(JoinHandle<()>),
     Task(tokio::task::JoinHandle<()>),
+}
+
+impl Running {
+    fn start(flusher: Flusher, executor: Executor, options: &Options) -> io::Result<Self> {
+        Ok(match executor {
+            Executor::Threads => {
+                let named = thread::Builder::new().name("quorate-log".into());
+                Self::Thread(named.spawn(|| flusher.run())?)
+            }
+            Executor::Tasks => {
+                Self::Task(tokio::spawn(flusher.run_task(options.simulated_barrier.clone())))
+            }
+        })
+    }
 }
 
 /// What [`Storage::start`] gives.
@@ -289,24 +303,25 @@ impl Storage {
             || Recovery::read(databases, in_place.as_ref(), &mut keeper, covered, tail_bytes),
         );
         let (generations, (initial, meta)) = loaded.map_err(OpenError::unwrapped)?;
+        let recovery = match recovery.map_err(OpenError::unwrapped) {
+            // What a crash left behind may take the space that the copies need.
+            Err(error) if error.is_disk_full() && in_place.is_none() => {
+                generations.remove_leftovers()?;
+                Recovery::remove_unread(databases, &keeper)?;
+                Recovery::read(databases, None, &mut keeper, covered, tail_bytes)
+            }
+            recovery => recovery,
+        };
         let recovery = recovery.map_err(OpenError::unwrapped)?;
         // From here on nothing is refused.
         if let Some(identity) = &*self.inner.identity.lock() {
             identity::write(&*self.inner.disk, identity)?;
         }
-        let view = recovery.apply(databases, in_place.as_ref(), &mut keeper)?;
         generations.remove_leftovers()?;
+        let view = recovery.apply(databases, in_place.as_ref(), &mut keeper)?;
         let shared = Arc::new(Shared::new(view, databases.clone(), metrics.clone(), fatal.clone()));
         let flusher = Flusher::new(shared.clone(), *keeper, in_place, *executor, tail_bytes);
-        let flusher = match executor {
-            Executor::Threads => {
-                let named = thread::Builder::new().name("quorate-log".into());
-                Running::Thread(named.spawn(|| flusher.run())?)
-            }
-            Executor::Tasks => {
-                Running::Task(tokio::spawn(flusher.run_task(options.simulated_barrier.clone())))
-            }
-        };
+        let flusher = Running::start(flusher, *executor, options)?;
         *phase = Phase::Started { shared: shared.clone(), flusher };
         let checkpoints = Checkpoints::new(
             Arc::new(generations),
@@ -332,6 +347,13 @@ impl Storage {
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<Fatal>> {
         self.inner.fatal.subscribe()
+    }
+
+    /// The free space of its disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn space(&self) -> Arc<Space> {
+        self.inner.parts.databases.space.clone()
     }
 
     /// What is counted.

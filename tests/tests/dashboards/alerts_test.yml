@@ -77,7 +77,7 @@ tests:
           - exp_labels: { severity: warning, job: quorate }
             exp_annotations:
               summary: A data directory is running out of space
-              description: "`quorate health` shows which one. A coordinator stops when its disk is full."
+              description: "`quorate health` shows which one. When most disks are full, writes that add data fail."
       - eval_time: 5m
         alertname: QuorateAlertCritical
         exp_alerts:
@@ -132,3 +132,92 @@ tests:
             exp_annotations:
               summary: The certificate chain of a expires soon
               description: "`quorate health` shows which certificate to renew. Its connections end when it expires."
+
+  - name: only the coordinator that is near its limits is reported
+    interval: 1m
+    input_series:
+      - series: quorate_disk_free_bytes{job="quorate", instance="a"}
+        values: 14x10
+      - series: quorate_disk_size_bytes{job="quorate", instance="a"}
+        values: 100x10
+      - series: quorate_disk_free_bytes{job="quorate", instance="b"}
+        values: 16x10
+      - series: quorate_disk_size_bytes{job="quorate", instance="b"}
+        values: 100x10
+      - series: quorate_process_resident_memory_bytes{job="quorate", instance="a"}
+        values: 86x10
+      - series: quorate_process_memory_limit_bytes{job="quorate", instance="a"}
+        values: 100x10
+      - series: quorate_process_resident_memory_bytes{job="quorate", instance="b"}
+        values: 84x10
+      - series: quorate_process_memory_limit_bytes{job="quorate", instance="b"}
+        values: 100x10
+      - series: quorate_process_open_fds{job="quorate", instance="a"}
+        values: 81x10
+      - series: quorate_process_max_fds{job="quorate", instance="a"}
+        values: 100x10
+      - series: quorate_process_open_fds{job="quorate", instance="b"}
+        values: 79x10
+      - series: quorate_process_max_fds{job="quorate", instance="b"}
+        values: 100x10
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: QuorateDiskNearlyFull
+        exp_alerts:
+          - exp_labels: { severity: warning, job: quorate, instance: a }
+            exp_annotations:
+              summary: The disk of a has less than 15% of free space
+              description: "Free or add disk space, or delete data."
+      - eval_time: 8m
+        alertname: QuorateMemoryHigh
+        exp_alerts:
+          - exp_labels: { severity: warning, job: quorate, instance: a }
+            exp_annotations:
+              summary: a uses more than 85% of its memory limit
+              description: "At the limit it is killed. Add memory, or lower the store quota and delete data."
+      - eval_time: 8m
+        alertname: QuorateDescriptorsHigh
+        exp_alerts:
+          - exp_labels: { severity: warning, job: quorate, instance: a }
+            exp_annotations:
+              summary: a uses more than 80% of its file descriptors
+              description: "Raise the limit of open files, or find the client that opens so many connections."
+
+  - name: disks that can hold nothing are reported
+    interval: 1m
+    input_series:
+      - series: quorate_store_used_bytes{job="east", instance="a"}
+        values: 79x10
+      - series: quorate_store_disk_limit_bytes{job="east", instance="a"}
+        values: 0x10
+      - series: quorate_store_used_bytes{job="west", instance="a"}
+        values: 79x10
+      - series: quorate_store_disk_limit_bytes{job="west", instance="a"}
+        values: 100x10
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: QuorateStoreNearDiskLimit
+        exp_alerts:
+          - exp_labels: { severity: warning, job: east }
+            exp_annotations:
+              summary: The store uses more than 80% of what the disks can hold
+              description: "At the limit, writes that add data fail. Delete data, or free or add disk space."
+
+  - name: the newest backup that any member knows counts
+    interval: 5m
+    input_series:
+      - series: quorate_last_backup_timestamp_seconds{job="east", instance="a"}
+        values: 0x360
+      - series: quorate_last_backup_timestamp_seconds{job="west", instance="a"}
+        values: 0x360
+      - series: quorate_last_backup_timestamp_seconds{job="west", instance="b"}
+        values: 0x100 30000x260
+    alert_rule_test:
+      - { eval_time: 26h, alertname: QuorateBackupOld, exp_alerts: [] }
+      - eval_time: 28h
+        alertname: QuorateBackupOld
+        exp_alerts:
+          - exp_labels: { severity: warning, job: east }
+            exp_annotations:
+              summary: The cluster has no backup from the last 26 hours
+              description: "Check the job that runs `quorate snapshot save`."

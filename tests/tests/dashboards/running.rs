@@ -7,7 +7,7 @@ use quorate_core::{
     ApplyNetwork, Command, ConnectionPolicy, Key, Kind, Level, MemberId, Name, NetworkSpec,
     Operation, PartitionPolicy, Pool, Process, ProcessEdge, Record, RegisterWorker, Reply,
     Resources, SessionId, State, Tenant, Transaction,
-    internal::{QuotaId, set_quota},
+    internal::{QuotaId, disk_budget, set_quota},
 };
 use quorate_node::{
     Node,
@@ -75,6 +75,7 @@ async fn done(node: &Node, command: Command) -> Result<Reply> {
 /// Workers, a network with a connection, a pool, and an alert about a worker that is lost.
 async fn happen(node: &Node) -> Result<()> {
     until(node, "the newest level", |state| state.level() == Level::NEWEST).await?;
+    until(node, "the disk budget", |state| disk_budget(state).is_some()).await?;
     done(node, set_quota(QuotaId::Prefix("a/".into()), Some(1 << 20))).await?;
     for (setting, value) in [
         ("health_interval_ms", "100"),

@@ -5,7 +5,11 @@ use std::num::NonZeroU64;
 use anyhow::Result;
 
 use super::Context;
-use crate::{args::QuotaCommand, failure::Failure, output::quotas::QuotaRow};
+use crate::{
+    args::QuotaCommand,
+    failure::Failure,
+    output::{note, quotas::QuotaRow},
+};
 
 /// Runs a command on quotas.
 pub(super) async fn run(context: &Context, command: QuotaCommand) -> Result<()> {
@@ -38,7 +42,15 @@ async fn set(context: &Context, prefix: &str, bytes_max: Option<NonZeroU64>) -> 
     let call = context.client()?.set_quota(prefix, bytes_max);
     call.await.map_err(|error| context.explain_new(&error, "quotas"))?;
     match list(context).await?.into_iter().find(|row| row.prefix == prefix) {
-        Some(row) => context.output.rows(&[row]),
+        Some(row) => {
+            if let Some(shortfall) = row.shortfall() {
+                note(&format!(
+                    "warning: this quota is above what the members can hold: {shortfall}. Beyond their \
+                     memory, coordinators can be killed; beyond their disks, writes that add data fail"
+                ));
+            }
+            context.output.rows(&[row])
+        }
         None => context.output.one(
             &format!("removed the quota of prefix {prefix}"),
             &serde_json::json!({ "prefix": prefix, "bytes_max": null }),

@@ -20,11 +20,24 @@ pub(crate) struct QuotaRow {
     bytes_max: Option<u64>,
     /// The member whose memory determines the quota.
     derived_from_member: Option<u64>,
+    /// The largest store that the members can hold, and what limits that.
+    capacity_bytes: Option<u64>,
+    capacity_source: Option<String>,
+}
+
+impl QuotaRow {
+    /// Says what the members can hold, if the quota is above that.
+    pub(crate) fn shortfall(&self) -> Option<String> {
+        let capacity = self.capacity_bytes.filter(|it| Some(*it) < self.bytes_max)?;
+        Some(format!("the {} holds only {}", self.capacity_source.as_ref()?, size(capacity)))
+    }
 }
 
 impl From<Quota> for QuotaRow {
-    fn from(Quota { prefix, used_bytes, bytes_max, derived_from, .. }: Quota) -> Self {
-        Self { prefix, used_bytes, bytes_max, derived_from_member: derived_from.map(MemberId::get) }
+    fn from(Quota { prefix, used_bytes, bytes_max, derived_from, capacity, .. }: Quota) -> Self {
+        let (capacity_bytes, capacity_source) = capacity.unzip();
+        let derived_from_member = derived_from.map(MemberId::get);
+        Self { prefix, used_bytes, bytes_max, derived_from_member, capacity_bytes, capacity_source }
     }
 }
 
@@ -43,7 +56,7 @@ impl Row for QuotaRow {
             size(self.used_bytes),
             self.bytes_max.map_or_else(|| "-".to_owned(), size),
             percent(self.used_bytes, self.bytes_max),
-            source,
+            self.shortfall().map_or(source.clone(), |it| format!("{source}; {it}")),
         ]
     }
 }

@@ -28,6 +28,10 @@ fn a_full_store_rejects_growth_alerts_and_recovers() {
     let json = |args: &[&str]| run(&[&["--output", "json"], args].concat()).json();
     let store = || json(&["quota", "list"]).remove(0);
     eventually("the default quota", || (store()["bytes_max"] == 2 << 20).then_some(()));
+    let above = run(&["quota", "set", "1GiB"]);
+    assert!(
+        String::from_utf8_lossy(&above.stderr).contains("memory of member 1 holds only 2.0 MiB")
+    );
     assert!(run(&["quota", "set", "100KiB"]).text(0).contains("100.0 KiB"));
 
     let value = "v".repeat(10_000);
@@ -59,6 +63,9 @@ fn a_full_store_rejects_growth_alerts_and_recovers() {
 
     run(&["quota", "set", "1KiB", "--network", "net"]).text(0);
     put("networks/net/a").fails(1, &["quota of prefix networks/net/"]);
+    for area in ["spilled", "suspend"] {
+        put(&format!("networks/net/{area}/a")).fails(1, &["quota of prefix networks/net/"]);
+    }
     put("networks/net2/a").text(0);
     let reset = || run(&["quota", "reset", "--prefix", "networks/net/"]);
     reset().text(0);

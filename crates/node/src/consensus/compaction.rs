@@ -7,12 +7,20 @@
 //! A checkpoint is due when the backlog reaches a limit, which grows with the state so that checkpoints cost
 //! the same per write at any size; or when writes have stopped and it would save much. Log that every member
 //! has confirmed is purged with the checkpoint. A member with nothing to do here does not wake.
+//!
+//! A small disk lowers the limits. One that is short of space gets checkpoints back to back, keeps no log for
+//! others, and slows down the entries that it receives ([`paced`]).
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+use futures::{Stream, StreamExt as _};
 use openraft::async_runtime::watch::WatchReceiver;
-use quorate_core::MemberId;
-use quorate_storage::{Checkpoints, LogId, Published};
+use quorate_core::{
+    MemberId,
+    internal::{reported_disks, store_quota},
+};
+use quorate_proto::v1::{AppendRequest, log_entry::Payload};
+use quorate_storage::{Checkpoints, LogId, Published, disk::Space};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -32,6 +40,33 @@ const IDLE_SAVING_BYTES_MIN: u64 = 4 << 20;
 const IDLE_SAVING_DIVISOR: u64 = 16;
 /// How many times `raft.checkpoint_bytes` are kept for a member that lags.
 const KEPT_FACTOR: u64 = 4;
+/// While space is short, a checkpoint is due after this much log, or after [`IDLE_AFTER`].
+const SHORT_BYTES_MAX: u64 = 1 << 20;
+/// How long a follower lets a request wait for space before it ends the stream. The leader opens another.
+const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A leader's requests, as fast as this member's disk can take them.
+pub(super) fn paced(
+    requests: impl Stream<Item = AppendRequest>,
+    space: Arc<Space>,
+) -> impl Stream<Item = AppendRequest> {
+    let admitted = requests.then(move |request| {
+        let space = (!request.entries.is_empty() && space.is_short()).then(|| space.clone());
+        async move {
+            if let Some(space) = space {
+                let bytes = request.entries.iter().map(|entry| match &entry.payload {
+                    Some(Payload::Batch(batch)) => batch.len() as u64,
+                    _ => 0,
+                });
+                let first = request.prev.map_or(0, |prev| prev.index + 1);
+                let is_committed = request.commit.is_some_and(|commit| commit.index >= first);
+                timeout(SPACE_WAIT_MAX, space.admit(bytes.sum(), is_committed)).await.ok()?;
+            }
+            Some(request)
+        }
+    });
+    admitted.scan((), |(), request| std::future::ready(request))
+}
 
 /// The task that bounds the log and removes unused checkpoint files.
 pub(crate) struct Compaction {
@@ -80,7 +115,8 @@ impl Compaction {
             if plan.is_settled {
                 backlog.applied(sample.applied + 1).await;
             }
-            let interval = if plan.checkpoint { BUILD_POLL_INTERVAL } else { POLL_INTERVAL };
+            let is_urgent = plan.checkpoint || plan.is_disk_bound;
+            let interval = if is_urgent { BUILD_POLL_INTERVAL } else { POLL_INTERVAL };
             _ = timeout(interval, backlog.applied(plan.due_at)).await;
         }
     }
@@ -91,7 +127,14 @@ impl Compaction {
         let metrics = self.raft.metrics();
         let log = metrics.borrow_watched();
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index());
-        let others = log.membership_config.nodes().filter(|(id, _)| **id != log.id);
+        let (space, used) = (self.checkpoints.space(), store_quota(&view.state).used_bytes);
+        // A member whose disk cannot hold the store could not replay the log. It needs a later checkpoint.
+        let is_full = |id: u64| {
+            reported_disks(&view.state)
+                .any(|it| it.member.get() == id && it.store_bytes_max() <= used)
+        };
+        let others =
+            log.membership_config.nodes().filter(|(id, _)| **id != log.id && !is_full(**id));
         let confirmed = |id: u64| self.confirmed.of(MemberId(id)).map_or(0, |last| last.index);
         Sample {
             applied: view.index.get(),
@@ -103,6 +146,9 @@ impl Compaction {
             purged: index(log.purged),
             confirmed: others.map(|(id, _)| confirmed(*id)).min().unwrap_or(u64::MAX),
             is_wanted: self.checkpoints.is_wanted(&view),
+            state_bytes: Some(used + view.state.history().bytes()),
+            disk_log_bytes_max: Some(space.log_bytes_max()),
+            is_short: space.is_short(),
         }
     }
 }
@@ -123,6 +169,12 @@ struct Sample {
     confirmed: u64,
     /// Whether storage asks for a checkpoint.
     is_wanted: bool,
+    /// An upper bound of the size of a new checkpoint.
+    state_bytes: Option<u64>,
+    /// The backlog that the disk affords.
+    disk_log_bytes_max: Option<u64>,
+    /// Whether the disk is short of space.
+    is_short: bool,
 }
 
 #[derive(Debug)]
@@ -133,6 +185,8 @@ struct Plan {
     due_at: u64,
     /// Whether there is nothing to do until another entry is applied.
     is_settled: bool,
+    /// Whether the disk limits the log, which must then be checked more often.
+    is_disk_bound: bool,
 }
 
 struct Policy {
@@ -140,6 +194,7 @@ struct Policy {
     /// The entry that a checkpoint must cover. It is requested until it does: openraft drops a request that
     /// comes while it builds an earlier one.
     requested: u64,
+    requested_at: Instant,
     /// Applied bytes where the backlog begins.
     backlog_from: u64,
     /// Since when little was applied, and the applied bytes then.
@@ -153,7 +208,15 @@ struct Policy {
 impl Policy {
     fn new(config: config::Raft, now: Instant) -> Self {
         let (idle_since, positions) = ((now, 0), VecDeque::new());
-        Self { config, requested: 0, backlog_from: 0, idle_since, positions, expired: 0 }
+        Self {
+            config,
+            requested: 0,
+            requested_at: now,
+            backlog_from: 0,
+            idle_since,
+            positions,
+            expired: 0,
+        }
     }
 
     fn plan(&mut self, sample: &Sample, now: Instant) -> Plan {
@@ -165,22 +228,30 @@ impl Policy {
             self.idle_since = (now, applied_bytes);
         }
         let entries_max = scaled(self.config.checkpoint_entries, sample);
-        let bytes_max = scaled(self.config.checkpoint_bytes, sample);
+        let configured = scaled(self.config.checkpoint_bytes, sample);
+        let affordable =
+            if sample.is_short { Some(SHORT_BYTES_MAX) } else { sample.disk_log_bytes_max };
+        let bytes_max = configured.min(affordable.unwrap_or(u64::MAX));
         let entries = applied.saturating_sub(self.requested.max(covered));
         let bytes = applied_bytes - self.backlog_from;
         let saves_much =
             applied > covered && self.requested <= covered && saves_much(sample, bytes);
         let is_idle = now.duration_since(self.idle_since.0) >= IDLE_AFTER;
-        if entries >= entries_max || bytes >= bytes_max || saves_much && is_idle {
-            tracing::info!(entries, bytes, "making a checkpoint");
-            (self.requested, self.backlog_from) = (applied, applied_bytes);
+        let needs_space = sample.is_short && applied > covered;
+        let is_overdue = needs_space && now.duration_since(self.requested_at) >= IDLE_AFTER;
+        if entries >= entries_max || bytes >= bytes_max || saves_much && is_idle || is_overdue {
+            if self.requested <= covered {
+                tracing::info!(entries, bytes, "making a checkpoint");
+            }
+            (self.requested, self.requested_at, self.backlog_from) = (applied, now, applied_bytes);
         }
         let checkpoint = self.requested > covered || sample.is_wanted;
         Plan {
             checkpoint,
             purge: self.purge(sample, bytes_max),
             due_at: self.requested.max(covered).saturating_add(entries_max),
-            is_settled: !checkpoint && !saves_much && sample.purged >= covered,
+            is_settled: !checkpoint && !saves_much && !needs_space && sample.purged >= covered,
+            is_disk_bound: bytes_max < configured,
         }
     }
 
@@ -192,14 +263,16 @@ impl Policy {
         }
         // A member that receives a large checkpoint needs the log that is written meanwhile.
         let kept_bytes = self.config.checkpoint_bytes.saturating_mul(KEPT_FACTOR);
-        let kept_bytes = kept_bytes.max(bytes_max.saturating_mul(2));
+        let affordable = sample.disk_log_bytes_max.map_or(u64::MAX, |it| it.saturating_mul(2));
+        let kept_bytes = kept_bytes.max(bytes_max.saturating_mul(2)).min(affordable);
         while let Some(&(at, index)) = self.positions.front()
             && (applied_bytes - at > kept_bytes || index <= purged)
         {
             self.expired = index;
             self.positions.pop_front();
         }
-        let beyond_kept = covered.saturating_sub(self.config.kept_entries);
+        let kept_entries = if sample.is_short { 0 } else { self.config.kept_entries };
+        let beyond_kept = covered.saturating_sub(kept_entries);
         let upto = confirmed.max(beyond_kept).max(self.expired).min(covered);
         let is_batch = upto.saturating_sub(purged) >= self.config.purge_entries;
         (upto > purged && (is_batch || upto == covered || self.expired > purged)).then_some(upto)
@@ -217,7 +290,9 @@ fn saves_much(sample: &Sample, backlog_bytes: u64) -> bool {
     let deleted = sample.checkpoint_records.saturating_sub(sample.records);
     let deleted_bytes = sample.checkpoint_bytes / sample.checkpoint_records.max(1) * deleted;
     let saving_min = IDLE_SAVING_BYTES_MIN.max(sample.checkpoint_bytes / IDLE_SAVING_DIVISOR);
-    backlog_bytes + deleted_bytes >= saving_min
+    // Values and history can shrink too.
+    let shrunk = sample.state_bytes.map_or(0, |it| sample.checkpoint_bytes.saturating_sub(it));
+    backlog_bytes + deleted_bytes.max(shrunk) >= saving_min
 }
 
 #[cfg(test)]
@@ -270,6 +345,17 @@ mod tests {
             assert_eq!(plans.map(|plan| plan.checkpoint), [false, false, false, is_due]);
             assert!(plan(Sample { covered: 9, purged: 9, ..sample }).is_settled);
         }
+    }
+
+    #[test]
+    fn a_small_disk_lowers_the_limits_and_a_short_one_keeps_no_log() {
+        let small = |sample| policy()(Sample { disk_log_bytes_max: Some(8 * MIB), ..sample });
+        assert!(!small(at(9, 7)).checkpoint && small(at(9, 8)).checkpoint);
+        let short = Sample { is_short: true, covered: 8, ..at(9, 0) };
+        let mut plan = policy();
+        let plans = [(); 3].map(|()| plan(short));
+        assert!(plans.iter().all(|plan| plan.purge == Some(8) && !plan.is_settled));
+        assert_eq!(plans.map(|plan| plan.checkpoint), [false, false, true]);
     }
 
     #[test]

@@ -24,6 +24,7 @@ use crate::transport::{Peer, PeerError, PeerErrorKind};
 
 /// The bytes that a transport takes before the receiver has read them.
 const BUFFERED_MAX: usize = 4 << 20;
+const NO_SPACE_PAUSE: Duration = Duration::from_secs(2);
 
 /// Sends a checkpoint and waits until it is installed, or until it stands still for `idle_max` and
 /// as long again as it has taken so far: the receiver checks it at its end.
@@ -188,7 +189,10 @@ pub(super) async fn receive_blocks(
             }
         }
         received += blocks.len() as u64;
-        writer.push_all(blocks).await.map_err(|error| invalid(&error.to_string()))?;
+        if let Err(error) = writer.push_all(blocks).await {
+            drop(writer);
+            return Err(rejected(error).await);
+        }
     }
     if let Some(sent) = end.filter(|sent| *sent != received) {
         return Err(invalid(&format!("received {received} of {sent} blocks")));
@@ -213,6 +217,16 @@ async fn next(
         Ok(None) => Err(invalid("the transfer was interrupted")),
         Err(_) => Err(PeerError::new(PeerErrorKind::Timeout, "the transfer stalled")),
     }
+}
+
+/// A lack of space lasts a while, so the sender is kept from retrying immediately.
+async fn rejected(error: CheckpointError) -> PeerError {
+    if !error.is_out_of_space() {
+        return invalid(&error.to_string());
+    }
+    tracing::warn!(%error, "cannot receive the leader's checkpoint: free or add disk space");
+    tokio::time::sleep(NO_SPACE_PAUSE).await;
+    PeerError::new(PeerErrorKind::NotReady, error.to_string())
 }
 
 fn invalid(message: &str) -> PeerError {

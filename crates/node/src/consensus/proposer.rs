@@ -22,7 +22,7 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use quorate_core::{Command, Level, MemberId};
-use quorate_storage::{EncodedRequest, Proposal, Published, TypeConfig};
+use quorate_storage::{EncodedRequest, Proposal, Published, TypeConfig, disk::Space};
 use tokio::{
     sync::{Notify, oneshot},
     time::{Instant, sleep_until},
@@ -115,6 +115,7 @@ pub(crate) struct Dispatcher {
     contact: Contact,
     limits: Limits,
     queue: Arc<Queue>,
+    space: Arc<Space>,
     tasks: Tasks,
 }
 
@@ -150,6 +151,13 @@ impl Queue {
                 Ok(Batch { commands, permit: Permit { queue: self.clone(), slot } })
             }
             Next::Blocked(until) => Err(until),
+        }
+    }
+
+    /// Returns when the dispatcher has stopped.
+    async fn closed(&self) {
+        while self.lanes.lock().is_some() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
@@ -253,12 +261,12 @@ impl Dispatcher {
         links: Links,
         clock: Arc<LeaderClock>,
         contact: Contact,
-        limits: Limits,
+        (limits, space): (Limits, Arc<Space>),
         tasks: &Tasks,
     ) -> Self {
         let lanes = Mutex::new(Some(Lanes::new(limits)));
         let queue = Arc::new(Queue { lanes, changed: Notify::new() });
-        Self { raft, links, clock, contact, limits, queue, tasks: tasks.clone() }
+        Self { raft, links, clock, contact, limits, queue, space, tasks: tasks.clone() }
     }
 
     /// Runs until `stop`. Gives the way in. `published` has the level in force.
@@ -309,7 +317,10 @@ impl Dispatcher {
             return Ok(());
         }
         let proposal = Proposal::join(self.clock.unix_ms(), &commands);
-        let large = (proposal.bytes().len() >= LARGE_BYTES_MIN).then(|| self.raft.clone());
+        let bytes = proposal.bytes().len();
+        let large = (bytes >= LARGE_BYTES_MIN).then(|| self.raft.clone());
+        let is_paced = permit.class() != Class::Control && self.space.is_short();
+        let space = is_paced.then(|| self.space.clone());
         let (responder, outcome) = ProgressResponder::complete_only();
         if self.raft.write(proposal).responder(responder).await.is_err() {
             let stopped = || Err(Unanswered::Stopped { fate: Fate::NotApplied });
@@ -332,6 +343,15 @@ impl Dispatcher {
             }
             if let Some(raft) = large {
                 super::own_log_durable(&raft).await;
+            }
+            // While the disk is short of space, the entry keeps its place, so that checkpoints keep up with the log.
+            if let Some(space) = space {
+                tokio::select! {
+                    biased;
+                    () = space.pace(bytes as u64) => {}
+                    () = contact.lost() => {}
+                    () = permit.queue.closed() => {}
+                }
             }
             drop(permit);
         });

@@ -1,11 +1,14 @@
-//! Quotas and their usage.
+//! Quotas and their usage, and the time of the last backup.
 
 use std::cmp::Reverse;
 
 use prometheus::proto::MetricFamily;
 use quorate_core::{
     State,
-    internal::{QuotaUsage, prefix_quotas, store_quota},
+    internal::{
+        DiskBudget, QuotaId, QuotaUsage, disk_budget, last_backup_ms, prefix_quotas, set_quota,
+        store_quota,
+    },
 };
 
 use super::family::{float, gauge, gauge_sample, gauges};
@@ -23,7 +26,7 @@ pub(super) fn families(state: &State) -> Vec<MetricFamily> {
         let sample = |it: &QuotaUsage| gauge_sample(&[("prefix", &it.prefix)], float(value(it)));
         gauges(name, help, prefixes.iter().map(sample).collect())
     };
-    vec![
+    let mut families = vec![
         gauge(
             "quorate_store_used_bytes",
             "Bytes that count against the store quota.",
@@ -36,5 +39,17 @@ pub(super) fn families(state: &State) -> Vec<MetricFamily> {
             |quota| quota.used_bytes,
         ),
         of_prefixes("quorate_prefix_quota_bytes", "The quota of a key prefix.", limit),
-    ]
+    ];
+    families.extend(disk_budget(state).map(DiskBudget::store_bytes_max).map(|bytes| {
+        let help = "The largest store that the disks of a majority of the voters can hold.";
+        gauge("quorate_store_disk_limit_bytes", help, float(bytes))
+    }));
+    if state.admits(&set_quota(QuotaId::Backup, None)).is_ok() {
+        families.push(gauge(
+            "quorate_last_backup_timestamp_seconds",
+            "When the cluster's last complete backup was taken, in seconds since 1970; 0: never.",
+            float(last_backup_ms(state).unwrap_or(0) / 1_000),
+        ));
+    }
+    families
 }

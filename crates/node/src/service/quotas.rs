@@ -1,18 +1,22 @@
 //! `QuotaService`: quotas of the store and of key prefixes.
 
-use std::iter;
+use std::{iter, time::Duration};
 
 use quorate_core::{
     Area, MemberId, Need, Right,
-    internal::{QuotaId, QuotaUsage, prefix_quotas, set_quota, store_quota},
+    internal::{QuotaId, QuotaUsage, prefix_quotas, set_quota, store_capacity, store_quota},
 };
 use quorate_proto::v1::{self, quota_service_server::QuotaService};
+use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
     read::Reader,
     write::{Sender, Writer},
 };
+use crate::{coordinator::Coordinator, outcome::Unanswered};
+
+const RECORD_MAX: Duration = Duration::from_secs(3);
 
 /// `QuotaService`.
 #[derive(Clone)]
@@ -36,6 +40,16 @@ impl QuotaService for Quotas {
         // The change has no revision, so the history does not show it.
         let (label, reason) = (&*sender.origin.label, &*sender.origin.reason);
         tracing::info!(prefix, bytes_max, label, reason, "a quota was set");
+        let capacity = store_capacity(&self.writer.coordinator().view().state);
+        if let Some((capacity, source)) = capacity.filter(|(it, _)| *it < bytes_max) {
+            tracing::warn!(
+                prefix,
+                bytes_max,
+                capacity,
+                source,
+                "the quota exceeds what the members can hold"
+            );
+        }
         let mut response = v1::SetQuotaResponse::default();
         response.header = Some(header.into());
         Ok(Response::new(response))
@@ -48,19 +62,32 @@ impl QuotaService for Quotas {
         let (request, caller) = self.reader.open(request);
         let needs = [Need::of_area(Right::Read, Area::Settings)];
         let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+        let capacity = store_capacity(&view.state).unwrap_or_default();
         let all = iter::once(store_quota(&view.state)).chain(prefix_quotas(&view.state));
         let mut response = v1::ListQuotasResponse::default();
         response.header = Some(header.into());
-        response.quotas = all.map(message).collect();
+        response.quotas = all.map(|usage| message(usage, &capacity)).collect();
         Ok(Response::new(response))
     }
 }
 
-fn message(usage: QuotaUsage) -> v1::Quota {
+/// Records the time of a backup that was sent completely. It is kept with the quotas, so it takes no revision.
+pub(super) async fn record_backup(coordinator: Coordinator, taken_ms: u64) {
+    let command = set_quota(QuotaId::Backup, Some(taken_ms));
+    match coordinator.propose(command, Instant::now() + RECORD_MAX).await {
+        Ok(_) | Err(Unanswered::LevelTooLow { .. }) => {}
+        Err(error) => {
+            tracing::warn!(%error, "the backup is complete, but its time was not recorded")
+        }
+    }
+}
+
+fn message(usage: QuotaUsage, capacity: &(u64, String)) -> v1::Quota {
     let mut quota = v1::Quota::default();
     quota.prefix = usage.prefix;
     quota.used_bytes = usage.used_bytes;
     quota.bytes_max = usage.bytes_max.unwrap_or(0);
     quota.derived_from_member = usage.derived_from.map_or(0, MemberId::get);
+    (quota.capacity_bytes, quota.capacity_source) = capacity.clone();
     quota
 }

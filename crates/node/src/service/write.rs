@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_core::{
     Call, Command, Level, Need, Origin, Outcome, Rejection, Reply, Request, Right, State,
-    Transaction, TransactionReply, digest,
+    Transaction, TransactionReply, digest, internal::disk_refusal,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
@@ -148,6 +148,20 @@ impl Writer {
         sender.permitted(&view.state, command)
     }
 
+    /// What to propose in place of a write that the disks cannot take: rejected writes must not fill the log.
+    async fn disk_refusal(
+        &self,
+        command: &Command,
+        origin: &Origin,
+        sender: &Sender,
+    ) -> Result<Option<Command>, Status> {
+        if disk_refusal(&self.coordinator.view().state, command, origin).is_none() {
+            return Ok(None);
+        }
+        // The state here may be old: only the newest one counts.
+        Ok(disk_refusal(&self.newest(sender).await?.state, command, origin))
+    }
+
     /// Commits a command.
     pub(super) async fn propose(
         &self,
@@ -157,7 +171,11 @@ impl Writer {
         let _pending = Pending::new(&self.metrics);
         self.wait_for_level(command.since(), sender.caller.deadline).await;
         let origin = self.admit(&command, sender).await?;
-        let request = Request { command, call: sender.call, origin };
+        let request = match self.disk_refusal(&command, &origin, sender).await? {
+            // Without the caller's account, which may not send this command. `admit` has checked its session.
+            Some(refusal) => Request { call: sender.call, ..refusal.into() },
+            None => Request { command, call: sender.call, origin },
+        };
         let Caller { identity, deadline } = &sender.caller;
         let committed = self.coordinator.propose_as(identity.flow(), request, *deadline).await;
         committed.map_err(|unanswered| {

@@ -91,7 +91,11 @@ impl Draft {
                 throttle.step();
             }
             let is_full = unwritten.bytes >= home.file_bytes();
-            if is_full { draft.write(std::mem::take(&mut unwritten)) } else { Ok(()) }
+            if !is_full {
+                return Ok(());
+            }
+            home.space().note_draft(unwritten.bytes as u64);
+            draft.write(std::mem::take(&mut unwritten))
         };
         let (mut blocks, mut shared) = (Vec::new(), Vec::new());
         let older = base.as_ref().map(|base| &base.manifest);

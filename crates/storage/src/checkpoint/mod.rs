@@ -35,7 +35,11 @@ mod released;
 mod store;
 mod transfer;
 
-use std::{io, sync::Arc, time::Instant};
+use std::{
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use openraft::storage::RaftSnapshotBuilder;
@@ -46,13 +50,14 @@ pub use transfer::CheckpointWriter;
 pub(crate) use self::generations::{Generations, Home};
 use self::{backlog::Backlog, draft::Draft, generation::Generation};
 use crate::{
+    disk::Space,
     error::CheckpointError,
     executor::{Executor, Throttle, run, run_aside},
     format::Position,
     log::Shared,
     metrics::Metrics,
     raft_types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
-    view::View,
+    view::{Published, View},
 };
 
 /// Bytes of blocks that are read and sent together. Each alone would cost a change of threads on both sides.
@@ -61,6 +66,8 @@ const SENT_TOGETHER: usize = 512 << 10;
 const FILE_BLOCKS: usize = 64;
 /// Maximum number of log databases after the checkpoint. Each restart and truncation adds one.
 const LOG_DATABASES_MAX: usize = 32;
+/// The pause after a checkpoint that did not fit.
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// A complete checkpoint on disk, built here or received. As long as a handle lives, its blocks
 /// stay, whatever newer checkpoints come. A clone is another handle.
@@ -205,6 +212,13 @@ impl Checkpoints {
         &self.backlog
     }
 
+    /// The free space of their disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn space(&self) -> &Arc<Space> {
+        &self.log.databases.space
+    }
+
     /// Whether the disk needs a checkpoint of this view, however short the log is: to migrate to files, or
     /// because the log consists of too many databases.
     #[doc(hidden)]
@@ -312,21 +326,31 @@ pub(crate) struct Frozen {
     pub(crate) base: Option<Arc<Generation>>,
 }
 
-/// Builds a checkpoint of a frozen state, for openraft.
+/// Builds a checkpoint of a frozen state, for openraft. If it does not fit on the disk, it waits, and tries again
+/// with the newest state: deletes make that smaller.
 pub struct CheckpointBuilder {
     checkpoints: Checkpoints,
+    published: Arc<Published>,
     frozen: Option<Frozen>,
 }
 
 impl CheckpointBuilder {
+    /// `last`: the entry that the published view is at.
     pub(crate) fn new(
         checkpoints: Checkpoints,
-        state: State,
+        published: Arc<Published>,
         last: Option<LogId>,
-        membership: StoredMembership,
     ) -> Self {
-        let base = checkpoints.generations.current();
-        Self { checkpoints, frozen: Some(Frozen { state, last, membership, base }) }
+        let mut this = Self { checkpoints, published, frozen: None };
+        this.frozen = Some(Frozen { last, ..this.freeze() });
+        this
+    }
+
+    fn freeze(&self) -> Frozen {
+        let base = self.checkpoints.generations.current();
+        let View { state, membership, index, term, .. } = View::clone(&self.published.load());
+        let last = Some(Position { term: term.0, index: index.get() }.into());
+        Frozen { state, last, membership, base }
     }
 }
 
@@ -334,14 +358,30 @@ impl RaftSnapshotBuilder<TypeConfig> for CheckpointBuilder {
     type SnapshotData = Checkpoint;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let Some(frozen) = self.frozen.take() else {
+        let Some(mut frozen) = self.frozen.take() else {
             return Err(io::Error::other("a builder builds once"));
         };
-        let built = self.checkpoints.build(frozen).await;
-        let built = built.inspect_err(|error| {
-            self.checkpoints.log.fail_unless_closing("building a checkpoint", error);
-        });
-        Ok(built?.into_snapshot())
+        let (log, mut is_first) = (&self.checkpoints.log, true);
+        loop {
+            let began = Instant::now();
+            let built = self.checkpoints.build(frozen).await;
+            let is_blocked = built.as_ref().is_err_and(CheckpointError::is_out_of_space);
+            self.checkpoints.space().note_checkpoint(is_blocked);
+            match built {
+                Ok(checkpoint) => return Ok(checkpoint.into_snapshot()),
+                Err(error) if is_blocked && !log.has_ended() => {
+                    if std::mem::take(&mut is_first) {
+                        tracing::warn!(%error, "retrying until data is deleted or space is freed");
+                    }
+                }
+                Err(error) => {
+                    log.fail_unless_closing("building a checkpoint", &error);
+                    return Err(error.into());
+                }
+            }
+            tokio::time::sleep(RETRY_PAUSE_MIN.max(began.elapsed())).await;
+            frozen = self.freeze();
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Collects the blocks of a checkpoint from a peer, on disk as they come.
 //!
 //! Invariant: a disk that fails meanwhile stops this coordinator. What was written before may be
-//! lost without a further word, so another try of the peer must not find a disk that seems well.
+//! lost without a further word, so another try of the peer must not find a disk that seems well. A checkpoint
+//! that only lacks space is rejected, and the peer tries again.
 
 use std::{io, sync::Arc};
 
@@ -16,6 +17,7 @@ use super::{
     manifest::Manifest,
 };
 use crate::{
+    disk::NoSpace,
     error::CheckpointError,
     executor::{Job, run},
     raft_types::Snapshot,
@@ -74,6 +76,9 @@ impl CheckpointWriter {
         if self.head.is_none() && !blocks.is_empty() {
             let block = blocks.remove(0);
             let manifest = Manifest::decode(&block, self.home.generations.known)?;
+            self.home
+                .space()
+                .check_fits(manifest.blocks.iter().map(|it| u64::from(it.bytes)).sum())?;
             let store = self.home.generations.store_for(manifest.level)?;
             self.writing = Some(Job::Done(Ok(Draft::new(self.home.clone(), store))));
             self.builder = Some(manifest.builder());
@@ -109,7 +114,10 @@ impl CheckpointWriter {
         self.writing = Some(Job::start(self.home.executor, move || {
             // Reported here, since the transfer may break off before anybody waits for the result.
             let written = draft.write(unwritten);
-            written.inspect_err(|error| log.fail_unless_closing(RECEIVING, error)).map(|()| draft)
+            if let Some(error) = written.as_ref().err().filter(|error| !NoSpace::caused(error)) {
+                log.fail_unless_closing(RECEIVING, error);
+            }
+            written.map(|()| draft)
         }));
         Ok(())
     }
@@ -133,6 +141,7 @@ impl CheckpointWriter {
     /// known here.
     fn stop_if_useless(&self, error: &CheckpointError) {
         match error {
+            error if error.is_out_of_space() => {}
             CheckpointError::Io(_) | CheckpointError::Newer(_) => {
                 self.home.log.fail_unless_closing(RECEIVING, error);
             }

@@ -7,7 +7,7 @@ use std::{io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
-use super::Database;
+use super::{Database, Space};
 use crate::error::OpenError;
 
 /// A data directory, locked against other processes until it is closed or dropped.
@@ -31,6 +31,11 @@ pub trait Directory: Send + Sync {
 
     /// Opens a temporary copy of a database for reading. The original is not changed.
     fn open_copy(&self, name: &str) -> Result<Arc<dyn Database>, OpenError>;
+
+    /// Its free space.
+    fn space(&self) -> Arc<Space> {
+        Arc::default()
+    }
 
     /// Releases the lock. Everything else fails from then on. Idempotent.
     fn close(&self);

@@ -11,7 +11,7 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
     thread,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use quorate_platform::{private, try_lock};
 
 use super::{
-    Database, Directory, LOG, STATE,
+    Database, Directory, LOG, STATE, Space,
     engine::{Engine, LOCK_RETRY, Role},
     sled::{if_found, naming, sync_dir},
 };
@@ -36,15 +36,20 @@ const WRITE_BUFFER_BYTES: usize = 256 << 10;
 pub(super) struct LockedDirectory {
     dir: PathBuf,
     engine: Arc<Engine>,
+    space: Arc<Space>,
     /// None: closed. Every operation holds the read lock, so none outlasts the file lock.
     lock: RwLock<Option<File>>,
     copies: AtomicU64,
 }
 
 impl LockedDirectory {
-    /// Waits for the lock, and removes the copies that a crash left.
-    pub(super) fn open(dir: &Path, engine: Arc<Engine>, wait: Duration) -> Result<Self, OpenError> {
-        let lock = dir.join(LOCK);
+    /// Waits for the lock, and removes the reserve file and the copies that a crash left.
+    pub(super) fn open(
+        dir: &Path,
+        engine: Arc<Engine>,
+        space: Arc<Space>,
+    ) -> Result<Self, OpenError> {
+        let (lock, wait) = (dir.join(LOCK), engine.options.lock_wait);
         let file = naming(&lock, || private::options().open(&lock))?;
         let began = Instant::now();
         while !try_lock(&file)? || lock_files(dir, &[LOG, STATE].map(sled_file))?.is_none() {
@@ -54,7 +59,14 @@ impl LockedDirectory {
             thread::sleep(LOCK_RETRY);
         }
         remove(&dir.join(COPIES))?;
-        Ok(Self { dir: dir.to_owned(), engine, lock: RwLock::new(Some(file)), copies: 0.into() })
+        space.open();
+        Ok(Self {
+            dir: dir.to_owned(),
+            engine,
+            space,
+            lock: RwLock::new(Some(file)),
+            copies: 0.into(),
+        })
     }
 
     fn held(&self) -> io::Result<RwLockReadGuard<'_, Option<File>>> {
@@ -78,15 +90,19 @@ impl Directory for LockedDirectory {
         let _held = self.held()?;
         let (new, path) = (self.dir.join(format!("{path}.new")), self.dir.join(path));
         let folder = path.parent().unwrap_or(&self.dir);
-        private::create_dir_all(folder)?;
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        self.space.make_room(bytes);
+        self.space.check_fits(bytes)?;
         let written = naming(&path, || {
+            private::create_dir_all(folder)?;
             let mut buffered =
                 BufWriter::with_capacity(WRITE_BUFFER_BYTES, private::create_file(&new)?);
             parts.iter().try_for_each(|part| buffered.write_all(part))?;
             buffered.into_inner()?.sync_all()
         });
         if let Err(error) = written {
-            return remove(&new).and(Err(error));
+            let is_full = error.kind() == io::ErrorKind::StorageFull;
+            return remove(&new).and(Err(if is_full { self.space.no_space() } else { error }));
         }
         fs::rename(&new, &path)?;
         sync_dir(folder)?;
@@ -110,7 +126,9 @@ impl Directory for LockedDirectory {
         paths.iter().try_for_each(|path| remove(path))?;
         let mut folders: Vec<&Path> = paths.iter().filter_map(|path| path.parent()).collect();
         folders.dedup();
-        folders.into_iter().try_for_each(|folder| if_found(sync_dir(folder)).map(drop))
+        folders.into_iter().try_for_each(|folder| if_found(sync_dir(folder)).map(drop))?;
+        self.space.note_removal();
+        Ok(())
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn Database>> {
@@ -129,6 +147,8 @@ impl Directory for LockedDirectory {
         let number = self.copies.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(COPIES).join(format!("{name}-{number}"));
         let role = Role::Copy { original: original.clone() };
+        let bytes = naming(&original, || fs::metadata(original.join("db")))?.len();
+        self.space.make_room(bytes);
         let copied = copy(&original, &path).map_err(OpenError::Io);
         let error = match copied.and_then(|()| self.engine.open(&path, role)) {
             Ok(database) => return Ok(Arc::new(database)),
@@ -138,13 +158,18 @@ impl Directory for LockedDirectory {
         let OpenError::Io(error) = error else { return Err(error) };
         let mut message = format!("recovering a copy of {}: {error}", original.display());
         if error.kind() == io::ErrorKind::StorageFull {
-            let mib = (fs::metadata(original.join("db"))?.len() >> 20) + SPARE_MIB;
+            let mib = (bytes >> 20) + SPARE_MIB;
             message += &format!("; free at least {mib} MiB");
         }
         Err(io::Error::new(error.kind(), message).into())
     }
 
+    fn space(&self) -> Arc<Space> {
+        self.space.clone()
+    }
+
     fn close(&self) {
+        self.space.close();
         self.lock.write().take();
     }
 }

@@ -13,6 +13,7 @@ mod memory;
 mod opener;
 mod sled;
 mod small_files;
+mod space;
 mod staged;
 
 use std::{io, sync::Arc};
@@ -24,8 +25,10 @@ pub use aside::{begin_archive, finish_archive};
 pub use aside::{check_unused, set_aside};
 pub use memory::MemoryDisk;
 pub use sled::{SledDisk, SledOptions};
+#[doc(hidden)]
+pub use space::{Measurement, Space};
 
-pub(crate) use self::{directory::Directory, staged::Staged};
+pub(crate) use self::{directory::Directory, space::NoSpace, staged::Staged};
 use crate::error::OpenError;
 
 /// The log database of the in-place layout, and the one that begins at index 0 of the append-only layout.

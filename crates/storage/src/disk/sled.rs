@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use quorate_platform::{drop_cached_pages, private, try_lock};
 
 use super::{
-    Database, Directory, Disk, SLOT_BYTES, Slot,
+    Database, Directory, Disk, SLOT_BYTES, Slot, Space,
     engine::{Engine, LOCK_RETRY, Role},
     fence,
     locked::LockedDirectory,
@@ -32,7 +32,7 @@ const LARGE_WRITE_BYTES: usize = 256 << 10;
 const SLOTS: &str = "durability";
 
 /// The file with the journal.
-const JOURNAL: &str = "journal";
+pub(super) const JOURNAL: &str = "journal";
 
 /// How sled is used.
 #[derive(Debug, Clone)]
@@ -54,6 +54,7 @@ impl Default for SledOptions {
 pub struct SledDisk {
     dir: PathBuf,
     engine: Arc<Engine>,
+    space: Arc<Space>,
     slots: Mutex<Option<Arc<File>>>,
     journal: Mutex<Option<Arc<File>>>,
 }
@@ -69,7 +70,8 @@ impl SledDisk {
         private::create_dir_all(&dir)?;
         sync_with_parent(&dir)?;
         let engine = Arc::new(Engine::new(options));
-        Ok(Self { dir, engine, slots: Mutex::default(), journal: Mutex::default() })
+        let space = Arc::new(Space::new(dir.clone()));
+        Ok(Self { dir, engine, space, slots: Mutex::default(), journal: Mutex::default() })
     }
 
     /// Locks the directory against other processes that open its databases. None: the file system
@@ -98,6 +100,17 @@ impl SledDisk {
             file.map_or(Ok(()), |file| file.sync_all())
         })?;
         self.read_file(name)
+    }
+
+    /// Repeats a write with space from the reserve file, if the disk is full.
+    fn using_reserve(&self, bytes: &[u8], write: impl Fn() -> io::Result<()>) -> io::Result<()> {
+        match write() {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                self.space.make_room(bytes.len() as u64);
+                write()
+            }
+            written => written,
+        }
     }
 
     /// The file with the slots, created with its full size so that no later write changes its
@@ -145,8 +158,8 @@ impl Disk for SledDisk {
     }
 
     fn directory(&self) -> Result<Option<Arc<dyn Directory>>, OpenError> {
-        let wait = self.engine.options.lock_wait;
-        Ok(Some(Arc::new(LockedDirectory::open(&self.dir, self.engine.clone(), wait)?)))
+        let (engine, space) = (self.engine.clone(), self.space.clone());
+        Ok(Some(Arc::new(LockedDirectory::open(&self.dir, engine, space)?)))
     }
 
     fn exists(&self, name: &str) -> io::Result<bool> {
@@ -186,7 +199,7 @@ impl Disk for SledDisk {
     fn write_journal(&self, offset: usize, bytes: &[u8]) -> io::Result<()> {
         naming(&self.dir.join(JOURNAL), || {
             let file = self.journal()?;
-            file.write_all_at(bytes, offset as u64)?;
+            self.using_reserve(bytes, || file.write_all_at(bytes, offset as u64))?;
             file.sync_data()?;
             if bytes.len() >= LARGE_WRITE_BYTES {
                 drop_cached_pages(&file);
@@ -203,9 +216,11 @@ impl Disk for SledDisk {
     fn write_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let (path, new) = (self.dir.join(name), self.dir.join(format!("{name}.new")));
         naming(&path, || {
-            let mut file = private::create_file(&new)?;
-            file.write_all(bytes)?;
-            file.sync_all()?;
+            self.using_reserve(bytes, || {
+                let mut file = private::create_file(&new)?;
+                file.write_all(bytes)?;
+                file.sync_all()
+            })?;
             fs::rename(&new, &path)?;
             sync_dir(&self.dir)
         })

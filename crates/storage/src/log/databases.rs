@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::block_key;
 use crate::{
-    disk::{Batch, Database, Directory, log_first, log_name},
+    disk::{Batch, Database, Directory, Space, log_first, log_name},
     fragment,
 };
 
@@ -27,6 +27,7 @@ const PENDING_BYTES_MAX: usize = 512 << 10;
 pub(crate) struct Databases {
     /// None: the disk supports only the in-place layout.
     directory: Option<Arc<dyn Directory>>,
+    pub(crate) space: Arc<Space>,
     open: Mutex<Option<Open>>,
     sealed: Mutex<BTreeMap<u64, Sealed>>,
 }
@@ -46,14 +47,20 @@ impl Databases {
     /// The one database of the in-place layout.
     pub(crate) fn in_place(directory: Option<Arc<dyn Directory>>, log: Arc<dyn Database>) -> Self {
         let open = Open { first: 0, database: Some(log), pending: Vec::new() };
-        Self { directory, open: Mutex::new(Some(open)), sealed: Mutex::default() }
+        let space = directory.as_ref().map(|it| it.space()).unwrap_or_default();
+        Self { directory, space, open: Mutex::new(Some(open)), sealed: Mutex::default() }
     }
 
     /// The databases in a directory. Which of them count is up to the durability record.
     pub(crate) fn list(directory: Arc<dyn Directory>) -> io::Result<Self> {
         let firsts = directory.list("")?.into_iter().filter_map(|name| log_first(&name));
         let sealed = Mutex::new(firsts.map(|first| (first, Sealed::default())).collect());
-        Ok(Self { directory: Some(directory), open: Mutex::default(), sealed })
+        Ok(Self {
+            space: directory.space(),
+            directory: Some(directory),
+            open: Mutex::default(),
+            sealed,
+        })
     }
 
     pub(super) fn directory(&self) -> io::Result<&Arc<dyn Directory>> {
@@ -96,6 +103,8 @@ impl Databases {
 
     /// sled rewrites a node with all its values when it splits. So the keys are created empty first.
     fn write(&self, open: &mut Open) -> io::Result<Arc<dyn Database>> {
+        // sled can write a value twice.
+        self.space.make_room(open.pending.iter().map(|(_, block)| 2 * block.len() as u64).sum());
         let database = match &open.database {
             Some(database) => database.clone(),
             None => open.database.insert(self.directory()?.create(&log_name(open.first))?).clone(),
@@ -165,6 +174,13 @@ impl Databases {
                 Ok(copy.insert(opened.map_err(io::Error::other)?).clone())
             }
         }
+    }
+
+    /// Removes the open database, which a failed start could not complete. The journal still has its entries.
+    pub(super) fn discard_open(&self) -> io::Result<()> {
+        let Some(open) = self.open.lock().take() else { return Ok(()) };
+        open.database.iter().for_each(|database| database.close());
+        self.directory()?.remove(&[log_name(open.first)])
     }
 
     /// Closes every database. Idempotent.

@@ -180,6 +180,8 @@ impl Flusher {
 
     fn write_all(&mut self, ops: &[Op]) -> io::Result<()> {
         self.migrate()?;
+        let affordable = self.shared.databases.space.journal_bytes_max();
+        self.keeper.affordable_bytes = usize::try_from(affordable).unwrap_or(usize::MAX);
         for op in ops {
             match op {
                 Op::Append(entries, _) => self.append(entries)?,

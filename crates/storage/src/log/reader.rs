@@ -5,6 +5,7 @@ use std::{
     io,
     ops::{Bound, RangeBounds},
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use futures::{Stream, stream};
@@ -16,6 +17,7 @@ use super::{
     shared::Shared,
 };
 use crate::{
+    error::OpenError,
     executor::Executor,
     raft_types::{Entry, TypeConfig, Vote},
 };
@@ -23,6 +25,7 @@ use crate::{
 /// How often a read starts again when the blocks that it wanted were just removed. More often than
 /// one read can meet truncations and purges.
 const ATTEMPTS: usize = 100;
+const SPACE_WAIT: Duration = Duration::from_millis(200);
 
 /// Reads the log. A clone is another reader of the same log.
 #[derive(Clone)]
@@ -50,7 +53,7 @@ impl LogReader {
 
     /// The entries of `from..to` that the log holds; at most so many bytes, but at least one.
     async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        for _ in 0..ATTEMPTS {
+        for attempt in 1..=ATTEMPTS {
             let plan = self.plan(from, to, bytes_max);
             if plan.blocks.is_empty() {
                 return Ok(plan.tail);
@@ -64,8 +67,14 @@ impl LogReader {
                     tokio::task::spawn_blocking(read).await.map_err(io::Error::other)?
                 }
             };
-            if let Some(entries) = found? {
-                return Ok(entries);
+            match found {
+                Ok(Some(entries)) => return Ok(entries),
+                Ok(None) => {}
+                // No space for the copy of a database. A checkpoint frees some, or purges these entries.
+                Err(error) if attempt < ATTEMPTS && is_disk_full(&error) => {
+                    tokio::time::sleep(SPACE_WAIT).await;
+                }
+                Err(error) => return Err(error),
             }
         }
         Err(io::Error::other(format!("the log blocks of entries {from}..{to} are gone")))
@@ -87,6 +96,10 @@ impl LogReader {
         let tail = if from < to { view.tail.range(from, to, bytes_max) } else { Vec::new() };
         Plan { blocks, from, to, tail }
     }
+}
+
+fn is_disk_full(error: &io::Error) -> bool {
+    error.get_ref().and_then(|cause| cause.downcast_ref()).is_some_and(OpenError::is_disk_full)
 }
 
 /// Reads blocks and adds what is in memory. None: a block was removed meanwhile.

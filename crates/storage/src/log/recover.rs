@@ -100,6 +100,11 @@ impl Recovery {
         Ok(this)
     }
 
+    /// Removes the databases that no start reads: the one that was open, and those that were purged.
+    pub(crate) fn remove_unread(databases: &Databases, keeper: &Keeper) -> io::Result<()> {
+        databases.directory()?.remove(&databases.retain(keeper.settled.entries()))
+    }
+
     /// Lets the log begin anew after this entry.
     fn begin_after(&mut self, covered: Position) {
         let blocks = std::mem::take(&mut self.view.blocks);
@@ -134,7 +139,6 @@ impl Recovery {
         keeper: &mut Keeper,
     ) -> io::Result<LogView> {
         let Self { view, record, stale, missing, vote, gone } = self;
-        let remove_all_but = |entries| databases.directory()?.remove(&databases.retain(entries));
         if let Some(log) = in_place {
             log.delete(stale)?;
             for (first, block) in &missing {
@@ -145,18 +149,20 @@ impl Recovery {
             vote.map_or(Ok(()), |vote| log.save_vote(vote))?;
             log.db.sync()?;
         } else {
-            remove_all_but(keeper.settled.entries())?;
-            for (first, block) in missing {
+            Self::remove_unread(databases, keeper)?;
+            let rebuilt = missing.into_iter().try_for_each(|(first, block)| {
                 databases.push(first, block);
-                databases.write_if_due()?;
+                databases.write_if_due()
+            });
+            if let Err(error) = rebuilt.and_then(|()| databases.seal()) {
+                return databases.discard_open().and(Err(error));
             }
-            databases.seal()?;
         }
         keeper.record = record;
         keeper.begin()?;
         match in_place {
             Some(log) => log.delete(gone)?,
-            None => remove_all_but(keeper.record.entries())?,
+            None => Self::remove_unread(databases, keeper)?,
         }
         Ok(view)
     }

@@ -133,7 +133,7 @@ pub(crate) struct Shared {
     taken: Notify,
     /// The level in force.
     level: AtomicU8,
-    pub(super) databases: Arc<Databases>,
+    pub(crate) databases: Arc<Databases>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) fatal: watch::Sender<Option<Fatal>>,
 }
@@ -308,6 +308,12 @@ impl Shared {
         self.view.lock().closing = true;
         self.wake_thread.notify_one();
         self.wake_task.notify_one();
+    }
+
+    /// Whether it was closed, or has failed.
+    pub(crate) fn has_ended(&self) -> bool {
+        let view = self.view.lock();
+        view.closing || view.failed.is_some()
     }
 
     /// As [`Self::fail`], unless the log is being closed: what fails then fails because of that.

@@ -2,7 +2,7 @@
 
 use quorate_core::{
     Severity,
-    internal::{QuotaUsage, prefix_quotas, store_quota},
+    internal::{QuotaUsage, disk_budget, prefix_quotas, reported_disks, store_quota},
 };
 
 use super::age::Ages;
@@ -12,10 +12,25 @@ const WARNING_PERCENT: u64 = 80;
 /// Below 100, since rejected writes leave the last bytes unused.
 const CRITICAL_PERCENT: u64 = 95;
 
-/// The quota of the whole store.
+/// The quota of the whole store, and the limit of each voter's disk.
 pub(super) fn store(context: &HealthContext, _: &mut Ages) -> Findings {
-    let found = nearly_full("the store", &store_quota(context.state()));
-    found.map(|finding| ("store".to_owned(), finding)).into_iter().collect()
+    let (state, quota) = (context.state(), store_quota(context.state()));
+    let of_disks = reported_disks(state).filter_map(|disk| {
+        let (member, bytes_max) = (disk.member, disk.store_bytes_max());
+        let (severity, percent) = fullness(quota.used_bytes.max(1), bytes_max)?;
+        let effect = match fullness(quota.used_bytes.max(1), disk_budget(state)?.store_bytes_max()) {
+            Some(_) => "writes that add data fail",
+            None => "it falls behind the others",
+        };
+        let message = format!(
+            "the store takes at least {percent}% of the {bytes_max} bytes that the disk of member {member} \
+             can hold, at which {effect}: delete data, or free or add disk space"
+        );
+        let finding = Finding { value: quota.used_bytes, ..Finding::new(severity, message) };
+        Some((format!("disk-{member}"), finding))
+    });
+    let of_store = nearly_full("the store", &quota).map(|finding| ("store".to_owned(), finding));
+    of_disks.chain(of_store).collect()
 }
 
 /// The quotas of prefixes: one finding each.
@@ -29,16 +44,21 @@ pub(super) fn prefixes(context: &HealthContext, _: &mut Ages) -> Findings {
 
 fn nearly_full(what: &str, quota: &QuotaUsage) -> Option<Finding> {
     let bytes_max = quota.bytes_max?;
-    let (severity, percent) = match quota.used_bytes.saturating_mul(100) / bytes_max.max(1) {
-        CRITICAL_PERCENT.. => (Severity::Critical, CRITICAL_PERCENT),
-        WARNING_PERCENT.. => (Severity::Warning, WARNING_PERCENT),
-        _ => return None,
-    };
+    let (severity, percent) = fullness(quota.used_bytes, bytes_max)?;
     let message = format!(
         "{what} uses at least {percent}% of its quota of {bytes_max} bytes, at which writes that add \
          data fail: delete data, or see `quorate quota --help`"
     );
     Some(Finding { value: quota.used_bytes, ..Finding::new(severity, message) })
+}
+
+/// The threshold that the usage has reached, in percent.
+fn fullness(used_bytes: u64, bytes_max: u64) -> Option<(Severity, u64)> {
+    match used_bytes.saturating_mul(100) / bytes_max.max(1) {
+        CRITICAL_PERCENT.. => Some((Severity::Critical, CRITICAL_PERCENT)),
+        WARNING_PERCENT.. => Some((Severity::Warning, WARNING_PERCENT)),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

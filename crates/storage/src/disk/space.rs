@@ -1,0 +1,367 @@
+//! The free space of a data directory: a reserve file, and backpressure on the log.
+//!
+//! | the free space and the reserve file are below | effect |
+//! | --- | --- |
+//! | two floors and the next checkpoint | space is short: the log slows down |
+//! | the floor | a follower takes no large entries that are committed without it |
+//! | half the floor | the log and checkpoints wait |
+//!
+//! The floor is what a start needs: a copy of the largest log database. The reserve file holds two floors, so
+//! that another program cannot take them. It shrinks just before each write that would not fit otherwise.
+//!
+//! Invariant: the file is touched only while the directory is locked. Must not know about other members.
+
+use std::{
+    fs, io, mem,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use quorate_core::{State, internal::store_quota};
+use quorate_platform::{allocate, disk_space, private};
+use tokio::time::{Instant, sleep};
+
+use super::{CHECKPOINTS, STATE, locked::COPIES, log_first, sled::JOURNAL};
+
+const MIB: u64 = 1 << 20;
+/// The reserve file. It is among the temporary copies, so every start frees it, also one of an older release.
+const RESERVE: &str = "reserve";
+/// With more available space there is no reserve file.
+const PLENTY_BYTES: u64 = 4 << 30;
+/// Kept free besides each write, since sled writes whole segments.
+const MARGIN_BYTES: u64 = 10 * MIB;
+/// The journal grows to at most the budget divided by this.
+const DISK_PER_JOURNAL_BYTE: u64 = 32;
+const JOURNAL_BYTES_MAX: u64 = 32 * MIB;
+/// A checkpoint is due after the budget divided by this, in bytes of log.
+const DISK_PER_LOG_BYTE: u64 = 16;
+/// An entry of up to this size may be a delete, or keep a session alive.
+const SMALL_BYTES_MAX: u64 = 4 << 10;
+/// While space is short, the log grows at a rate that would use up the space above the floor in this time.
+const DRAIN_TIME: Duration = Duration::from_secs(60);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Tracks the space of one data directory. The default never runs short.
+#[derive(Debug)]
+pub struct Space {
+    dir: PathBuf,
+    /// None: the directory is not locked.
+    reserve: Mutex<Option<Reserve>>,
+    /// The free space and the reserve file.
+    available: AtomicU64,
+    budget: AtomicU64,
+    floor: AtomicU64,
+    /// An upper bound of the next checkpoint's size, and how much of it is written.
+    state_bytes: AtomicU64,
+    drafted: AtomicU64,
+    /// Whether the last checkpoint did not fit.
+    is_blocked: AtomicBool,
+    is_dispensable: AtomicBool,
+    /// Until when no entry is admitted while space is short.
+    paused_until: Mutex<Option<Instant>>,
+}
+
+#[derive(Debug, Default)]
+struct Reserve {
+    bytes: u64,
+    /// The most that a write has asked for since the last measurement. The file does not take that back.
+    promised: u64,
+}
+
+/// The result of [`Space::maintain`].
+#[derive(Debug, Clone, Copy)]
+pub struct Measurement {
+    /// The size of storage's files plus the free space.
+    pub budget_bytes: u64,
+    /// Whether space would be short even without any log.
+    pub is_exhausted: bool,
+    /// Whether the disk is far from full.
+    pub is_plenty: bool,
+}
+
+/// A checkpoint file that does not fit. Nothing of it is left, so the checkpoint can be tried again.
+#[derive(Debug, thiserror::Error)]
+#[error("not enough disk space for a checkpoint: {} MiB are available", .0 / MIB)]
+pub(crate) struct NoSpace(u64);
+
+impl NoSpace {
+    pub(crate) fn caused(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|cause| cause.is::<Self>())
+    }
+}
+
+impl Default for Space {
+    fn default() -> Self {
+        Self::new(PathBuf::new())
+    }
+}
+
+impl Space {
+    pub(super) fn new(dir: PathBuf) -> Self {
+        Self {
+            dir,
+            reserve: Mutex::default(),
+            available: u64::MAX.into(),
+            budget: u64::MAX.into(),
+            floor: 0.into(),
+            state_bytes: 0.into(),
+            drafted: 0.into(),
+            is_blocked: false.into(),
+            is_dispensable: false.into(),
+            paused_until: Mutex::default(),
+        }
+    }
+
+    /// Whether it tracks a real directory, which is open.
+    pub fn is_tracked(&self) -> bool {
+        self.budget.load(Relaxed) != u64::MAX
+    }
+
+    /// Measures the directory, and fills the reserve file as far as there is space. Blocks.
+    ///
+    /// # Errors
+    /// Of the disk, or when the directory is closed.
+    pub fn maintain(&self) -> io::Result<Measurement> {
+        let measurement = self.measure()?;
+        let mut reserve = self.reserve.lock();
+        let reserve = reserve.as_mut().ok_or_else(super::closed)?;
+        let kept_free = mem::take(&mut reserve.promised).max(MARGIN_BYTES);
+        let spare = self.refresh(reserve)?.saturating_sub(kept_free);
+        let bytes = (reserve.bytes + spare).min(2 * self.floor.load(Relaxed));
+        if !measurement.is_plenty
+            && bytes >= reserve.bytes + MIB
+            && let Err(error) = self.resize(reserve, bytes)
+        {
+            tracing::debug!(%error, "cannot allocate the reserve file");
+        }
+        Ok(measurement)
+    }
+
+    /// Whether the log must shrink, so that the next checkpoint and the next start fit.
+    pub fn is_short(&self) -> bool {
+        self.available.load(Relaxed) < self.needed()
+    }
+
+    /// The bytes of log after which a checkpoint is due on this disk.
+    pub fn log_bytes_max(&self) -> u64 {
+        (self.budget.load(Relaxed) / DISK_PER_LOG_BYTE).max(MIB)
+    }
+
+    /// Says whether a majority of the disks has much more space than this one.
+    pub fn set_dispensable(&self, is_dispensable: bool) {
+        self.is_dispensable.store(is_dispensable, Relaxed);
+    }
+
+    /// Waits until a follower's log may grow by this many bytes: immediately, unless space is short.
+    /// `is_committed`: the others have committed these entries, so no write waits for this member.
+    pub async fn admit(&self, bytes: u64, is_committed: bool) {
+        while self.is_short() && !self.try_admit(bytes, is_committed, Instant::now()) {
+            sleep(RECHECK_INTERVAL).await;
+        }
+    }
+
+    /// Waits until entries of this many bytes, which are in the log already, are paid for. A leader does that, since
+    /// a large entry that waited beforehand would block the deletes behind it.
+    pub async fn pace(&self, bytes: u64) {
+        while self.is_short() && !self.try_pace(bytes, 0, Instant::now()) {
+            sleep(RECHECK_INTERVAL).await;
+        }
+    }
+
+    fn try_admit(&self, bytes: u64, is_committed: bool, now: Instant) -> bool {
+        if bytes <= SMALL_BYTES_MAX || !is_committed {
+            return self.try_pace(bytes, 2 * bytes, now);
+        }
+        // A member that the others can do without keeps its space for the checkpoint that it will be sent.
+        let above = self.floor.load(Relaxed) / 2 + 2 * bytes;
+        !self.is_dispensable.load(Relaxed) && self.try_pace(bytes, above, now)
+    }
+
+    /// Admits an entry if the pause after the previous one is over, and `above` bytes are spare.
+    fn try_pace(&self, bytes: u64, above: u64, now: Instant) -> bool {
+        let spare = self.available.load(Relaxed).saturating_sub(self.floor.load(Relaxed) / 2);
+        let mut paused_until = self.paused_until.lock();
+        if spare <= above || paused_until.is_some_and(|until| now < until) {
+            return false;
+        }
+        let nanos = DRAIN_TIME.as_nanos() * u128::from(bytes) / u128::from(spare);
+        let pause = u64::try_from(nanos).map_or(PAUSE_MAX, Duration::from_nanos);
+        *paused_until = Some(now + pause.min(PAUSE_MAX));
+        true
+    }
+
+    /// How much of the journal may be used.
+    pub(crate) fn journal_bytes_max(&self) -> u64 {
+        let bytes = self.budget.load(Relaxed) / DISK_PER_JOURNAL_BYTE / MIB * MIB;
+        bytes.clamp(MIB, JOURNAL_BYTES_MAX)
+    }
+
+    /// Notes the size of the state, which the next checkpoint will have at most.
+    pub(crate) fn note_state(&self, state: &State) {
+        self.state_bytes.store(store_quota(state).used_bytes + state.history().bytes(), Relaxed);
+    }
+
+    /// Notes that a checkpoint was completed or given up.
+    pub(crate) fn note_checkpoint(&self, is_blocked: bool) {
+        self.drafted.store(0, Relaxed);
+        self.is_blocked.store(is_blocked, Relaxed);
+    }
+
+    /// Notes a part of a checkpoint that is being built.
+    pub(crate) fn note_draft(&self, bytes: u64) {
+        self.drafted.fetch_add(bytes, Relaxed);
+    }
+
+    /// Fails if a checkpoint or a part of it would leave too little for the log.
+    pub(crate) fn check_fits(&self, bytes: u64) -> io::Result<()> {
+        let is_too_large = self.available.load(Relaxed) < bytes + self.floor.load(Relaxed) / 2;
+        if is_too_large { Err(self.no_space()) } else { Ok(()) }
+    }
+
+    pub(super) fn no_space(&self) -> io::Error {
+        io::Error::new(io::ErrorKind::StorageFull, NoSpace(self.available.load(Relaxed)))
+    }
+
+    /// Shrinks the reserve file as far as a write of this size needs it. If that fails, the write reports why. Blocks.
+    pub(crate) fn make_room(&self, bytes: u64) {
+        let Some(reserve) = &mut *self.reserve.lock() else { return };
+        let wanted = bytes + MARGIN_BYTES;
+        reserve.promised = reserve.promised.max(wanted);
+        let made = self.refresh(reserve).and_then(|free| match wanted.saturating_sub(free) {
+            missing if missing == 0 || reserve.bytes == 0 => Ok(()),
+            missing => self.resize(reserve, reserve.bytes.saturating_sub(missing)),
+        });
+        if let Err(error) = made {
+            tracing::warn!(%error, "cannot free the reserve file");
+        }
+    }
+
+    /// Reads the free space again, after files were removed. Blocks.
+    pub(super) fn note_removal(&self) {
+        // The next measurement reports a failure.
+        drop(self.reserve.lock().as_ref().map(|reserve| self.refresh(reserve)));
+    }
+
+    /// Begins to track the directory, which is locked and has no reserve file. Blocks.
+    pub(super) fn open(&self) {
+        *self.reserve.lock() = Some(Reserve::default());
+        if let Err(error) = self.measure() {
+            tracing::warn!(%error, "cannot measure the free disk space, so a full disk will stop this coordinator");
+        }
+    }
+
+    pub(super) fn close(&self) {
+        self.reserve.lock().take();
+    }
+
+    fn needed(&self) -> u64 {
+        let checkpoint = self.state_bytes.load(Relaxed).saturating_sub(self.drafted.load(Relaxed));
+        2 * self.floor.load(Relaxed) + checkpoint
+    }
+
+    fn measure(&self) -> io::Result<Measurement> {
+        let (mut own, mut log, mut largest) = (0, 0, 0);
+        let device = fs::metadata(&self.dir)?.dev();
+        // The directory may be a mount point, with the files of others.
+        for entry in fs::read_dir(&self.dir)? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            let bytes = || allocated(&self.dir.join(&name), device);
+            match name.as_str() {
+                JOURNAL | CHECKPOINTS | STATE | COPIES => own += bytes(),
+                name if log_first(name).is_some() => {
+                    let bytes = bytes();
+                    (log, largest) = (log + bytes, largest.max(bytes));
+                }
+                _ => {}
+            }
+        }
+        let free = self.refresh(self.reserve.lock().as_ref().ok_or_else(super::closed)?)?;
+        let budget_bytes = free.saturating_add(own + log);
+        self.budget.store(budget_bytes, Relaxed);
+        let database = largest.max(2 * self.journal_bytes_max());
+        self.floor.store(database + MARGIN_BYTES, Relaxed);
+        let available = self.available.load(Relaxed);
+        Ok(Measurement {
+            budget_bytes,
+            is_exhausted: available.saturating_add(log) < self.needed()
+                || self.is_blocked.load(Relaxed),
+            is_plenty: available > PLENTY_BYTES.saturating_add(self.needed()),
+        })
+    }
+
+    /// Returns the free space.
+    fn refresh(&self, reserve: &Reserve) -> io::Result<u64> {
+        let space = disk_space(&self.dir)?;
+        // Some network and FUSE file systems report no size.
+        let free = if space.total_bytes == 0 { u64::MAX / 2 } else { space.writable_bytes };
+        self.available.store(free.saturating_add(reserve.bytes), Relaxed);
+        Ok(free)
+    }
+
+    fn resize(&self, reserve: &mut Reserve, bytes: u64) -> io::Result<()> {
+        let folder = self.dir.join(COPIES);
+        private::create_dir_all(&folder)?;
+        let file = private::options().open(folder.join(RESERVE))?;
+        if bytes > reserve.bytes {
+            // A failure can leave a part allocated.
+            allocate(&file, bytes).inspect_err(|_| drop(file.set_len(reserve.bytes)))?;
+        } else {
+            file.set_len(bytes)?;
+            // A journaling file system reuses the blocks only after this.
+            file.sync_all()?;
+        }
+        reserve.bytes = bytes;
+        Ok(())
+    }
+}
+
+/// The bytes that a file or folder takes on a device. What is removed meanwhile counts as nothing.
+fn allocated(path: &Path, device: u64) -> u64 {
+    let Some(metadata) = fs::metadata(path).ok().filter(|it| it.dev() == device) else { return 0 };
+    let entries = metadata.is_dir().then(|| fs::read_dir(path).ok()).flatten();
+    let within = entries.into_iter().flatten().flatten().map(|it| allocated(&it.path(), device));
+    metadata.blocks() * 512 + within.sum::<u64>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A floor of 20 MiB and a state of 50 MiB.
+    fn with_available(mib: u64) -> Space {
+        let (floor, state_bytes) = ((20 * MIB).into(), (50 * MIB).into());
+        Space { available: (mib * MIB).into(), floor, state_bytes, ..Space::default() }
+    }
+
+    #[test]
+    fn the_next_checkpoint_is_kept_free_until_it_is_written() {
+        assert!(!with_available(90).is_short() && !Space::default().is_short());
+        let space = with_available(80);
+        assert!(space.is_short());
+        space.note_draft(10 * MIB);
+        assert!(!space.is_short());
+        assert!(space.check_fits(70 * MIB).is_ok());
+        assert!(NoSpace::caused(&space.check_fits(71 * MIB).unwrap_err()));
+    }
+
+    #[test]
+    fn a_short_disk_slows_the_log_and_stops_large_entries_first() {
+        let (space, now) = (with_available(70), Instant::now());
+        assert!(space.try_admit(MIB, true, now) && !space.try_admit(1, true, now));
+        assert!(space.try_admit(MIB, true, now + Duration::from_secs(1)));
+        let admits = |mib, is_dispensable| {
+            [(MIB, true), (MIB, false), (100, true)].map(|(bytes, is_committed)| {
+                let space = with_available(mib);
+                space.set_dispensable(is_dispensable);
+                space.try_admit(bytes, is_committed, now)
+            })
+        };
+        assert_eq!([admits(20, false), admits(70, true)], [[false, true, true]; 2]);
+        assert_eq!(admits(11, false), [false, false, true]);
+        assert_eq!(admits(10, false), [false; 3]);
+    }
+}
