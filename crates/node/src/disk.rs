@@ -72,7 +72,8 @@ impl Reporter {
             let used = store_quota(&view.state).used_bytes;
             (reported, is_voter(&view, own.member), disk_budget(&view.state), used)
         };
-        let is_dispensable = majority.is_some_and(|it| is_much_larger(it.bytes, bytes));
+        let is_dispensable = majority
+            .is_some_and(|it| is_much_larger(it.bytes, bytes) && it.store_bytes_max() > used);
         self.space.set_dispensable(is_dispensable);
         let is_current = !is_voter || reported.is_some_and(|it| is_similar(it, bytes));
         if is_voter && let Some(bytes) = next_report(reported, previous, bytes) {

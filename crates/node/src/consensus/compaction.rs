@@ -8,7 +8,7 @@
 //! the same per write at any size; or when writes have stopped and it would save much. Log that every member
 //! has confirmed is purged with the checkpoint. A member with nothing to do here does not wake.
 //!
-//! A small disk lowers the limits. One that is short of space gets checkpoints back to back, keeps no log for
+//! A small disk lowers the limits. One that is short of space gets checkpoints back to back, keeps little log for
 //! others, and slows down the entries that it receives ([`paced`]).
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
@@ -17,7 +17,7 @@ use futures::{Stream, StreamExt as _};
 use openraft::async_runtime::watch::WatchReceiver;
 use quorate_core::{
     MemberId,
-    internal::{reported_disks, store_quota},
+    internal::{DiskBudget, disk_budget, reported_disks, store_quota},
 };
 use quorate_proto::v1::{AppendRequest, log_entry::Payload};
 use quorate_storage::{Checkpoints, LogId, Published, disk::Space};
@@ -42,6 +42,8 @@ const IDLE_SAVING_DIVISOR: u64 = 16;
 const KEPT_FACTOR: u64 = 4;
 /// While space is short, a checkpoint is due after this much log, or after [`IDLE_AFTER`].
 const SHORT_BYTES_MAX: u64 = 1 << 20;
+/// What a leader that is short of space still keeps: a follower's disk may be too full to receive a checkpoint.
+const SHORT_KEPT_BYTES: u64 = 8 << 20;
 /// How long a follower lets a request wait for space before it ends the stream. The leader opens another.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -128,10 +130,11 @@ impl Compaction {
         let log = metrics.borrow_watched();
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index());
         let (space, used) = (self.checkpoints.space(), store_quota(&view.state).used_bytes);
-        // A member whose disk cannot hold the store could not replay the log. It needs a later checkpoint.
+        // A member whose disk cannot hold what the others do could not replay the log. It needs a later checkpoint.
+        let fits = |disk: DiskBudget| disk.store_bytes_max() > used;
         let is_full = |id: u64| {
-            reported_disks(&view.state)
-                .any(|it| it.member.get() == id && it.store_bytes_max() <= used)
+            disk_budget(&view.state).is_some_and(fits)
+                && reported_disks(&view.state).any(|it| it.member.get() == id && !fits(it))
         };
         let others =
             log.membership_config.nodes().filter(|(id, _)| **id != log.id && !is_full(**id));
@@ -149,6 +152,7 @@ impl Compaction {
             state_bytes: Some(used + view.state.history().bytes()),
             disk_log_bytes_max: Some(space.log_bytes_max()),
             is_short: space.is_short(),
+            is_leader: log.current_leader == Some(log.id),
         }
     }
 }
@@ -175,6 +179,7 @@ struct Sample {
     disk_log_bytes_max: Option<u64>,
     /// Whether the disk is short of space.
     is_short: bool,
+    is_leader: bool,
 }
 
 #[derive(Debug)]
@@ -265,13 +270,16 @@ impl Policy {
         let kept_bytes = self.config.checkpoint_bytes.saturating_mul(KEPT_FACTOR);
         let affordable = sample.disk_log_bytes_max.map_or(u64::MAX, |it| it.saturating_mul(2));
         let kept_bytes = kept_bytes.max(bytes_max.saturating_mul(2)).min(affordable);
+        let kept_bytes =
+            if sample.is_short { kept_bytes.min(SHORT_KEPT_BYTES) } else { kept_bytes };
         while let Some(&(at, index)) = self.positions.front()
             && (applied_bytes - at > kept_bytes || index <= purged)
         {
             self.expired = index;
             self.positions.pop_front();
         }
-        let kept_entries = if sample.is_short { 0 } else { self.config.kept_entries };
+        let kept_entries =
+            if sample.is_short && !sample.is_leader { 0 } else { self.config.kept_entries };
         let beyond_kept = covered.saturating_sub(kept_entries);
         let upto = confirmed.max(beyond_kept).max(self.expired).min(covered);
         let is_batch = upto.saturating_sub(purged) >= self.config.purge_entries;
@@ -356,6 +364,7 @@ mod tests {
         let plans = [(); 3].map(|()| plan(short));
         assert!(plans.iter().all(|plan| plan.purge == Some(8) && !plan.is_settled));
         assert_eq!(plans.map(|plan| plan.checkpoint), [false, false, true]);
+        assert_eq!(policy()(Sample { is_leader: true, ..short }).purge, None);
     }
 
     #[test]
