@@ -31,6 +31,7 @@ struct Rig {
     volumes: Vec<Volume>,
 }
 
+#[expect(clippy::print_stdout, reason = "the tests print a transcript")]
 impl Rig {
     /// None: the test is skipped.
     async fn start(

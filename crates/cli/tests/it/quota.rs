@@ -29,9 +29,7 @@ fn a_full_store_rejects_growth_alerts_and_recovers() {
     let store = || json(&["quota", "list"]).remove(0);
     eventually("the default quota", || (store()["bytes_max"] == 2 << 20).then_some(()));
     let above = run(&["quota", "set", "1GiB"]);
-    assert!(
-        String::from_utf8_lossy(&above.stderr).contains("memory of member 1 holds only 2.0 MiB")
-    );
+    assert!(above.stderr.contains("memory of member 1 holds only 2.0 MiB"));
     assert!(run(&["quota", "set", "100KiB"]).text(0).contains("100.0 KiB"));
 
     let value = "v".repeat(10_000);
