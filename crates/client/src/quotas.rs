@@ -36,6 +36,8 @@ pub struct Quota {
     pub bytes_max: Option<u64>,
     /// The member whose memory determines the quota. None: it was set explicitly.
     pub derived_from: Option<MemberId>,
+    /// The largest store that the members can hold, in bytes, and what limits it, such as `disk of member 2`.
+    pub capacity: Option<(u64, String)>,
 }
 
 /// Sets or removes a quota. It uses no session, so it works when none can be opened.
@@ -87,6 +89,8 @@ impl Operation for ListQuotas {
             used_bytes: quota.used_bytes,
             bytes_max: given(quota.bytes_max),
             derived_from: given(quota.derived_from_member).map(MemberId),
+            capacity: (!quota.capacity_source.is_empty())
+                .then_some((quota.capacity_bytes, quota.capacity_source)),
             prefix: quota.prefix,
         };
         Ok(answer.quotas.into_iter().map(quota).collect())

@@ -34,6 +34,7 @@
 //! | `compat` | adapters for released APIs, and deprecated names |
 //! | `other_members` | what the other members say of themselves |
 //! | `memory` | the memory limit of this coordinator, and its report to the cluster |
+//! | `disk` | the disk budget of this coordinator, and its report to the cluster |
 //! | `vitals` | how all members are doing |
 //! | `periodic` | what is done periodically, with an interval that is a setting |
 //! | `controller` | what the leader does without being asked, in seven controllers of one shape |
@@ -72,6 +73,7 @@ mod activity;
 mod bootstrap;
 mod compat;
 mod consensus;
+mod disk;
 mod exports;
 mod identity;
 mod initial_settings;

@@ -313,6 +313,8 @@ impl Replica {
         self.write_initial_settings(&coordinator, joined.initialise);
         let clock: Arc<dyn Clock> = self.clock.clone();
         let _services = self.services.as_ref().map(Handle::enter);
+        let reporting = crate::disk::report(coordinator.clone(), self.storage.space());
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(reporting));
         controller::start(&coordinator, &clock, &self.tasks, &self.stop);
         let checks = (self.environment.checks.clone(), clock);
         let hook = Hook::of(&self.config, &self.webhook_request);

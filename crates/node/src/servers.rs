@@ -83,6 +83,7 @@ impl Servers {
     ) -> Result<Self, prometheus::Error> {
         let metrics = Metrics::new();
         metrics.add(StorageCollector::new(storage))?;
+        metrics.add(crate::metrics::ResourceCollector::new(config.node.data_dir.clone()))?;
         if security.certificate().is_some() {
             metrics.add(CertificateCollector::new(security.clone()))?;
         }

@@ -180,6 +180,7 @@ impl Peer for PeerService {
         let (confirmed, published) =
             (self.learned.confirmed.clone(), serving.members.published.clone());
         let stream = LeaderStream(serving.heard.clone());
+        let requests = super::compaction::paced(requests, serving.checkpoints.space().clone());
         let read = requests.scan(stream, move |stream, request| {
             let checked = check_header(request.header, cluster, me)
                 .and_then(|()| stream.0.admit(sender(request.header)))

@@ -207,7 +207,7 @@ impl Replica {
             self.tasks.clone(),
             self.stop.clone(),
         );
-        let (clock, limits) = (self.clock.clone(), self.limits());
+        let (clock, limits) = (self.clock.clone(), (self.limits(), self.storage.space()));
         let dispatcher =
             proposer::Dispatcher::new(raft, links, clock, contact, limits, &self.tasks);
         dispatcher.start(published.clone(), self.stop.clone())

@@ -27,6 +27,7 @@ use super::{Context, read::Reader};
 use crate::{
     clock::{Clock as _, SystemClock},
     config::Limits,
+    coordinator::Coordinator,
 };
 
 /// Bytes of a message at most, a record larger than that included.
@@ -43,6 +44,7 @@ type Message = v1::SaveSnapshotResponse;
 /// `SnapshotService`.
 pub(super) struct Snapshots {
     reader: Reader,
+    coordinator: Coordinator,
     applied: watch::Receiver<LogIndex>,
     cluster_name: String,
     limits: Limits,
@@ -56,6 +58,7 @@ impl Snapshots {
         let limits = context.config.limits.clone();
         Self {
             reader,
+            coordinator: context.coordinator.clone(),
             applied: context.coordinator.applied(),
             cluster_name: context.config.cluster.name.as_str().to_owned(),
             places: Arc::new(Semaphore::new(limits.snapshots_max)),
@@ -84,6 +87,7 @@ impl Snapshots {
             taken_ms: SystemClock.unix_ms(),
             software: env!("CARGO_PKG_VERSION").to_owned(),
         };
+        let (coordinator, taken_ms) = (self.coordinator.clone(), origin.taken_ms);
         let pieces = BackupPieces::new(view.state.clone(), origin);
         let first = Message {
             header: Some(header.into()),
@@ -109,6 +113,12 @@ impl Snapshots {
             let ended = made.take()?.await;
             let why = ended.unwrap_or_else(|_| Err(Status::internal("creating the backup failed")));
             why.err().map(|status| (Err(status), (receiver, None)))
+        });
+        let tasks = self.tasks.clone();
+        let rest = rest.inspect(move |message| {
+            if message.as_ref().is_ok_and(|message| message.last) {
+                tasks.spawn(super::quotas::record_backup(coordinator.clone(), taken_ms));
+            }
         });
         stream::iter([Ok(first)]).chain(rest).boxed()
     }

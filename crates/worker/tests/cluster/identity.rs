@@ -38,6 +38,9 @@ async fn state_counts_once_behind_timestamps_and_batches() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_without_offsets_loses_nothing_at_a_stop_and_reuses_no_id_after_a_kill() {
     let mut rig = Rig::start().await;
+    // Only the reserve for spilled messages lets them in.
+    let full = std::num::NonZeroU64::new(1);
+    rig.cluster.client.set_quota("networks/net/spilled/", full).await.unwrap();
     rig.set_down(true);
     rig.apply("", &["posts", "count", "sink"]).await;
     for (part, (from, to)) in (0..).zip([("w1", "w2"), ("w2", "w3"), ("w3", "w4")]) {
