@@ -22,8 +22,9 @@ use crate::{
     trust::Usage,
 };
 
-/// HTTP/2 first: gRPC has nothing else, and browsers and Prometheus may use either.
-const PROTOCOLS: [&[u8]; 3] = [b"h2", b"http/1.1", renewal::PROTOCOL];
+/// In order of preference. gRPC needs HTTP/2; browsers and Prometheus may use either version. The first is only for
+/// monitored connections.
+const PROTOCOLS: [&[u8]; 4] = [renewal::HTTP_2, b"h2", b"http/1.1", renewal::PROTOCOL];
 
 /// How long a refused client has to read the alert.
 const LINGER_MAX: Duration = Duration::from_secs(1);
@@ -199,7 +200,8 @@ impl Acceptor {
     ) -> Result<(TlsStream<TcpStream>, Option<Peer>), TlsError> {
         let credentials = certificates.fresh().await;
         let handshake = Handshake::new(credentials, self.allowlist.clone(), self.requires);
-        let acceptor = TlsAcceptor::from(Arc::new(handshake.server(&PROTOCOLS)?));
+        let protocols = if self.monitored.is_some() { &PROTOCOLS[..] } else { &PROTOCOLS[1..] };
+        let acceptor = TlsAcceptor::from(Arc::new(handshake.server(protocols)?));
         match acceptor.accept(stream).into_fallible().await {
             Ok(tls) => Ok((tls, handshake.peer())),
             Err((error, stream)) => {

@@ -128,7 +128,10 @@ impl Secured {
         let handshake = Handshake::new(presented.clone(), allowlist.clone(), true);
         let failed = |error| handshake.explain(&error);
         let address = tcp.peer_addr().map_err(failed)?;
-        let tls = start(&handshake, self.protocol, host.clone(), tcp).await.map_err(failed)?;
+        let renewable = [renewal::HTTP_2, HTTP_2];
+        let is_renewable = self.is_monitored && self.protocol == HTTP_2;
+        let protocols = if is_renewable { &renewable[..] } else { &[self.protocol] };
+        let tls = start(&handshake, protocols, host.clone(), tcp).await.map_err(failed)?;
         let Some(server) = handshake.peer().filter(|_| self.is_monitored) else {
             return Ok(Stream::Tls(Box::new(tls.into())));
         };
@@ -143,11 +146,11 @@ impl Secured {
 /// Runs the client's side of a handshake.
 pub(crate) async fn start(
     handshake: &Arc<Handshake>,
-    protocol: &[u8],
+    protocols: &[&[u8]],
     host: ServerName<'static>,
     tcp: TcpStream,
 ) -> io::Result<TlsStream<TcpStream>> {
-    let config = handshake.client(protocol).map_err(io::Error::other)?;
+    let config = handshake.client(protocols).map_err(io::Error::other)?;
     TlsConnector::from(Arc::new(config)).connect(host, tcp).await
 }
 

@@ -91,8 +91,11 @@ impl Handshake {
         Ok(config)
     }
 
-    /// The configuration for connecting, with this ALPN protocol.
-    pub(crate) fn client(self: &Arc<Self>, protocol: &[u8]) -> Result<ClientConfig, rustls::Error> {
+    /// The configuration for connecting, with these ALPN protocols.
+    pub(crate) fn client(
+        self: &Arc<Self>,
+        protocols: &[&[u8]],
+    ) -> Result<ClientConfig, rustls::Error> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .dangerous()
@@ -103,7 +106,7 @@ impl Handshake {
             }
             None => builder.with_no_client_auth(),
         };
-        config.alpn_protocols = vec![protocol.to_vec()];
+        config.alpn_protocols = protocols.iter().map(|it| it.to_vec()).collect();
         config.resumption = Resumption::disabled();
         Ok(config)
     }

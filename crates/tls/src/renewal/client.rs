@@ -115,7 +115,7 @@ impl Monitor {
     async fn exchange(&self, handshake: &Arc<Handshake>) -> io::Result<Option<u8>> {
         let tcp = TcpStream::connect(self.address).await?;
         tcp.set_nodelay(true)?;
-        let mut stream = start(handshake, PROTOCOL, self.host.clone(), tcp).await?;
+        let mut stream = start(handshake, &[PROTOCOL], self.host.clone(), tcp).await?;
         if stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
             return Ok(None);
         }

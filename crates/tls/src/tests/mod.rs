@@ -1,5 +1,6 @@
 //! Two sides that connect: who trusts whom, and what each is told otherwise.
 
+mod binding;
 mod issuers;
 mod validity;
 

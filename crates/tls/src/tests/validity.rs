@@ -14,13 +14,13 @@ use crate::{
     trust::valid_until,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// For certificates that expire during a test. The longer ones are tried if the machine is too slow for the shorter.
 const LIFETIMES: [Duration; 3] =
     [Duration::from_secs(4), Duration::from_secs(15), Duration::from_secs(45)];
 
 /// Starts an echo server, which ends with the test's runtime.
-async fn serve(certificates: &Certificates) -> SocketAddr {
+pub(super) async fn serve(certificates: &Certificates) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let incoming =
@@ -33,12 +33,12 @@ async fn serve(certificates: &Certificates) -> SocketAddr {
     address
 }
 
-async fn echo(stream: &mut Stream) -> io::Result<u8> {
+pub(super) async fn echo(stream: &mut Stream) -> io::Result<u8> {
     stream.write_u8(1).await?;
     stream.read_u8().await
 }
 
-async fn connect(files: Files, address: SocketAddr) -> io::Result<Stream> {
+pub(super) async fn connect(files: Files, address: SocketAddr) -> io::Result<Stream> {
     let certificates = Certificates::open(files).map_err(io::Error::other)?;
     let uri = format!("http://{address}").parse().unwrap();
     let connected = connector(&certificates, &Expected::Host).call(uri).await;
