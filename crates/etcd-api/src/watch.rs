@@ -182,6 +182,17 @@ impl<P> Watches<P> {
 
     /// What comes next. Revisions after `due`, which the state has reached, wait for a later step.
     pub fn step(&mut self, state: &State, due: Revision) -> Step {
+        self.step_within(state, due, |_| true)
+    }
+
+    /// Like [`Self::step`], but events are taken only if their size `fits`. Otherwise they stay for a later step.
+    #[doc(hidden)]
+    pub fn step_within(
+        &mut self,
+        state: &State,
+        due: Revision,
+        mut fits: impl FnMut(usize) -> bool,
+    ) -> Step {
         let (through, mut scanned) = (self.progress.unwrap_or(due).min(state.revision()), 0);
         while self.ready.is_empty() && scanned < SCANNED_MAX {
             let later = self.watches.range((Bound::Excluded(self.turn), Bound::Unbounded));
@@ -190,9 +201,17 @@ impl<P> Watches<P> {
                 let progress = self.progress.take().map(|revision| notice(NO_ID, revision));
                 return progress.map_or(Step::Idle, Step::Send);
             };
-            self.turn = id;
+            let previous_turn = std::mem::replace(&mut self.turn, id);
             match self.watches.get_mut(&id).filter(|(it, _)| it.next >= state.history().oldest()) {
-                Some((watch, _)) => self.ready = watch.advance(id, state, through, &mut scanned),
+                Some((watch, _)) => {
+                    let before = (watch.next, watch.is_quiet);
+                    let ready = watch.advance(id, state, through, &mut scanned);
+                    if !fits(ready.iter().map(pb::WatchResponse::encoded_len).sum()) {
+                        ((watch.next, watch.is_quiet), self.turn) = (before, previous_turn);
+                        return Step::Again;
+                    }
+                    self.ready = ready;
+                }
                 None => {
                     self.watches.remove(&id);
                     self.ready.push_back(compacted(id, state));
@@ -319,6 +338,17 @@ mod tests {
 
     fn state() -> State {
         State::new(Identity { cluster_id: ClusterId(1), restore_epoch: RestoreEpoch(0) })
+    }
+
+    #[test]
+    fn events_that_do_not_fit_come_later_in_the_same_order() {
+        let (mut state, mut watches) = (state(), Watches::default());
+        watch(&mut watches, &state, 0, false);
+        watch(&mut watches, &state, 0, false);
+        drain(&mut watches, &state);
+        put(&mut state, &["a"], 1_000);
+        assert_eq!(watches.step_within(&state, state.revision(), |it| it < 1_000), Step::Again);
+        assert_eq!(drain(&mut watches, &state), "1@1:1 0@1:1");
     }
 
     #[test]

@@ -23,12 +23,19 @@ use crate::{
     config::{self, Config, EtcdLimits},
     coordinator::Coordinator,
     http::{self, Gateway, Rules, Shown, Site},
+    memory,
     metrics::{CertificateCollector, Metrics, StateCollector, StorageCollector},
+    overload::Descriptors,
     replica::StartError,
+    rpc::response_memory::ResponseMemory,
     security::Security,
     service::{
-        Context, WaitsFor, call_places::CallPlaces, connection_limit, forming_routes,
-        request_size::network_bytes_max, routes_with,
+        Context, WaitsFor,
+        call_places::CallPlaces,
+        connection_limit::{self, Budgets},
+        forming_routes,
+        request_size::network_bytes_max,
+        routes_with,
     },
     tasks::Tasks,
     vitals::Vitals,
@@ -69,13 +76,15 @@ pub(crate) struct Servers {
     page: String,
     /// None: etcd's API is not served.
     etcd: Option<EtcdLimits>,
+    budgets: Budgets,
     tasks: Tasks,
 }
 
 impl Servers {
     /// Serves nothing yet. `http`: where metrics, the page and calls without gRPC are going to be served.
+    /// `memory_bytes`: `node.memory_bytes`.
     pub(crate) fn new(
-        config: &Config,
+        (config, memory_bytes): (&Config, Option<u64>),
         security: Security,
         (http, rules, etcd): (SocketAddr, &config::Http, Option<EtcdLimits>),
         storage: Arc<StorageMetrics>,
@@ -92,7 +101,24 @@ impl Servers {
             rules: Arc::new(rules_of(config, http, rules)),
         };
         let page = page(config, http, security.certificate().is_some());
-        Ok(Self { config: Arc::new(config.clone()), security, metrics, site, page, etcd, tasks })
+        let budgets = Budgets {
+            descriptors: Descriptors::of_process(security.certificate().is_some()),
+            responses: ResponseMemory::new(
+                memory::limit(memory_bytes).bytes,
+                &config.limits,
+                &metrics,
+            )?,
+        };
+        Ok(Self {
+            config: Arc::new(config.clone()),
+            security,
+            metrics,
+            site,
+            page,
+            etcd,
+            budgets,
+            tasks,
+        })
     }
 
     /// Serves metrics and health until `stop`, also before there is a coordinator.
@@ -103,8 +129,8 @@ impl Servers {
     ) -> Result<JoinHandle<()>, TlsError> {
         let (site, door) = (self.site.clone(), self.security.of_clients()?);
         let until = stop.clone();
-        let calls_max = self.config.limits.connection_streams_max;
-        let serving = http::serve_site(listener, door, site, calls_max, stop);
+        let limits = (self.config.limits.connection_streams_max, self.budgets.clone());
+        let serving = http::serve_site(listener, door, site, limits, stop);
         Ok(tokio::spawn(self.tasks.lasting("metrics server", until, serving)))
     }
 
@@ -120,7 +146,7 @@ impl Servers {
         let incoming = connection_limit::limit(
             TcpIncoming::from(duplicate(listener)?).with_nodelay(Some(true)),
             acceptor,
-            self.config.limits.clone(),
+            (self.config.limits.clone(), self.budgets.clone()),
             self.metrics.connections.clone(),
             Panics::default(),
         );
@@ -149,8 +175,12 @@ impl Servers {
         let collector = StateCollector::new(coordinator.clone(), limits);
         self.metrics.add(collector).map_err(metrics_error)?;
         self.security.use_accounts(coordinator.published());
-        self.site.shown.coordinator.get_or_init(|| coordinator.clone());
         let tasks = TaskTracker::new();
+        let supervising = self.budgets.responses.clone().supervise(stop.clone());
+        tasks.spawn(coordinator.lasting("memory for responses", &stop, supervising));
+        if listener.is_some() {
+            self.warn_of_few_descriptors();
+        }
         let context = Context {
             coordinator: coordinator.clone(),
             config: self.config.clone(),
@@ -164,6 +194,8 @@ impl Servers {
         let gateway =
             Gateway::new(routes.clone(), vitals.clone(), bytes_max, &self.metrics.shedding);
         self.site.gateway.get_or_init(|| gateway);
+        // After the gateway, so that calls are served once `/ready` says so.
+        self.site.shown.coordinator.get_or_init(|| coordinator.clone());
         let accepted = match listener {
             Some(listener) => TcpIncoming::from(listener).with_nodelay(Some(true)).left_stream(),
             None => futures::stream::pending().right_stream(),
@@ -171,7 +203,7 @@ impl Servers {
         let incoming = connection_limit::limit(
             accepted,
             self.security.of_clients().map_err(security_error)?,
-            self.config.limits.clone(),
+            (self.config.limits.clone(), self.budgets.clone()),
             self.metrics.connections.clone(),
             coordinator.panics().clone(),
         );
@@ -197,6 +229,21 @@ impl Servers {
             tasks.wait().await;
         }));
         Ok((serving, routes, vitals))
+    }
+
+    fn warn_of_few_descriptors(&self) {
+        let (descriptors, configured) =
+            (&self.budgets.descriptors, self.config.limits.connections_max);
+        // A little less than the default is still more than most need.
+        if descriptors.clients_max() < configured / 2 {
+            tracing::warn!(
+                descriptors = descriptors.limit,
+                connections_max = descriptors.clients_max(),
+                configured,
+                "the file descriptor limit is low, so fewer client connections are accepted; raise it \
+                 (ulimit -n, LimitNOFILE)"
+            );
+        }
     }
 }
 

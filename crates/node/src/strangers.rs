@@ -1,69 +1,113 @@
-//! Connections of which nobody knows who made them.
+//! Connections that the coordinator can close, and a limit on those that are not authenticated yet.
 //!
-//! Invariant: there are at most so many; of one too many, the oldest is closed. So nobody can keep others out by
-//! connecting and saying nothing.
+//! Invariant: beyond the limit, the oldest unauthenticated connection is closed. So idle connections cannot keep
+//! others out.
 
 use std::{
     collections::BTreeMap,
     io::{self, IoSlice},
+    net::SocketAddr,
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll},
 };
 
+use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-/// All of them. A clone is a handle to the same.
-#[derive(Debug, Clone)]
-pub(crate) struct Strangers {
-    open: Arc<Mutex<Open>>,
-    max: usize,
+/// Observes and closes a connection from outside its task.
+#[derive(Debug, Default)]
+pub(crate) struct Control {
+    /// The address of the other side, for the log.
+    pub(crate) from: Option<SocketAddr>,
+    written_bytes: AtomicU64,
+    is_closed: AtomicBool,
+    task: AtomicWaker,
 }
+
+/// The unauthenticated connections of a listener. A clone is another handle.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Strangers(Arc<Mutex<Open>>);
 
 #[derive(Debug, Default)]
 struct Open {
     arrived: u64,
-    /// By the order in which they came.
-    strangers: BTreeMap<u64, CancellationToken>,
+    /// By order of arrival.
+    strangers: BTreeMap<u64, Arc<Control>>,
 }
 
-/// One of them, until it is known or closed.
+/// Counts a connection as unauthenticated, until it is authenticated or this is dropped.
 #[derive(Debug)]
 pub(crate) struct Stranger {
     number: u64,
     among: Strangers,
-    closed: CancellationToken,
     is_known: AtomicBool,
 }
 
-impl Strangers {
-    pub(crate) fn new(max: usize) -> Self {
-        Self { open: Arc::default(), max: max.max(1) }
+/// A connection with a [`Control`], and what it holds while it is open.
+pub(crate) struct Guarded<S, T> {
+    stream: S,
+    control: Arc<Control>,
+    pub(crate) held: T,
+}
+
+impl Control {
+    pub(crate) fn new(from: Option<SocketAddr>) -> Arc<Self> {
+        Arc::new(Self { from, ..Self::default() })
     }
 
-    /// One more.
-    pub(crate) fn enter(&self) -> Arc<Stranger> {
-        let closed = CancellationToken::new();
-        let mut open = self.open.lock();
-        if open.strangers.len() >= self.max
+    /// Makes all further reads and writes fail, including those that are blocked.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.task.wake();
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// The total that the socket has accepted.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn wrote(&self, bytes: usize) {
+        self.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Registers before it checks, so that no wake-up is lost.
+    fn check(&self, context: &Context<'_>) -> io::Result<()> {
+        self.task.register(context.waker());
+        if self.is_closed() { Err(io::ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
+    }
+}
+
+impl Strangers {
+    /// Adds a connection, and closes the oldest ones beyond `max`.
+    pub(crate) fn enter(&self, control: &Arc<Control>, max: usize) -> Arc<Stranger> {
+        let mut open = self.0.lock();
+        while open.strangers.len() >= max
             && let Some((_, oldest)) = open.strangers.pop_first()
         {
-            oldest.cancel();
+            oldest.close();
         }
         open.arrived += 1;
         let number = open.arrived;
-        open.strangers.insert(number, closed.clone());
-        Arc::new(Stranger { number, among: self.clone(), closed, is_known: AtomicBool::new(false) })
+        open.strangers.insert(number, control.clone());
+        Arc::new(Stranger { number, among: self.clone(), is_known: AtomicBool::new(false) })
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.0.lock().strangers.len()
     }
 }
 
 impl Stranger {
-    /// It is known who this is: it stays, however many others come.
+    /// Marks the connection as authenticated: newer ones no longer displace it.
     pub(crate) fn is_known(&self) {
         if !self.is_known.swap(true, Ordering::Relaxed) {
             self.leave();
@@ -71,7 +115,7 @@ impl Stranger {
     }
 
     fn leave(&self) {
-        self.among.open.lock().strangers.remove(&self.number);
+        self.among.0.lock().strangers.remove(&self.number);
     }
 }
 
@@ -81,31 +125,16 @@ impl Drop for Stranger {
     }
 }
 
-/// A connection that ends when its maker is one stranger too many, with what it holds while it is open.
-pub(crate) struct Guarded<S, T = ()> {
-    stream: S,
-    pub(crate) held: T,
-    /// None: it is known who made it.
-    stranger: Option<(Arc<Stranger>, Pin<Box<WaitForCancellationFutureOwned>>)>,
-}
-
 impl<S, T> Guarded<S, T> {
-    pub(crate) fn new(stream: S, stranger: Option<Arc<Stranger>>, held: T) -> Self {
-        let stranger = stranger.map(|it| {
-            let closed = Box::pin(it.closed.clone().cancelled_owned());
-            (it, closed)
-        });
-        Self { stream, held, stranger }
+    pub(crate) fn new(stream: S, control: Arc<Control>, held: T) -> Self {
+        Self { stream, control, held }
     }
 
-    /// Ready: it is to end.
-    fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        let Some((stranger, closed)) = &mut self.stranger else { return Poll::Pending };
-        if stranger.is_known.load(Ordering::Relaxed) {
-            self.stranger = None;
-            return Poll::Pending;
+    fn count(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.control.wrote(bytes);
         }
-        closed.as_mut().poll(context).map(|()| io::ErrorKind::ConnectionAborted.into())
+        written
     }
 }
 
@@ -115,9 +144,7 @@ impl<S: AsyncRead + Unpin, T: Unpin> AsyncRead for Guarded<S, T> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Poll::Ready(error) = self.poll_end(context) {
-            return Poll::Ready(Err(error));
-        }
+        self.control.check(context)?;
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
@@ -128,7 +155,9 @@ impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for Guarded<S, T> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        self.control.check(context)?;
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.count(written)
     }
 
     fn poll_write_vectored(
@@ -136,7 +165,9 @@ impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for Guarded<S, T> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+        self.control.check(context)?;
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        self.count(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -144,45 +175,57 @@ impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for Guarded<S, T> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.control.check(context)?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.control.check(context)?;
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncReadExt as _;
+    use futures::FutureExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
 
     #[tokio::test]
     async fn of_too_many_the_oldest_is_closed_unless_it_is_known() {
-        let strangers = Strangers::new(2);
+        let strangers = Strangers::default();
         let (mut others, mut connections) = (Vec::new(), Vec::new());
         let mut connect = || {
-            let (here, there) = tokio::io::duplex(8);
-            let stranger = strangers.enter();
+            let ((here, there), control) = (tokio::io::duplex(8), Control::new(None));
+            let stranger = strangers.enter(&control, 2);
             others.push(there);
-            connections.push(Guarded::new(here, Some(stranger.clone()), ()));
+            connections.push(Guarded::new(here, control, stranger.clone()));
             stranger
         };
-        let first = connect();
-        first.is_known();
-        drop(first);
+        connect().is_known();
         connect();
         connect();
         connect();
         let mut read = Vec::new();
         for connection in &mut connections {
-            let end = futures::FutureExt::now_or_never(connection.read_u8());
-            read.push(end.map(|end| end.unwrap_err().kind()));
+            read.push(connection.read_u8().now_or_never().map(|end| end.unwrap_err().kind()));
         }
         assert_eq!(read, [None, Some(io::ErrorKind::ConnectionAborted), None, None]);
-        assert_eq!(strangers.open.lock().strangers.len(), 2);
+        assert_eq!(strangers.count(), 2);
         drop(connections);
-        assert!(strangers.open.lock().strangers.is_empty());
+        assert_eq!(strangers.count(), 0);
+    }
+
+    #[tokio::test]
+    async fn closing_ends_a_blocked_write() {
+        let ((here, _there), control) = (tokio::io::duplex(8), Control::new(None));
+        let mut connection = Guarded::new(here, control.clone(), ());
+        let writing = tokio::spawn(async move { connection.write_all(&[0; 9]).await });
+        while control.written_bytes() < 8 {
+            tokio::task::yield_now().await;
+        }
+        control.close();
+        writing.await.unwrap().unwrap_err();
     }
 }

@@ -30,6 +30,7 @@ mod quota;
 mod secured;
 mod seeds;
 mod serve;
+mod serving;
 mod session;
 mod settings;
 mod state;

@@ -2,6 +2,8 @@
 //!
 //! A browser puts the calls and streams of all its tabs on one HTTP/2 connection, so a connection gets limits like those
 //! of a gRPC client. `axum::serve` cannot set them. Must not know any route.
+//!
+//! Beyond the number that the file descriptor limit allows, the oldest connection is closed. So a probe always gets in.
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
@@ -16,22 +18,25 @@ use quorate_tls::{Acceptor, Stream as Secured};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpListener,
-    time::timeout,
+    time::{Instant, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tower::Layer as _;
 
 use crate::{
     identity::Visitor,
+    overload::Descriptor,
+    rpc::response_memory::Outlet,
     security::Gate,
-    service::{call_places::CallPlaces, connection_limit::OtherSide},
-    strangers::{Guarded, Strangers},
+    service::{
+        call_places::CallPlaces,
+        connection_limit::{Budgets, OtherSide, limit_unsent},
+    },
+    strangers::{Control, Guarded, Stranger, Strangers},
 };
 
-/// Pending TLS handshakes. Beyond this, the oldest is closed.
-const HANDSHAKES_MAX: usize = 256;
-/// Open connections. Beyond this, the oldest is closed.
-const CONNECTIONS_MAX: usize = 1_024;
+/// The minimum time between two warnings about too many connections.
+const WARN_EVERY: Duration = Duration::from_secs(10);
 /// Caps `limits.connection_streams_max`: a request occupies memory here before its sender is authenticated.
 const CALLS_MAX: u32 = 256;
 /// How often an idle HTTP/2 connection is pinged, so that a vanished client does not keep its streams.
@@ -46,12 +51,14 @@ const NEEDS_TLS: &[u8] =
 /// Time limit for sending that response.
 const REFUSING_MAX: Duration = Duration::from_secs(1);
 
+type Connection = Guarded<Secured, (Arc<Stranger>, Descriptor)>;
+
 /// Serves until `shutdown`, then lets open requests finish. Each request gets a `ConnectInfo<OtherSide>`.
 pub(super) async fn serve(
     listener: TcpListener,
     (acceptor, gate): (Acceptor, Gate),
     routes: Router,
-    calls_max: u32,
+    (calls_max, Budgets { descriptors, responses }): (u32, Budgets),
     shutdown: CancellationToken,
 ) {
     let calls_max = calls_max.min(CALLS_MAX);
@@ -59,18 +66,30 @@ pub(super) async fn serve(
         let (stream, from) = Listener::accept(&mut listener).await;
         // Events are small. This fails only on a connection that is already closed.
         let _ = stream.set_nodelay(true);
+        limit_unsent(&stream);
         Some((Ok((stream, from)), listener))
     });
-    let mut incoming = Box::pin(acceptor.accept_all(incoming, HANDSHAKES_MAX));
-    let (open, tasks) = (Strangers::new(CONNECTIONS_MAX), TaskTracker::new());
+    let mut incoming = Box::pin(acceptor.accept_all(incoming, descriptors.pending_max));
+    let (open, tasks, mut warn_at) = (Strangers::default(), TaskTracker::new(), Instant::now());
     while let Some(Some(accepted)) = shutdown.run_until_cancelled(incoming.next()).await {
         let Ok((accepted, from)) = accepted else { continue };
+        let (control, max) = (Control::new(Some(from)), descriptors.http_max());
+        if open.count() >= max && warn_at <= Instant::now() {
+            warn_at = Instant::now() + WARN_EVERY;
+            tracing::warn!(
+                max,
+                descriptors = descriptors.limit,
+                "too many HTTP connections, so the oldest are closed; use HTTP/2 or gRPC, or raise a low file \
+                 descriptor limit"
+            );
+        }
+        let visitor = Visitor::new(&accepted, gate.clone(), Some(from));
+        let held = (open.enter(&control, max), descriptors.http());
+        let stream = Guarded::new(accepted.stream, control.clone(), held);
         if accepted.is_refused {
-            tasks.spawn(timeout(REFUSING_MAX, refuse(accepted.stream)));
+            tasks.spawn(timeout(REFUSING_MAX, refuse(stream)));
         } else {
-            let visitor = Visitor::new(&accepted, gate.clone(), Some(from));
-            let other = other_side(visitor, calls_max);
-            let stream = Guarded::new(accepted.stream, Some(open.enter()), ());
+            let other = other_side(visitor, calls_max, Outlet::new(&responses, &control));
             let protocols = protocols(calls_max);
             tasks.spawn(connection(stream, other, routes.clone(), protocols, shutdown.clone()));
         }
@@ -83,9 +102,16 @@ pub(super) async fn serve(
     tasks.wait().await;
 }
 
-fn other_side(visitor: Visitor, calls_max: u32) -> OtherSide {
+fn other_side(visitor: Visitor, calls_max: u32, outlet: Arc<Outlet>) -> OtherSide {
     let calls = CallPlaces::new(calls_max);
-    OtherSide { calls, is_refused: false, visitor, stranger: None, is_logged: Arc::default() }
+    OtherSide {
+        calls,
+        outlet,
+        is_refused: false,
+        visitor,
+        stranger: None,
+        is_logged: Arc::default(),
+    }
 }
 
 fn protocols(calls_max: u32) -> Builder<TokioExecutor> {
@@ -102,7 +128,7 @@ fn protocols(calls_max: u32) -> Builder<TokioExecutor> {
 }
 
 async fn connection(
-    stream: Guarded<Secured>,
+    stream: Connection,
     other: OtherSide,
     routes: Router,
     protocols: Builder<TokioExecutor>,
@@ -121,7 +147,7 @@ async fn connection(
 }
 
 /// Reads the request first: closing a socket with unread data could discard the response.
-async fn refuse(mut stream: Secured) -> io::Result<()> {
+async fn refuse(mut stream: Connection) -> io::Result<()> {
     let mut request = [0; 4 << 10];
     let _ = stream.read(&mut request).await?;
     stream.write_all(NEEDS_TLS).await?;

@@ -41,7 +41,10 @@ use crate::{
     identity::Visitor,
     metrics::Metrics,
     security::Gate,
-    service::{connection_limit::OtherSide, is_serving},
+    service::{
+        connection_limit::{Budgets, OtherSide},
+        is_serving,
+    },
 };
 
 /// Prometheus's text format.
@@ -87,12 +90,12 @@ pub(crate) struct Site {
     pub(crate) rules: Arc<Rules>,
 }
 
-/// As [`serve`], with optional TLS, the web UI and the API. `calls_max` limits the concurrent calls of a connection.
+/// As [`serve`], with optional TLS, the web UI and the API. `limits` has the concurrent calls of a connection.
 pub(crate) async fn serve_site(
     listener: TcpListener,
     door: (Acceptor, Gate),
     site: Site,
-    calls_max: u32,
+    limits: (u32, Budgets),
     shutdown: CancellationToken,
 ) {
     let admit = middleware::from_fn_with_state(site.shown.clone(), admit);
@@ -105,7 +108,7 @@ pub(crate) async fn serve_site(
         .layer(guard)
         .with_state(site.clone())
         .merge(routes(site.shown).layer(admit));
-    listener::serve(listener, door, routes, calls_max, shutdown).await;
+    listener::serve(listener, door, routes, limits, shutdown).await;
 }
 
 /// Refuses requests for a foreign host name or from a foreign origin.
@@ -121,8 +124,18 @@ async fn guard(
     }
 }
 
-async fn list(State(site): State<Site>) -> Response {
-    site.gateway.get().map_or_else(|| data::refuse(&data::joining()), Gateway::list)
+async fn list(State(site): State<Site>, ConnectInfo(other): ConnectInfo<OtherSide>) -> Response {
+    let list = site.gateway.get().map_or_else(|| data::refuse(&data::joining()), Gateway::list);
+    charged(list, &other).await
+}
+
+/// Charges a complete response to the memory for responses. It never waits, so metrics stay available.
+async fn charged(response: Response, other: &OtherSide) -> Response {
+    let (parts, body) = response.into_parts();
+    match axum::body::to_bytes(body, usize::MAX).await {
+        Ok(bytes) => Response::from_parts(parts, other.outlet.share().charge(bytes).into()),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
 }
 
 async fn call(
@@ -149,7 +162,7 @@ async fn admit(
         return next.run(request).await;
     }
     match check(&shown, &other.visitor, request.headers()) {
-        Ok(()) => next.run(request).await,
+        Ok(()) => charged(next.run(request).await, &other).await,
         Err(refused) => {
             let code = match refused.code() {
                 Code::PermissionDenied => StatusCode::FORBIDDEN,

@@ -33,6 +33,8 @@ const DESCRIBED_BYTE: u64 = 8;
 /// The maximum number of records that one estimate visits. Every request of a flood is estimated, also
 /// one that is then shed, so this must cost less than receiving it.
 const PROBED_MAX: usize = 256;
+/// A reply with more records is assumed to have the maximum size.
+const REPLY_PROBED_MAX: usize = 4_096;
 
 /// The kind of a write. Each has its own queue and its own window in Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +97,24 @@ pub(crate) fn heavy_read(
         if number <= returned { RETURN + record.size() / SENT_BYTES } else { VISIT }
     });
     (cost > LIGHT_READ_MAX).then_some(cost.min(READ_MAX))
+}
+
+/// Estimates the size of a write's reply that has up to `limit` records of each range; 0: all of them.
+pub(crate) fn reply_bytes(state: &State, ranges: &[(KeyRange, u64)]) -> usize {
+    let (max, mut bytes) = (state.settings().reply_bytes_max, 0);
+    let records = ranges.iter().flat_map(|(range, limit)| {
+        state
+            .range(range)
+            .take(usize::try_from(*limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX))
+    });
+    for (number, (key, record)) in records.enumerate() {
+        bytes += RETURN + key.bytes.len() as u64 + record.value.size();
+        if number == REPLY_PROBED_MAX || bytes > max {
+            bytes = max;
+            break;
+        }
+    }
+    usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
 /// Whether a command keeps sessions and ownership working, or lets an operator stop a flood.
@@ -261,6 +281,16 @@ mod tests {
             assert_eq!(weight.class, class, "case {number}");
             assert!(weight.cost <= bytes as u64 + WORK_MAX, "case {number}");
         }
+    }
+
+    #[test]
+    fn a_reply_is_estimated_from_the_records_that_it_returns() {
+        let (state, many) = (state(), prefix("many/"));
+        let large = KeyRange::Single(Key::entry("large"));
+        assert!(reply_bytes(&state, &[(many.clone(), 1)]) < 200);
+        assert!((500_000..501_000).contains(&reply_bytes(&state, &[(large.clone(), 0)])));
+        assert_eq!(reply_bytes(&state, &vec![(large, 0); 100]), 16 << 20);
+        assert_eq!(reply_bytes(&state, &vec![(many, 0); 2]), 16 << 20);
     }
 
     #[test]

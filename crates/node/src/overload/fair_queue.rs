@@ -77,6 +77,11 @@ impl<T> FairQueue<T> {
         self.items.len()
     }
 
+    /// The cost of all items.
+    pub(crate) fn cost(&self) -> u64 {
+        self.cost
+    }
+
     /// Whether there are no items.
     pub(crate) fn is_empty(&self) -> bool {
         self.items.is_empty()

@@ -7,15 +7,19 @@
 //! | memory of requests, from their first byte | `service/request_memory.rs` |
 //! | writes that wait, and writes in flight in Raft | `consensus/lanes.rs` |
 //! | reads that scan many records | `service/scans.rs` |
+//! | memory of responses, until the socket has accepted them | `rpc/response_memory/` |
+//! | file descriptors | `descriptors.rs` |
 //!
-//! Pure: costs follow from the request and the state, never from a clock, so simulations repeat.
+//! Costs follow from the request and the state, never from a clock, so simulations repeat.
 
 pub(crate) mod cost;
+mod descriptors;
 mod fair_queue;
 
 use quorate_core::digest;
 use serde::Serialize;
 
+pub(crate) use descriptors::{Descriptor, Descriptors};
 pub(crate) use fair_queue::FairQueue;
 
 /// The unit of fairness: an account, else a connection, else a member's own process.

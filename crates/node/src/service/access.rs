@@ -119,14 +119,17 @@ impl AccessService for Access {
     ) -> Result<Response<v1::ListAccessResponse>, Status> {
         let (request, caller) = self.reader.open(request);
         let needs = [Need::read(KeyRange::all(Kind::Role))];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
-        let all =
-            |kind| view.state.records_of(kind).map(|(key, found)| record(key, found)).collect();
-        Ok(Response::new(v1::ListAccessResponse {
-            header: Some(header.into()),
-            roles: all(Kind::Role),
-            accounts: all(Kind::Account),
-        }))
+        let build = || async {
+            let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+            let all =
+                |kind| view.state.records_of(kind).map(|(key, found)| record(key, found)).collect();
+            Ok(v1::ListAccessResponse {
+                header: Some(header.into()),
+                roles: all(Kind::Role),
+                accounts: all(Kind::Account),
+            })
+        };
+        caller.fit(build).await.map(Response::new)
     }
 
     async fn who_am_i(

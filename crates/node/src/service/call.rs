@@ -1,5 +1,5 @@
-//! Around every call: gives it a place on its connection and memory, counts it, times it, and lets a
-//! panic end it alone.
+//! Around every call: checks that it is gRPC, gives it a place on its connection and memory, counts it, times it, and
+//! lets a panic end it alone.
 
 use std::{
     convert::Infallible,
@@ -27,6 +27,8 @@ use crate::{
     config::Limits,
     identity::Identity,
     metrics::RpcMetrics,
+    rpc::{framed, response_memory::Share},
+    transport::content_type,
 };
 
 /// Puts [`Called`] around a service.
@@ -71,9 +73,20 @@ impl CallLayer {
     where
         S: Service<Request, Response = Response, Error = Infallible>,
     {
+        if let Some(refusal) = content_type::refusal(request.headers()) {
+            return refusal;
+        }
         // A call that did not come through a connection of this server needs no place.
         let (mut place, mut identity) = (None, Identity::default());
         let other = request.extensions().get::<OtherSide>().cloned();
+        // A JSON gateway brings its own share, and charges the text.
+        let mut share = Share::default();
+        if let Some(other) =
+            other.as_ref().filter(|_| request.extensions().get::<Share>().is_none())
+        {
+            share = other.outlet.share();
+            request.extensions_mut().insert(share.clone());
+        }
         let admission = self.admission.as_ref().zip(other);
         if let Some((admission, other)) = &admission {
             match admission.admit(other, request.headers(), path).await {
@@ -92,13 +105,15 @@ impl CallLayer {
             return too_slow().into_http();
         };
         match answer {
-            Ok(Ok(response)) => {
+            Ok(Ok(mut response)) => {
                 if let Some(status) = Status::from_header_map(response.headers())
                     && let Some((admission, _)) = &admission
                 {
                     admission.audit.answered(&identity, path, &status);
                 }
-                response.map(|body| Body::new(ServedBody::new(body, self.panics.clone(), place)))
+                framed::unwrap(&mut response);
+                let panics = self.panics.clone();
+                response.map(|body| Body::new(ServedBody::new(body, panics, place, share)))
             }
             Err(panic) => {
                 self.panics.caught(PanicPlace::Call, panic_message(&*panic));
@@ -159,7 +174,8 @@ mod tests {
         let (memory, metrics) = (RequestMemory::new(&limits, &metrics.shedding), metrics.rpc);
         let layer = CallLayer { metrics, panics: panics.clone(), memory, admission: None, limits };
         let service = tower::service_fn(move |_| async move { Ok::<_, Infallible>(answer()) });
-        (layer.layer(service).call(Request::default()).await.unwrap(), panics)
+        let request = Request::builder().header("content-type", "application/grpc");
+        (layer.layer(service).call(request.body(Body::empty()).unwrap()).await.unwrap(), panics)
     }
 
     #[tokio::test]

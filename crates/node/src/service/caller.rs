@@ -1,17 +1,24 @@
 //! Who makes a call, and until when.
 
+use prost::Message;
 use quorate_core::{Command, SessionId, State};
 use quorate_proto::ErrorDetails;
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::{config::Limits, identity::Identity, rpc::deadline};
+use crate::{
+    config::Limits,
+    identity::Identity,
+    rpc::{deadline, response_memory::Share},
+};
 
 /// Who makes a call, and until when an answer is of use.
 #[derive(Debug, Clone)]
 pub(super) struct Caller {
     pub(super) identity: Identity,
     pub(super) deadline: Instant,
+    /// The memory of its response.
+    pub(super) share: Share,
 }
 
 impl Caller {
@@ -35,9 +42,28 @@ impl Caller {
     /// Takes a request apart into its message and its caller.
     pub(super) fn open<M>(request: tonic::Request<M>, limits: &Limits) -> (M, Self) {
         let deadline = deadline::of(request.metadata().as_ref(), limits);
-        let (_, extensions, message) = request.into_parts();
-        let identity = extensions.get::<Identity>().cloned().unwrap_or_default();
-        (message, Self { identity, deadline })
+        let (_, mut extensions, message) = request.into_parts();
+        let identity = extensions.remove().unwrap_or_default();
+        (message, Self { identity, deadline, share: extensions.remove().unwrap_or_default() })
+    }
+
+    /// Builds the response to a read, which may be large. `build` runs again if the response had to wait for memory.
+    ///
+    /// # Errors
+    /// See [`Share::fit`].
+    pub(super) fn fit<M: Message, F: Future<Output = Result<M, Status>>>(
+        &self,
+        build: impl FnMut() -> F,
+    ) -> impl Future<Output = Result<M, Status>> {
+        self.share.fit((&self.identity, self.deadline), build)
+    }
+
+    /// Reserves memory for the response to a write, which cannot wait once it is applied.
+    ///
+    /// # Errors
+    /// See [`Share::reserve`].
+    pub(super) async fn reserve(&self, bytes: usize) -> Result<(), Status> {
+        self.share.reserve(bytes, &self.identity, self.deadline).await
     }
 }
 

@@ -9,10 +9,7 @@ use std::{
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_tls::{Accepted, Acceptor, Stream as Secured};
-use tokio::{
-    net::TcpStream,
-    sync::{OwnedSemaphorePermit, Semaphore},
-};
+use tokio::net::TcpStream;
 use tonic::{Status, transport::server::Connected};
 
 use super::call_places::CallPlaces;
@@ -21,43 +18,64 @@ use crate::{
     config::Limits,
     identity::Visitor,
     metrics::ConnectionMetrics,
+    overload::{Descriptor, Descriptors},
+    rpc::response_memory::{Outlet, ResponseMemory},
     security::Gate,
-    strangers::{Guarded, Stranger, Strangers},
+    strangers::{Control, Guarded, Stranger, Strangers},
 };
 
-/// Connections whose other side has yet to say who it is: of one more, the oldest is closed.
-const HANDSHAKES_MAX: usize = 1_024;
 /// One connection in so many may be of somebody who is not known, where everybody should be.
 const STRANGERS_SHARE: usize = 4;
+/// What the kernel may hold of a response that it cannot send yet.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
-/// Lets at most `limits.connections_max` of the incoming connections be open at a time.
+/// What the client and HTTP listeners of a coordinator share.
+#[derive(Debug, Clone)]
+pub(crate) struct Budgets {
+    pub(crate) descriptors: Descriptors,
+    pub(crate) responses: Arc<ResponseMemory>,
+}
+
+/// Keeps the open connections within `limits.connections_max` and the file descriptor limit.
 pub(crate) fn limit(
     incoming: impl Stream<Item = io::Result<TcpStream>> + Send + 'static,
     (acceptor, gate): (Acceptor, Gate),
-    limits: Limits,
+    (limits, Budgets { descriptors, responses }): (Limits, Budgets),
     metrics: ConnectionMetrics,
     panics: Panics,
 ) -> impl Stream<Item = io::Result<Connection>> {
-    let places = Arc::new(Semaphore::new(limits.connections_max));
-    let strangers = Strangers::new(limits.connections_max / STRANGERS_SHARE);
+    let strangers = Strangers::default();
+    let strangers_max = limits.connections_max.min(descriptors.clients_max()) / STRANGERS_SHARE;
     let incoming = incoming.map_ok(|stream| {
+        limit_unsent(&stream);
         let from = stream.peer_addr().ok();
         (stream, from)
     });
-    acceptor.accept_all(incoming, HANDSHAKES_MAX).filter_map(move |accepted| {
+    acceptor.accept_all(incoming, descriptors.pending_max).filter_map(move |accepted| {
         let admit = |(accepted, from)| {
-            let place = Place::take(&places, &metrics, &panics)?;
+            let place = Place::take(descriptors.client(limits.connections_max), &metrics, &panics)?;
             let visitor = Visitor::new(&accepted, gate.clone(), from);
             let Accepted { stream, is_refused, .. } = accepted;
-            let calls = CallPlaces::new(limits.connection_streams_max);
-            let stranger = visitor.is_stranger().then(|| strangers.enter());
-            let guard = stranger.clone();
-            let other =
-                OtherSide { calls, is_refused, visitor, stranger, is_logged: Arc::default() };
-            Some(Guarded::new(stream, guard, Held { other, _place: place }))
+            let (calls, control) =
+                (CallPlaces::new(limits.connection_streams_max), Control::new(from));
+            let stranger = visitor.is_stranger().then(|| strangers.enter(&control, strangers_max));
+            let (outlet, is_logged) = (Outlet::new(&responses, &control), Arc::default());
+            let other = OtherSide { calls, outlet, is_refused, visitor, stranger, is_logged };
+            Some(Guarded::new(stream, control, Held { other, _place: place }))
         };
         std::future::ready(accepted.map(admit).transpose())
     })
+}
+
+/// Keeps an unread response out of the kernel, where megabytes per socket would count against a container's memory, but
+/// against no budget here. It also shows the progress of a slow reader in small steps.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
+pub(crate) fn limit_unsent(stream: &TcpStream) {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+        tracing::debug!(%error, "cannot limit the unsent bytes of a socket");
+    }
 }
 
 /// What is known of the other side of a connection. Every call gets it among its extensions.
@@ -65,6 +83,8 @@ pub(crate) fn limit(
 pub(crate) struct OtherSide {
     /// Places for its calls.
     pub(crate) calls: CallPlaces,
+    /// Memory for its responses.
+    pub(crate) outlet: Arc<Outlet>,
     /// Whether it should have used TLS: each of its calls is refused.
     pub(crate) is_refused: bool,
     /// Who it is.
@@ -100,18 +120,24 @@ pub(crate) struct Held {
 struct Place {
     metrics: ConnectionMetrics,
     panics: Panics,
-    _permit: OwnedSemaphorePermit,
+    _descriptor: Descriptor,
 }
 
 impl Place {
-    fn take(places: &Arc<Semaphore>, metrics: &ConnectionMetrics, panics: &Panics) -> Option<Self> {
-        let Ok(permit) = places.clone().try_acquire_owned() else {
+    fn take(
+        descriptor: Option<Descriptor>,
+        metrics: &ConnectionMetrics,
+        panics: &Panics,
+    ) -> Option<Self> {
+        let Some(descriptor) = descriptor else {
             metrics.refused.inc();
-            tracing::debug!("a connection was refused: limits.connections_max is reached");
+            tracing::debug!(
+                "a connection was refused: limits.connections_max or the file descriptor limit is reached"
+            );
             return None;
         };
         metrics.open.inc();
-        Some(Self { metrics: metrics.clone(), panics: panics.clone(), _permit: permit })
+        Some(Self { metrics: metrics.clone(), panics: panics.clone(), _descriptor: descriptor })
     }
 }
 
@@ -150,6 +176,8 @@ mod tests {
             (Limits { connections_max: 1, ..Limits::default() }, Panics::default());
         let (incoming, door) =
             (TcpListenerStream::new(listener), (Acceptor::plain(), Gate::open()));
+        let responses = ResponseMemory::new(1 << 30, &limits, &Metrics::new()).unwrap();
+        let limits = (limits, Budgets { descriptors: Descriptors::of_process(false), responses });
         let mut accepted = Box::pin(limit(incoming, door, limits, metrics.clone(), panics.clone()));
         let _first = TcpStream::connect(address).await.unwrap();
         let place = accepted.next().await.unwrap().unwrap();

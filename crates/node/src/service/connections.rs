@@ -33,10 +33,13 @@ impl ConnectionService for Connections {
     ) -> Result<Response<v1::ListConnectionsResponse>, Status> {
         let (request, caller) = self.reader.open(request);
         let wanted = Wanted::read(&request)?;
-        let (view, header, _turn) =
-            self.reader.scan(request.read, &caller, &wanted.range, Extent::ALL).await?;
-        let connections = wanted.of(&view.state);
-        Ok(Response::new(v1::ListConnectionsResponse { header: Some(header.into()), connections }))
+        let build = || async {
+            let (view, header, _turn) =
+                self.reader.scan(request.read, &caller, &wanted.range, Extent::ALL).await?;
+            let connections = wanted.of(&view.state);
+            Ok(v1::ListConnectionsResponse { header: Some(header.into()), connections })
+        };
+        caller.fit(build).await.map(Response::new)
     }
 
     async fn get(

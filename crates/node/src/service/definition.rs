@@ -48,18 +48,22 @@ impl DefinitionService for Networks {
         let (request, caller) = self.reader.open(request);
         let name = convert::name(&request.name, "name")?;
         let needs = [of_network(Right::Read, &name)];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
-        let record = view.state.get(&Key::network(&name)).map(|record| &record.value);
-        let Some(Record::Network(network)) = record else { return Err(missing(&name).into()) };
-        let options = stored_options(&view.state, &name).map_err(|error| {
-            let message = format!("network {name} has invalid options; apply it again: {error}");
-            ErrorDetails::new(Reason::PreconditionFailed, message)
-        })?;
-        let mut response = v1::GetDefinitionResponse::default();
-        response.header = Some(header.into());
-        response.spec = Some((&logical_spec(&network.spec)).into());
-        response.options = Some((&options).into());
-        Ok(Response::new(response))
+        let build = || async {
+            let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+            let record = view.state.get(&Key::network(&name)).map(|record| &record.value);
+            let Some(Record::Network(network)) = record else { return Err(missing(&name).into()) };
+            let options = stored_options(&view.state, &name).map_err(|error| {
+                let message =
+                    format!("network {name} has invalid options; apply it again: {error}");
+                ErrorDetails::new(Reason::PreconditionFailed, message)
+            })?;
+            let mut response = v1::GetDefinitionResponse::default();
+            response.header = Some(header.into());
+            response.spec = Some((&logical_spec(&network.spec)).into());
+            response.options = Some((&options).into());
+            Ok(response)
+        };
+        caller.fit(build).await.map(Response::new)
     }
 
     async fn plan(

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use axum::response::IntoResponse as _;
+use axum::{middleware::from_fn, response::IntoResponse as _};
 use futures::stream::BoxStream;
 use quorate_core::Level;
 use quorate_proto::{
@@ -16,7 +16,7 @@ use quorate_proto::{
 use tonic::{Request, Response, Status, async_trait, body::Body, service::Routes};
 
 use super::connection_limit::OtherSide;
-use crate::config::Config;
+use crate::{config::Config, transport::content_type};
 
 /// Tells what is waited for now.
 pub(crate) type WaitsFor = Arc<dyn Fn() -> String + Send + Sync>;
@@ -31,7 +31,7 @@ pub(crate) fn forming_routes(config: Arc<Config>, waits_for: WaitsFor) -> Routes
         std::future::ready(http::Response::from_parts(parts, Body::empty()).into_response())
     };
     let routes = Routes::new(ClusterServiceServer::new(forming));
-    Routes::from(routes.into_axum_router().fallback(refuse))
+    Routes::from(routes.into_axum_router().fallback(refuse).layer(from_fn(content_type::require)))
 }
 
 #[derive(Clone)]

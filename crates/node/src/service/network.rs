@@ -61,13 +61,16 @@ impl NetworkService for Networks {
         let (request, caller) = self.reader.open(request);
         let name = convert::name(&request.name, "name")?;
         let needs = [of_network(Right::Read, &name)];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
-        let (numbers, network) = find(&view.state, &name)?;
-        Ok(Response::new(v1::GetNetworkResponse {
-            header: Some(header.into()),
-            summary: Some((&numbers).into()),
-            network: Some(network),
-        }))
+        let build = || async {
+            let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+            let (numbers, network) = find(&view.state, &name)?;
+            Ok(v1::GetNetworkResponse {
+                header: Some(header.into()),
+                summary: Some((&numbers).into()),
+                network: Some(network),
+            })
+        };
+        caller.fit(build).await.map(Response::new)
     }
 
     async fn list(
@@ -76,10 +79,13 @@ impl NetworkService for Networks {
     ) -> Result<Response<v1::ListNetworksResponse>, Status> {
         let (request, caller) = self.reader.open(request);
         let range = KeyRange::all(Kind::Network);
-        let (view, header, _turn) =
-            self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
-        let networks = summaries(&view.state).iter().map(Into::into).collect();
-        Ok(Response::new(v1::ListNetworksResponse { header: Some(header.into()), networks }))
+        let build = || async {
+            let (view, header, _turn) =
+                self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
+            let networks = summaries(&view.state).iter().map(Into::into).collect();
+            Ok(v1::ListNetworksResponse { header: Some(header.into()), networks })
+        };
+        caller.fit(build).await.map(Response::new)
     }
 
     async fn draw(
@@ -89,19 +95,23 @@ impl NetworkService for Networks {
         let (request, caller) = self.reader.open(request);
         let name = convert::name(&request.name, "name")?;
         let needs = [of_network(Right::Read, &name)];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
-        let Some(Record::Network(network)) =
-            view.state.get(&Key::network(&name)).map(|it| &it.value)
-        else {
-            return Err(missing(&name).into());
+        let build = || async {
+            let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+            let Some(Record::Network(network)) =
+                view.state.get(&Key::network(&name)).map(|it| &it.value)
+            else {
+                return Err(missing(&name).into());
+            };
+            let picture = match request.partitions {
+                true => Picture::of_partitions(&view.state, &name),
+                false => Picture::of_processes(&network.spec),
+            };
+            let planner = self.reader.coordinator().planner();
+            let drawn =
+                planner.ask(caller.deadline, || picture.draw()).await.map_err(status::plan)?;
+            Ok(v1::DrawNetworkResponse { header: Some(header.into()), ..drawn })
         };
-        let picture = match request.partitions {
-            true => Picture::of_partitions(&view.state, &name),
-            false => Picture::of_processes(&network.spec),
-        };
-        let planner = self.reader.coordinator().planner();
-        let drawn = planner.ask(caller.deadline, || picture.draw()).await.map_err(status::plan)?;
-        Ok(Response::new(v1::DrawNetworkResponse { header: Some(header.into()), ..drawn }))
+        caller.fit(build).await.map(Response::new)
     }
 
     async fn delete(

@@ -36,10 +36,13 @@ impl PartitionService for Partitions {
     ) -> Result<Response<v1::ListPartitionsResponse>, Status> {
         let (request, caller) = self.reader.open(request);
         let range = range(Kind::Partition, &request.network)?;
-        let (view, header, _turn) =
-            self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
-        let partitions = sorted(&view.state, &range);
-        Ok(Response::new(v1::ListPartitionsResponse { header: Some(header.into()), partitions }))
+        let build = || async {
+            let (view, header, _turn) =
+                self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
+            let partitions = sorted(&view.state, &range);
+            Ok(v1::ListPartitionsResponse { header: Some(header.into()), partitions })
+        };
+        caller.fit(build).await.map(Response::new)
     }
 
     async fn r#move(

@@ -25,7 +25,7 @@ use crate::{
     config::Limits,
     identity::Identity,
     metrics::RpcMetrics,
-    rpc::deadline,
+    rpc::{deadline, response_memory::Share},
 };
 
 /// How long a client may take to end its stream once it was told that this coordinator stops.
@@ -67,6 +67,7 @@ impl Pipelines {
 struct Pipeline<R> {
     store: Arc<Store>,
     identity: Identity,
+    share: Share,
     requests: R,
     /// Whether more requests may come.
     is_open: bool,
@@ -81,11 +82,20 @@ struct Pipeline<R> {
 pub(super) fn serve(
     store: Arc<Store>,
     identity: Identity,
+    share: Share,
     requests: impl Stream<Item = Result<v1::PipelineRequest, Status>> + Send + Unpin,
 ) -> impl Stream<Item = Result<v1::PipelineResponse, Status>> + Send {
     let (waiting, under_way) = (VecDeque::new(), FuturesUnordered::new());
-    let pipeline =
-        Pipeline { store, identity, requests, is_open: true, end_at: None, waiting, under_way };
+    let pipeline = Pipeline {
+        store,
+        identity,
+        share,
+        requests,
+        is_open: true,
+        end_at: None,
+        waiting,
+        under_way,
+    };
     futures::stream::unfold(pipeline, |mut pipeline| async {
         let response = pipeline.next().await?;
         Some((Ok(response), pipeline))
@@ -98,8 +108,10 @@ impl<R: Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin> Pipeline<R> 
         loop {
             while self.under_way.len() < self.store.pipelines.calls_max {
                 let Some(call) = self.waiting.pop_front() else { break };
-                self.under_way
-                    .push(answer(self.store.clone(), self.identity.clone(), call).boxed());
+                self.under_way.push(
+                    answer(self.store.clone(), self.identity.clone(), self.share.clone(), call)
+                        .boxed(),
+                );
             }
             tokio::select! {
                 biased;
@@ -147,18 +159,21 @@ async fn until(at: Option<Instant>) {
 async fn answer(
     store: Arc<Store>,
     identity: Identity,
+    stream: Share,
     call: v1::PipelinedCall,
 ) -> v1::PipelinedAnswer {
     let (began, common) = (Instant::now(), &store.pipelines);
     let path = path(call.request.as_ref());
     let timeout = (call.timeout_ms > 0).then(|| Duration::from_millis(call.timeout_ms.into()));
     let deadline = began + deadline::allowed(timeout, &common.limits);
-    let caller = Caller { identity: identity.clone(), deadline };
+    let share = stream.of_call();
+    let caller = Caller { identity: identity.clone(), deadline, share: share.clone() };
     let answered = AssertUnwindSafe(ask(&store, call.request, caller)).catch_unwind().await;
     let answer = answered.unwrap_or_else(|panic| {
         common.panics.caught(PanicPlace::Call, panic_message(&*panic));
         Err(Status::internal("a bug in this coordinator ended the call"))
     });
+    stream.adopt(&share);
     if let Err(status) = &answer {
         common.audit.answered(&identity, path, status);
     }

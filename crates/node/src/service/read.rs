@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_core::{KeyRange, Need};
+use quorate_core::{KeyRange, Need, State};
 use quorate_proto::{
     ConvertError,
     convert::{Consistency, Header},
@@ -42,6 +42,11 @@ impl Extent {
     pub(super) fn page(limit: u32) -> Self {
         let records = if limit == 0 { usize::MAX } else { limit as usize };
         Self { returned: records, visited: records }
+    }
+
+    /// The cost of reading this much of a range. None: the read is light.
+    pub(super) fn cost(self, state: &State, range: &KeyRange) -> Option<u64> {
+        cost::heavy_read(state, range, self.returned, self.visited)
     }
 }
 
@@ -128,10 +133,7 @@ impl Reader {
     ) -> Result<(Arc<View>, Header, Option<Turn>), Status> {
         let needs = [Need::read(range.clone())];
         let (view, header) = self.view(options, caller, &needs).await?;
-        let Some(cost) = cost::heavy_read(&view.state, range, extent.returned, extent.visited)
-        else {
-            return Ok((view, header, None));
-        };
+        let Some(cost) = extent.cost(&view.state, range) else { return Ok((view, header, None)) };
         // A view that waits would keep an old state in memory. A newer one is just as fresh.
         drop(view);
         let (view, turn) = Box::pin(self.take_turn(cost, caller, &needs)).await?;
@@ -143,7 +145,7 @@ impl Reader {
     pub(super) async fn take_turn(
         &self,
         cost: u64,
-        Caller { identity, deadline }: &Caller,
+        Caller { identity, deadline, .. }: &Caller,
         needs: &[Need],
     ) -> Result<(Arc<View>, Turn), Status> {
         let flow = identity.flow().unwrap_or(Flow::INTERNAL);
@@ -153,6 +155,19 @@ impl Reader {
         let view = self.coordinator.view();
         identity.check(&view.state, needs)?;
         Ok((view, turn))
+    }
+
+    /// Reserves memory for the reply to a write, which returns up to this many records of each range; 0: all.
+    pub(super) async fn reserve_reply(
+        &self,
+        ranges: &[(KeyRange, u64)],
+        caller: &Caller,
+    ) -> Result<(), Status> {
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        let bytes = cost::reply_bytes(&self.coordinator.view().state, ranges);
+        caller.reserve(bytes).await
     }
 
     async fn read(&self, freshness: Freshness, caller: &Caller) -> Result<Arc<View>, Status> {

@@ -66,15 +66,18 @@ impl ResourceService for Pools {
             "" => KeyRange::all(Kind::Pool),
             text => KeyRange::Single(Key::pool(&convert::name(text, "name")?)),
         };
-        let (view, header) =
-            self.reader.view(request.read, &caller, &[Need::read(range.clone())]).await?;
-        let pools: Vec<_> =
-            view.state.range(&range).filter_map(|found| summary(&view.state, found)).collect();
-        if pools.is_empty() && matches!(range, KeyRange::Single(_)) {
-            let message = format!("no pool {}", request.name);
-            return Err(ErrorDetails::from(Rejection::new(Reason::NotFound, message)).into());
-        }
-        Ok(Response::new(v1::ListPoolsResponse { header: Some(header.into()), pools }))
+        let build = || async {
+            let (view, header) =
+                self.reader.view(request.read, &caller, &[Need::read(range.clone())]).await?;
+            let pools: Vec<_> =
+                view.state.range(&range).filter_map(|found| summary(&view.state, found)).collect();
+            if pools.is_empty() && matches!(range, KeyRange::Single(_)) {
+                let message = format!("no pool {}", request.name);
+                return Err(ErrorDetails::from(Rejection::new(Reason::NotFound, message)).into());
+            }
+            Ok(v1::ListPoolsResponse { header: Some(header.into()), pools })
+        };
+        caller.fit(build).await.map(Response::new)
     }
 
     async fn request(
@@ -128,15 +131,19 @@ impl ResourceService for Pools {
         };
         let range = KeyRange::Prefix(Kind::Allocation, prefix.into());
         let extent = Extent::page(request.limit);
-        let (view, header, _turn) = self.reader.scan(request.read, &caller, &range, extent).await?;
-        let most = view.state.settings().range_records_max;
-        let limit = if request.limit == 0 { most } else { most.min(request.limit.into()) };
-        let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        let header = Some(header.into());
-        let rest = v1::ListAllocationsResponse { header, allocations: vec![], more: true };
-        let bytes_max = room(self.response_bytes_max, &rest);
-        let (allocations, more) = page(&view.state, &range, after.as_ref(), limit, bytes_max);
-        Ok(Response::new(v1::ListAllocationsResponse { header, allocations, more }))
+        let build = || async {
+            let (view, header, _turn) =
+                self.reader.scan(request.read, &caller, &range, extent).await?;
+            let most = view.state.settings().range_records_max;
+            let limit = if request.limit == 0 { most } else { most.min(request.limit.into()) };
+            let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+            let header = Some(header.into());
+            let rest = v1::ListAllocationsResponse { header, allocations: vec![], more: true };
+            let bytes_max = room(self.response_bytes_max, &rest);
+            let (allocations, more) = page(&view.state, &range, after.as_ref(), limit, bytes_max);
+            Ok(v1::ListAllocationsResponse { header, allocations, more })
+        };
+        caller.fit(build).await.map(Response::new)
     }
 }
 

@@ -1,5 +1,5 @@
-//! The body of an answer, which may go on for days: keeps the call's place until it has ended, and ends
-//! alone when it panics.
+//! The body of an answer, which may go on for days: keeps the call's place until it has ended, charges
+//! its bytes to the memory for responses, and ends alone when it panics.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -14,19 +14,28 @@ use http_body::{Frame, SizeHint};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
-use crate::activity::{PanicPlace, Panics, panic_message};
+use crate::{
+    activity::{PanicPlace, Panics, panic_message},
+    rpc::response_memory::Share,
+};
 
 /// See the module.
 pub(super) struct ServedBody {
     body: Body,
     panics: Panics,
     panicked: bool,
+    share: Share,
     _place: Option<OwnedSemaphorePermit>,
 }
 
 impl ServedBody {
-    pub(super) fn new(body: Body, panics: Panics, place: Option<OwnedSemaphorePermit>) -> Self {
-        Self { body, panics, panicked: false, _place: place }
+    pub(super) fn new(
+        body: Body,
+        panics: Panics,
+        place: Option<OwnedSemaphorePermit>,
+        share: Share,
+    ) -> Self {
+        Self { body, panics, panicked: false, share, _place: place }
     }
 }
 
@@ -48,7 +57,8 @@ impl http_body::Body for ServedBody {
         }
         let polled =
             catch_unwind(AssertUnwindSafe(|| Pin::new(&mut self.body).poll_frame(context)));
-        polled.unwrap_or_else(|panic| {
+        let charge = |frame: Frame<Bytes>| frame.map_data(|data| self.share.charge(data));
+        polled.map(|polled| polled.map_ok(charge)).unwrap_or_else(|panic| {
             self.panicked = true;
             self.panics.caught(PanicPlace::Call, panic_message(&*panic));
             let mut trailers = HeaderMap::new();

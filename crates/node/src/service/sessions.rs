@@ -88,20 +88,23 @@ impl SessionService for Sessions {
     ) -> Result<Response<v1::ListSessionsResponse>, Status> {
         let (request, caller) = self.reader.open(request);
         let range = KeyRange::all(Kind::Session);
-        let (view, header, _turn) =
-            self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
-        let sessions = view.state.sessions().filter_map(|(id, held)| {
-            let session = view.state.session(id)?;
-            Some(v1::SessionSummary {
-                id: Some(id.into()),
-                ttl_ms: session.ttl_ms,
-                label: session.own_label().to_owned(),
-                account: session.account().unwrap_or_default().to_owned(),
-                held: u32::try_from(held.len()).unwrap_or(u32::MAX),
-            })
-        });
-        let sessions = sessions.collect();
-        Ok(Response::new(v1::ListSessionsResponse { header: Some(header.into()), sessions }))
+        let build = || async {
+            let (view, header, _turn) =
+                self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
+            let sessions = view.state.sessions().filter_map(|(id, held)| {
+                let session = view.state.session(id)?;
+                Some(v1::SessionSummary {
+                    id: Some(id.into()),
+                    ttl_ms: session.ttl_ms,
+                    label: session.own_label().to_owned(),
+                    account: session.account().unwrap_or_default().to_owned(),
+                    held: u32::try_from(held.len()).unwrap_or(u32::MAX),
+                })
+            });
+            let sessions = sessions.collect();
+            Ok(v1::ListSessionsResponse { header: Some(header.into()), sessions })
+        };
+        caller.fit(build).await.map(Response::new)
     }
 }
 

@@ -2,16 +2,19 @@
 
 use std::sync::Arc;
 
-use futures::{StreamExt as _, stream::BoxStream};
-use quorate_core::Transaction;
+use futures::stream::BoxStream;
+use prost::Message as _;
+use quorate_core::{KeyRange, Need, Operation, State, Transaction};
 use quorate_proto::{
     convert::{
+        Header,
         key::required_range,
         transaction::{PutKeys, delete_response, put_response, transaction_response},
     },
     v1::{self, store_service_server::StoreService},
 };
 use tokio::task::spawn_blocking;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{
@@ -22,7 +25,7 @@ use super::{
     served_body::panicked,
     write::{Sender, Writer},
 };
-use crate::identity::Identity;
+use crate::rpc::{framed, header};
 
 /// Where a put is in the transaction that it becomes.
 const PUT: &str = "success[0].put";
@@ -38,6 +41,16 @@ pub(super) struct Store {
     pub(super) pipelines: Pipelines,
 }
 
+/// What a range request asks for.
+struct Query {
+    range: KeyRange,
+    extent: Extent,
+    detail: Detail,
+    limit: u32,
+    counts_all: bool,
+    bytes_max: usize,
+}
+
 /// The calls, whether they come alone or on a stream.
 impl Store {
     pub(super) async fn serve_range(
@@ -45,33 +58,23 @@ impl Store {
         request: v1::RangeRequest,
         caller: Caller,
     ) -> Result<v1::RangeResponse, Status> {
-        let range = required_range(request.selector, "selector")?;
-        let counts_all = request.count_only || !request.without_count;
-        let one_page = Extent::page(request.limit);
-        let extent = Extent {
-            returned: if request.count_only { 0 } else { one_page.returned },
-            visited: if counts_all { usize::MAX } else { one_page.visited },
-        };
-        let (view, header, turn) = self.reader.scan(request.read, &caller, &range, extent).await?;
-        let header = Some(header.into());
-        let rest = v1::RangeResponse { header, records: vec![], more: true, count: u64::MAX };
-        let bounds = Bounds {
-            records_max: records_max(request.limit, view.state.settings().range_records_max),
-            bytes_max: room(self.response_bytes_max, &rest),
-            counts_all,
-        };
-        let detail = match (request.count_only, request.keys_only) {
-            (true, _) => Detail::CountOnly,
-            (false, true) => Detail::KeysOnly,
-            (false, false) => Detail::Full,
-        };
-        let read = move || page(&view.state, &range, detail, bounds);
-        let (Page { records, more, count }, _turn) = match turn {
-            None => (read(), None),
-            // A count may visit millions of records, which must not block the threads of consensus.
-            turn => spawn_blocking(move || (read(), turn)).await.map_err(|_| panicked())?,
-        };
-        Ok(v1::RangeResponse { header, records, more, count })
+        let options = request.read;
+        let query = Query::new(request, self.response_bytes_max)?;
+        let needs = [Need::read(query.range.clone())];
+        let (view, header) = self.reader.view(options, &caller, &needs).await?;
+        let cost = query.extent.cost(&view.state, &query.range);
+        if cost.is_none() {
+            let response = query.respond(&view.state, header);
+            if caller.share.try_reserve(response.encoded_len()) {
+                return Ok(response);
+            }
+        }
+        drop(view);
+        // In a task of its own: a pipeline that is not read stops polling its calls, which would keep their turns.
+        let (reader, query) = (self.reader.clone(), Arc::new(query));
+        let reading =
+            async move { caller.fit(|| read_in_turn(&reader, &query, cost, &caller)).await };
+        AbortOnDropHandle::new(tokio::spawn(reading)).await.map_err(|_| panicked())?
     }
 
     pub(super) async fn serve_put(
@@ -83,6 +86,7 @@ impl Store {
         let transaction = Transaction::try_from(request)?;
         let sender = Sender::new(context, &transaction, caller)?;
         let keys = PutKeys::of(&transaction);
+        self.reserve_reply(&transaction, &sender.caller).await?;
         let (header, reply) = self.writer.transaction(transaction, PUT, &sender).await?;
         Ok(put_response(header, &keys, &reply))
     }
@@ -95,6 +99,7 @@ impl Store {
         let context = request.context.take();
         let transaction = Transaction::try_from(request)?;
         let sender = Sender::new(context, &transaction, caller)?;
+        self.reserve_reply(&transaction, &sender.caller).await?;
         let (header, reply) = self.writer.transaction(transaction, DELETE, &sender).await?;
         Ok(delete_response(header, &reply))
     }
@@ -108,9 +113,74 @@ impl Store {
         let transaction = Transaction::try_from(request)?;
         let sender = Sender::new(context, &transaction, caller)?;
         let keys = PutKeys::of(&transaction);
+        self.reserve_reply(&transaction, &sender.caller).await?;
         let (header, reply) = self.writer.transaction(transaction, "", &sender).await?;
         Ok(transaction_response(header, &keys, &reply))
     }
+
+    /// Reserves memory for the records that a transaction returns.
+    async fn reserve_reply(
+        &self,
+        transaction: &Transaction,
+        caller: &Caller,
+    ) -> Result<(), Status> {
+        let returned = |operation: &Operation| match operation {
+            Operation::Get { range, limit } => Some((range.clone(), u64::from(*limit))),
+            Operation::Put { key, return_previous: true, .. } => {
+                Some((KeyRange::Single(key.clone()), 0))
+            }
+            Operation::Delete { range, return_previous: true } => Some((range.clone(), 0)),
+            Operation::Put { .. } | Operation::Delete { .. } => None,
+        };
+        let operations = transaction.success.iter().chain(&transaction.failure);
+        let ranges: Vec<_> = operations.filter_map(returned).collect();
+        self.reader.reserve_reply(&ranges, caller).await
+    }
+}
+
+impl Query {
+    fn new(request: v1::RangeRequest, bytes_max: usize) -> Result<Self, Status> {
+        let range = required_range(request.selector, "selector")?;
+        let counts_all = request.count_only || !request.without_count;
+        let one_page = Extent::page(request.limit);
+        let extent = Extent {
+            returned: if request.count_only { 0 } else { one_page.returned },
+            visited: if counts_all { usize::MAX } else { one_page.visited },
+        };
+        let detail = match (request.count_only, request.keys_only) {
+            (true, _) => Detail::CountOnly,
+            (false, true) => Detail::KeysOnly,
+            (false, false) => Detail::Full,
+        };
+        Ok(Self { range, extent, detail, limit: request.limit, counts_all, bytes_max })
+    }
+
+    fn respond(&self, state: &State, header: Header) -> v1::RangeResponse {
+        let header = Some(header.into());
+        let rest = v1::RangeResponse { header, records: vec![], more: true, count: u64::MAX };
+        let bounds = Bounds {
+            records_max: records_max(self.limit, state.settings().range_records_max),
+            bytes_max: room(self.bytes_max, &rest),
+            counts_all: self.counts_all,
+        };
+        let Page { records, more, count } = page(state, &self.range, self.detail, bounds);
+        v1::RangeResponse { header, records, more, count }
+    }
+}
+
+/// Reads the newest view, which is at least as fresh as the one that the caller waited for. `cost`: of a heavy read.
+async fn read_in_turn(
+    reader: &Reader,
+    query: &Arc<Query>,
+    cost: Option<u64>,
+    caller: &Caller,
+) -> Result<v1::RangeResponse, Status> {
+    let needs = [Need::read(query.range.clone())];
+    let (view, turn) = reader.take_turn(cost.unwrap_or(0), caller, &needs).await?;
+    let (query, header) = (query.clone(), header::of_view(reader.coordinator().member_id(), &view));
+    // A count may visit millions of records, which must not block the threads of consensus.
+    let read = spawn_blocking(move || (query.respond(&view.state, header), turn)).await;
+    read.map(|(response, _turn)| response).map_err(|_| panicked())
 }
 
 #[async_trait]
@@ -153,9 +223,9 @@ impl StoreService for Store {
         &self,
         request: Request<Streaming<v1::PipelineRequest>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
-        let identity = request.extensions().get::<Identity>().cloned().unwrap_or_default();
-        let served = pipeline::serve(Arc::new(self.clone()), identity, request.into_inner());
-        Ok(Response::new(served.boxed()))
+        let (requests, Caller { identity, share, .. }) = self.reader.open(request);
+        let served = pipeline::serve(Arc::new(self.clone()), identity, share.clone(), requests);
+        Ok(framed::respond(served, &share))
     }
 }
 

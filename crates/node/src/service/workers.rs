@@ -138,10 +138,13 @@ impl WorkerService for Workers {
     ) -> Result<Response<v1::ListWorkersResponse>, Status> {
         let (request, caller) = self.reader.open(request);
         let range = KeyRange::all(Kind::Worker);
-        let (view, header, _turn) =
-            self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
-        let workers = summaries(&view.state);
-        Ok(Response::new(v1::ListWorkersResponse { header: Some(header.into()), workers }))
+        let build = || async {
+            let (view, header, _turn) =
+                self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
+            let workers = summaries(&view.state);
+            Ok(v1::ListWorkersResponse { header: Some(header.into()), workers })
+        };
+        caller.fit(build).await.map(Response::new)
     }
 
     async fn what_if_lost(

@@ -7,6 +7,7 @@
 //! Invariants: messages on one append or forward stream arrive in order or the stream ends with
 //! an error; every unary call has a deadline. Must not know what the messages mean.
 
+pub(crate) mod content_type;
 pub(crate) mod directory;
 pub mod grpc;
 mod heartbeats;

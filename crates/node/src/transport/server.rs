@@ -1,8 +1,9 @@
 //! Serves a [`Peer`] over gRPC, on the peer address.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
-use futures::{StreamExt, future, stream::BoxStream};
+use axum::middleware::{Next, from_fn};
+use futures::{FutureExt as _, Stream, StreamExt, TryStreamExt as _, future, stream::BoxStream};
 use quorate_proto::v1::{
     self,
     deadline_service_server::{DeadlineService, DeadlineServiceServer},
@@ -10,25 +11,81 @@ use quorate_proto::v1::{
     raft_service_server::{RaftService, RaftServiceServer},
     readmission_service_server::{ReadmissionService, ReadmissionServiceServer},
 };
+use quorate_tls::{Acceptor, Stream as Secured};
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming, service::Routes, transport::Server};
+use tonic::{
+    Request, Response, Status, Streaming,
+    service::Routes,
+    transport::{
+        Server,
+        server::{Connected, Router, TcpIncoming},
+    },
+};
 
 use super::{
-    Peer, PeerStream,
+    Peer, PeerStream, content_type,
     grpc::{MESSAGE_BYTES_MAX, Timing},
     heartbeats::MARK,
 };
-use crate::config::Config;
+use crate::{
+    config::Config,
+    overload::Descriptors,
+    strangers::{Control, Guarded, Stranger, Strangers},
+};
+
+/// A connection to the peer address.
+type Connection = Guarded<Secured, Arc<Stranger>>;
 
 /// A server for peers. It pings a silent connection and drops it without a response, so a peer whose machine vanished
 /// leaves no connection or stream behind. Elections do not depend on that, so it pings less often than callers do.
-pub(crate) fn builder(config: &Config) -> Server {
+pub(crate) fn router(config: &Config, routes: Routes) -> Router {
+    let routes = routes.into_axum_router().route_layer(from_fn(admit));
     let timing = Timing::of(config.raft.election_max());
     Server::builder()
         .initial_connection_window_size(8 << 20)
         .initial_stream_window_size(4 << 20)
         .http2_keepalive_interval(Some(4 * timing.dead_after))
         .http2_keepalive_timeout(Some(timing.dead_after))
+        .add_routes(Routes::from(routes).prepare())
+}
+
+/// Accepts connections. Of too many that have not called a peer's service, the oldest is closed.
+pub(crate) fn incoming(
+    listener: TcpListener,
+    acceptor: Acceptor,
+) -> impl Stream<Item = io::Result<Connection>> {
+    let pending_max = Descriptors::of_process(!acceptor.is_plain()).pending_max;
+    let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).map_ok(|it| (it, ()));
+    let strangers = Strangers::default();
+    acceptor.accept_all(incoming, pending_max).try_filter_map(move |(accepted, ())| {
+        // One that should have used TLS is not from a coordinator of this cluster, and gets no response.
+        let connection = (!accepted.is_refused).then(|| {
+            let control = Control::new(None);
+            let stranger = strangers.enter(&control, pending_max);
+            Guarded::new(accepted.stream, control, stranger)
+        });
+        // A displaced connection must close before the next one takes a descriptor.
+        tokio::task::yield_now().map(|()| Ok(connection))
+    })
+}
+
+impl Connected for Connection {
+    type ConnectInfo = Arc<Stranger>;
+
+    fn connect_info(&self) -> Arc<Stranger> {
+        self.held.clone()
+    }
+}
+
+async fn admit(request: axum::extract::Request, next: Next) -> axum::response::Response {
+    if let Some(refusal) = content_type::refusal(request.headers()) {
+        return refusal;
+    }
+    if let Some(stranger) = request.extensions().get::<Arc<Stranger>>() {
+        stranger.is_known();
+    }
+    next.run(request).await
 }
 
 /// The gRPC services of a coordinator for its peers. Streams end when `stop` is cancelled.

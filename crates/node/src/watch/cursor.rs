@@ -44,7 +44,7 @@ pub(super) struct Cursor {
     phase: Phase,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Phase {
     Walk(Walk),
     Follow { next: Revision },
@@ -83,6 +83,26 @@ impl Cursor {
     /// Whether there is nothing to do until the revision is larger than this one.
     pub(super) fn waits_beyond(&self, revision: Revision) -> bool {
         matches!(&self.phase, Phase::Follow { next } if *next > revision)
+    }
+
+    /// Like [`Self::step`], but only for a message whose size `fits`.
+    ///
+    /// # Errors
+    /// The size of one that does not. The cursor has not moved.
+    pub(super) fn step_within(
+        &mut self,
+        view: &Arc<View>,
+        fits: impl FnOnce(usize) -> bool,
+    ) -> Result<Step, usize> {
+        let before = self.phase.clone();
+        let step = self.step(view);
+        if let Step::Send(frame) | Step::Resync(frame) = &step
+            && !fits(frame.bytes.len())
+        {
+            self.phase = before;
+            return Err(frame.bytes.len());
+        }
+        Ok(step)
     }
 
     /// What comes next, as of this view.

@@ -12,7 +12,8 @@
 //!
 //! Invariants:
 //! - A subscriber pulls. It holds a revision and no queue, so a slow one costs nothing that grows
-//!   with its lag. A snapshot in progress pins one state; `pins` bounds what those cost.
+//!   with its lag. A snapshot in progress pins one state; `pins` bounds what those cost. A message
+//!   that must wait for memory is dropped, and built again later.
 //! - Everything up to a message's resume token was delivered; a revision is never split.
 //! - Subscribers with equal filters at equal revisions are sent the very same bytes (`group`).
 //! - A stream never ends or jumps in silence: it ends with a status, or says `RESYNC`.

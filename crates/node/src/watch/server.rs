@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture, stream};
-use http::{HeaderMap, HeaderValue, Request, Response, header};
+use http::{HeaderValue, Request, Response, header};
 use http_body_util::StreamBody;
 use quorate_proto::{
     convert::WatchSpec,
@@ -22,7 +22,10 @@ use tonic::{Code, Status, Streaming, body::Body, server::NamedService};
 use tower::Service;
 
 use super::{hub::Watches, subscription::Subscription};
-use crate::{identity::Identity, rpc::deadline};
+use crate::{
+    identity::Identity,
+    rpc::{deadline, framed::trailers},
+};
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
@@ -50,6 +53,7 @@ impl WatchServer {
         let known = level::told(request.headers().get(level::HEADER).map(HeaderValue::as_bytes));
         let limit = hub.limits.request_bytes_max;
         let identity = request.extensions().get::<Identity>().cloned().unwrap_or_default();
+        let share = request.extensions().get().cloned().unwrap_or_default();
         let mut messages = Streaming::<v1::WatchRequest>::new_request(
             WatchCodec,
             request.into_body(),
@@ -64,7 +68,7 @@ impl WatchServer {
         let watcher = hub.permit(identity, &spec.filter, deadline).await?;
         let permit = hub.admit()?;
         let cursor = hub.place(spec, watcher.viewer.clone(), deadline).await?;
-        Ok(Subscription::new(permit, watcher, cursor, interval))
+        Ok(Subscription::new(permit, watcher, cursor, interval, share))
     }
 }
 
@@ -114,14 +118,6 @@ fn respond(subscription: Subscription) -> Response<Body> {
     let mut response = Response::new(Body::new(StreamBody::new(frames)));
     response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
     response
-}
-
-fn trailers(status: &Status) -> HeaderMap {
-    let mut trailers = HeaderMap::new();
-    if status.add_header(&mut trailers).is_err() {
-        trailers.insert(Status::GRPC_STATUS, HeaderValue::from(i32::from(status.code())));
-    }
-    trailers
 }
 
 #[cfg(test)]

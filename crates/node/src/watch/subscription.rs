@@ -18,6 +18,7 @@ use super::{
     hub::{Ended, Permit, Tick},
     watcher::Watcher,
 };
+use crate::rpc::response_memory::Share;
 
 /// An open stream.
 pub(super) struct Subscription {
@@ -26,6 +27,7 @@ pub(super) struct Subscription {
     ticks: watch::Receiver<Tick>,
     progress: Progress,
     watcher: Watcher,
+    share: Share,
 }
 
 /// When to send a progress notice.
@@ -44,11 +46,12 @@ impl Subscription {
         watcher: Watcher,
         cursor: Cursor,
         interval: Duration,
+        share: Share,
     ) -> Self {
         let timer = Box::pin(tokio::time::sleep(interval));
         let ticks = permit.0.ticks();
         let progress = Progress { interval, sent: None, timer };
-        Self { permit, cursor, ticks, progress, watcher }
+        Self { permit, cursor, ticks, progress, watcher, share }
     }
 
     /// The next message. The stream ends only with an error.
@@ -59,7 +62,14 @@ impl Subscription {
                 return Err(self.end(ended));
             }
             self.watcher.look(tick.access_changed, &self.permit.0.coordinator.view().state)?;
-            match self.step(tick.revision) {
+            let step = match self.step(tick.revision) {
+                Ok(step) => step,
+                Err(bytes) => {
+                    self.share.wait_for_next(bytes, &self.watcher.identity).await;
+                    continue;
+                }
+            };
+            match step {
                 Step::Send(frame) => return Ok(self.send(frame)),
                 Step::Resync(frame) => {
                     self.permit.0.metrics.resyncs.inc();
@@ -80,12 +90,14 @@ impl Subscription {
     }
 
     /// Looks at the newest view, but only when there is something that this stream was told of:
-    /// who has sent everything up to the last tick waits for the next.
-    fn step(&mut self, told: Revision) -> Step {
+    /// who has sent everything up to the last tick waits for the next. An error has the size of
+    /// a message that must wait for memory.
+    fn step(&mut self, told: Revision) -> Result<Step, usize> {
         if self.cursor.waits_beyond(told) {
-            return Step::Idle;
+            return Ok(Step::Idle);
         }
-        self.cursor.step(&self.permit.0.coordinator.view())
+        let view = self.permit.0.coordinator.view();
+        self.cursor.step_within(&view, |bytes| self.share.try_reserve_next(bytes))
     }
 
     /// Waits for a newer view, or until a progress notice is due.

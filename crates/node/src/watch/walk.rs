@@ -19,9 +19,9 @@ const CHUNK_BYTES: u64 = 128 << 10;
 const SCANNED_MAX: usize = 4_096;
 
 /// A walk over a view's records.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Walk {
-    pin: Pin,
+    pin: Arc<Pin>,
     ranges: VecDeque<KeyRange>,
     resync: bool,
 }
@@ -42,7 +42,7 @@ pub(super) enum Chunk {
 impl Walk {
     /// Starts a walk. `resync`: the subscriber is told first that it lost history.
     pub(super) fn new(pin: Pin, filter: &Filter, resync: bool) -> Self {
-        Self { pin, ranges: filter.ranges().collect(), resync }
+        Self { pin: Arc::new(pin), ranges: filter.ranges().collect(), resync }
     }
 
     /// The next chunk.

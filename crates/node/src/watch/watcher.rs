@@ -14,7 +14,7 @@ use crate::{
 /// See the module.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Watcher {
-    identity: Identity,
+    pub(super) identity: Identity,
     filter: Filter,
     /// The account whose roles narrow a watch by worker, since a worker can own partitions of any network.
     pub(super) viewer: Option<AccountName>,

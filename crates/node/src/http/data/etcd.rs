@@ -1,6 +1,6 @@
 //! etcd's JSON gateway, on the client address. Each request becomes a call of the gRPC services in this process.
 //!
-//! That address takes HTTP/1.1 only for these paths: a foreign web page can send any bytes with it, also those of a gRPC call.
+//! That address takes HTTP/1.1 only for these paths.
 
 use std::sync::Arc;
 
@@ -23,14 +23,15 @@ use tonic::{Code, Status, service::Routes};
 use tower::ServiceExt as _;
 
 use super::{
-    JSON, LARGE,
+    JSON,
     body::Bodies,
-    failure,
+    converted, failure,
     frames::{Frames, frame},
 };
 use crate::{
     config::EtcdLimits,
     http::Rules,
+    rpc::response_memory::Share,
     service::{Context, connection_limit::OtherSide, is_serving, request_memory::Pool},
 };
 
@@ -104,6 +105,8 @@ impl Gateway {
         }
         let frames: Vec<_> = method.requests(&body)?.iter().map(|it| frame(it)).collect();
         drop(body);
+        let share = other.outlet.json_share();
+        parts.extensions.insert(share.clone());
         parts.uri = Uri::from_static(method.path);
         parts.headers.remove(header::CONTENT_LENGTH);
         parts.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -117,7 +120,7 @@ impl Gateway {
             return Err(status);
         }
         let mut responses =
-            Responses { method, body: response.into_body(), frames: Frames::default() };
+            Responses { method, body: response.into_body(), frames: Frames::default(), share };
         if !responses.method.is_stream() {
             return Ok(([JSON], responses.next().await?.unwrap_or_default()).into_response());
         }
@@ -138,26 +141,23 @@ struct Responses {
     method: Method,
     body: Body,
     frames: Frames,
+    share: Share,
 }
 
 impl Responses {
-    /// The next one as JSON. A large one is encoded on a blocking thread.
+    /// The next one as JSON.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let internal = |error: &dyn std::error::Error| Status::internal(error.to_string());
         loop {
             if let Some(message) = self.frames.next() {
-                let (method, is_large) = (self.method.clone(), message.len() > LARGE);
-                let encode = move || method.response(message).map(|it| Some(it.into()));
-                return match is_large {
-                    true => {
-                        tokio::task::spawn_blocking(encode).await.map_err(|it| internal(&it))?
-                    }
-                    false => encode(),
-                };
+                let method = self.method.clone();
+                return converted(message, &self.share, move |it| method.response(it))
+                    .await
+                    .map(Some);
             }
             let Some(piece) = self.body.frame().await else { return Ok(None) };
             match piece.map_err(|it| internal(&it))?.into_data() {
-                Ok(data) => self.frames.add(&data),
+                Ok(data) => self.frames.add(data),
                 Err(end) => return end.trailers_ref().and_then(failure::of).map_or(Ok(None), Err),
             }
         }

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, fmt::Write as _};
 
 use axum::{
-    body::Body,
+    body::{Body, Bytes},
     extract::Request,
     http::{HeaderName, Method as Verb, header},
     response::{IntoResponse as _, Response},
@@ -14,6 +14,7 @@ use quorate_json::messages::{Method, Part};
 use tonic::{Code, Status};
 
 use super::{failure, frames::Frames, written};
+use crate::rpc::response_memory::Share;
 
 const EVENT_STREAM: &str = "text/event-stream";
 const HEADERS: [(HeaderName, &str); 3] = [
@@ -28,17 +29,18 @@ struct Reader {
     method: Method,
     body: Body,
     frames: Frames,
+    share: Share,
 }
 
 /// Sends what comes of a stream.
-pub(super) fn response(method: Method, body: Body) -> Response {
-    let reader = Reader { method, body, frames: Frames::default() };
+pub(super) fn response(method: Method, body: Body, share: Share) -> Response {
+    let reader = Reader { method, body, frames: Frames::default(), share };
     let events = stream::unfold(Some(reader), |reader| async {
         let mut reader = reader?;
         match reader.next().await {
             Ok(Some(events)) => Some((Ok::<_, Infallible>(events), Some(reader))),
             Ok(None) => None,
-            Err(status) => Some((Ok(error(&status)), None)),
+            Err(status) => Some((Ok(error(&status).into()), None)),
         }
     });
     (HEADERS, Body::from_stream(events)).into_response()
@@ -65,18 +67,18 @@ fn refuse_event_source(status: &Status) -> Response {
 
 impl Reader {
     /// The events of the next answer; None at the end.
-    async fn next(&mut self) -> Result<Option<String>, Status> {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(message) = self.frames.next() {
                 let write = |parts: Vec<Part>| parts.iter().map(event).collect();
-                return written(&self.method, message, write).await.map(Some);
+                return written(&self.method, message, &self.share, write).await.map(Some);
             }
             let Some(piece) = self.body.frame().await else { return Ok(None) };
             let piece = piece.map_err(|error| Status::internal(error.to_string()))?;
             if let Some(status) = piece.trailers_ref().and_then(failure::of) {
                 return Err(status);
             }
-            if let Some(data) = piece.data_ref() {
+            if let Ok(data) = piece.into_data() {
                 self.frames.add(data);
             }
         }

@@ -18,12 +18,12 @@ pub(super) fn frame(message: &[u8]) -> Bytes {
 
 /// Takes the messages out of a body that comes in pieces. They are not compressed, since nobody asked for that.
 #[derive(Debug, Default)]
-pub(super) struct Frames(BytesMut);
+pub(super) struct Frames(Bytes);
 
 impl Frames {
-    /// The next piece.
-    pub(super) fn add(&mut self, piece: &[u8]) {
-        self.0.extend_from_slice(piece);
+    /// The next piece. Within this process it has whole messages, and is not copied.
+    pub(super) fn add(&mut self, piece: Bytes) {
+        self.0 = if self.0.is_empty() { piece } else { [&self.0[..], &piece].concat().into() };
     }
 
     /// The next message, once it is there.
@@ -33,9 +33,11 @@ impl Frames {
         if self.0.len() < end {
             return None;
         }
-        let mut whole = self.0.split_to(end);
+        // An empty rest must not keep the piece in memory.
+        let mut whole =
+            if self.0.len() == end { std::mem::take(&mut self.0) } else { self.0.split_to(end) };
         whole.advance(HEAD);
-        Some(whole.freeze())
+        Some(whole)
     }
 }
 
@@ -49,7 +51,7 @@ mod tests {
         for size in 1..=body.len() {
             let (mut frames, mut found) = (Frames::default(), Vec::new());
             for piece in body.chunks(size) {
-                frames.add(piece);
+                frames.add(Bytes::copy_from_slice(piece));
                 found.extend(std::iter::from_fn(|| frames.next()));
             }
             assert_eq!(found, [b"one".as_slice(), b"", b"three"], "{size}");

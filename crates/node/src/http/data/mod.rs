@@ -39,6 +39,7 @@ use self::{
 pub(super) use self::{events::refusal_for, failure::refuse};
 use crate::{
     metrics::Shedding,
+    rpc::response_memory::Share,
     service::{connection_limit::OtherSide, request_memory::Pool},
     vitals::Vitals,
 };
@@ -111,12 +112,13 @@ impl Gateway {
         }
         let framed = frame(&method.request(&asked).map_err(ErrorDetails::from)?);
         drop(asked);
-        let response = self.call(method, framed, &headers, other).await;
+        let share = other.outlet.json_share();
+        let response = self.call(method, framed, &headers, (other, share.clone())).await;
         if let Some(status) = failure::of(response.headers()) {
             return Err(status);
         }
         if method.is_stream() {
-            return Ok(events::response(method.clone(), response.into_body()));
+            return Ok(events::response(method.clone(), response.into_body(), share));
         }
         let whole = response.into_body().collect().await;
         let whole = whole.map_err(|error| Status::internal(error.to_string()))?;
@@ -124,11 +126,13 @@ impl Gateway {
             return Err(status);
         }
         let mut frames = Frames::default();
-        frames.add(&whole.to_bytes());
+        frames.add(whole.to_bytes());
         let answer = frames.next().unwrap_or_default();
-        written(method, answer, |parts| parts.iter().map(|it| format!("{}\n", it.json)).collect())
-            .await
-            .map(json_response)
+        written(method, answer, &share, |parts| {
+            parts.iter().map(|it| format!("{}\n", it.json)).collect()
+        })
+        .await
+        .map(json_response)
     }
 
     /// Calls the services, on the connection that the request came by.
@@ -137,7 +141,7 @@ impl Gateway {
         method: &Method,
         framed: Bytes,
         headers: &HeaderMap,
-        other: OtherSide,
+        (other, share): (OtherSide, Share),
     ) -> Response {
         let mut request = Request::new(Body::from(framed));
         *request.method_mut() = Verb::POST;
@@ -153,6 +157,7 @@ impl Gateway {
         let known = HeaderValue::from(u32::from(Level::NEWEST.get()));
         request.headers_mut().insert(level::HEADER, known);
         request.extensions_mut().insert(other);
+        request.extensions_mut().insert(share);
         match self.services.clone().oneshot(request).await {
             Ok(response) => response,
             Err(never) => match never {},
@@ -192,23 +197,41 @@ fn unreadable(error: ConvertError) -> Status {
 
 const JSON: (header::HeaderName, &str) = (header::CONTENT_TYPE, "application/json");
 
-fn json_response(answer: String) -> Response {
+fn json_response(answer: impl IntoResponse) -> Response {
     ([JSON, (header::CACHE_CONTROL, "no-store")], answer).into_response()
 }
 
-/// Writes an answer as text. A large one is written beside the tasks of this coordinator, which would wait for it: its
-/// followers could take the leader for gone.
+/// Writes a response as text.
 async fn written(
     method: &Method,
     answer: Bytes,
+    share: &Share,
     write: impl FnOnce(Vec<Part>) -> String + Send + 'static,
-) -> Result<String, Status> {
-    let (method, is_large) = (method.clone(), answer.len() > LARGE);
-    let work = move || method.answer(&answer).map(write).map_err(unreadable);
-    if !is_large {
-        return work();
+) -> Result<Bytes, Status> {
+    let method = method.clone();
+    converted(answer, share, move |answer| {
+        Ok(write(method.answer(&answer).map_err(unreadable)?).into())
+    })
+    .await
+}
+
+/// Converts a message to JSON, and charges the text. A large one is converted on a blocking thread: it would delay
+/// heartbeats.
+async fn converted(
+    message: Bytes,
+    share: &Share,
+    convert: impl FnOnce(Bytes) -> Result<Vec<u8>, Status> + Send + 'static,
+) -> Result<Bytes, Status> {
+    if message.len() <= LARGE {
+        return Ok(share.charge(convert(message)?.into()));
     }
-    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?
+    let (turn, share) = (share.conversion_turn(message.len()).await, share.clone());
+    // The thread has the share, so the memory stays reserved if the caller leaves meanwhile.
+    let converting = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        Ok(share.charge(convert(message)?.into()))
+    });
+    converting.await.map_err(|error| Status::internal(error.to_string()))?
 }
 
 /// The error of every call until this coordinator has joined its cluster.

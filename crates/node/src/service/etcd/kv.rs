@@ -1,9 +1,11 @@
 //! `KV`: reads, writes, transactions and compaction. A transaction that only reads bypasses the log.
 
+use std::sync::Arc;
+
 use prost::Message as _;
 use quorate_core::{
-    Revision, State,
-    internal::etcd::{self, EtcdCommand, EtcdReply, Op, Txn},
+    Key, KeyRange, Revision, State,
+    internal::etcd::{self, EtcdCommand, EtcdReply, KeyValue, Op, Txn},
 };
 use quorate_etcd_api::{
     etcdserverpb::{self as pb, kv_server::Kv, request_op, response_op},
@@ -17,6 +19,7 @@ use super::{Etcd, Shared, unexpected_reply};
 use crate::{
     coordinator::Freshness,
     overload::cost,
+    rpc::response_memory::Share,
     service::{caller::Caller, served_body::panicked},
 };
 
@@ -34,24 +37,56 @@ impl Shared {
         caller: &Caller,
     ) -> Result<(pb::ResponseHeader, EtcdReply), Status> {
         if !txn.only_reads() {
-            // Its future is large, and reads would pay for moving it.
             return Box::pin(self.command(EtcdCommand::Txn(txn), caller)).await;
         }
+        self.read(&Arc::new(txn), freshness, caller).await
+    }
+
+    async fn read(
+        &self,
+        txn: &Arc<Txn>,
+        freshness: Freshness,
+        caller: &Caller,
+    ) -> Result<(pb::ResponseHeader, EtcdReply), Status> {
         let needs = txn.needs();
-        let mut view = self.view(freshness, caller, &needs).await?;
-        let mut turn = None;
-        if let Some(cost) = heavy(&view.state, &txn) {
-            drop(view);
-            let (newer, taken) = Box::pin(self.reader.take_turn(cost, caller, &needs)).await?;
-            (view, turn) = (newer, Some(taken));
-        }
-        let header = self.header(view.state.revision(), view.term);
-        let read = move || etcd::read(&view.state, &txn);
-        let (reply, _turn) = match turn {
-            None => (read(), None),
-            turn => spawn_blocking(move || (read(), turn)).await.map_err(|_| panicked())?,
+        let view = self.view(freshness, caller, &needs).await?;
+        let Some(cost) = heavy(&view.state, txn) else {
+            let reply = etcd::read(&view.state, txn).map_err(ErrorDetails::from)?;
+            return Ok((self.header(view.state.revision(), view.term), reply));
         };
-        Ok((header, reply.map_err(ErrorDetails::from)?))
+        drop(view);
+        let (view, turn) = Box::pin(self.reader.take_turn(cost, caller, &needs)).await?;
+        let header = self.header(view.state.revision(), view.term);
+        let (txn, share) = (txn.clone(), caller.share.clone());
+        let read = move || -> Result<_, Status> {
+            check_ranges(&view.state, &txn, &share)?;
+            Ok(etcd::read(&view.state, &txn).map_err(ErrorDetails::from)?)
+        };
+        let (reply, _turn) =
+            spawn_blocking(move || (read(), turn)).await.map_err(|_| panicked())?;
+        Ok((header, reply?))
+    }
+
+    /// Runs a transaction whose reply goes to the caller, within the memory for responses.
+    async fn respond(
+        &self,
+        txn: Txn,
+        freshness: Freshness,
+        caller: &Caller,
+    ) -> Result<pb::TxnResponse, Status> {
+        let response = |(header, reply)| match response::of(reply, header) {
+            Some(response_op::Response::ResponseTxn(response)) => Ok(response),
+            _ => Err(unexpected_reply()),
+        };
+        if txn.only_reads() {
+            let txn = Arc::new(txn);
+            return caller
+                .fit(|| async { response(self.read(&txn, freshness, caller).await?) })
+                .await;
+        }
+        self.reader.reserve_reply(&returned(&txn), caller).await?;
+        // Its future is large, and reads would pay for moving it.
+        response(Box::pin(self.command(EtcdCommand::Txn(txn), caller)).await?)
     }
 
     /// Runs one operation.
@@ -68,13 +103,35 @@ impl Shared {
                 Freshness::Linearizable
             }
         };
-        match self.run(request::single(request)?, freshness, caller).await? {
-            (header, EtcdReply::Txn { mut replies, .. }) => {
-                replies.pop().and_then(|it| response::of(it, header)).ok_or_else(unexpected_reply)
-            }
-            _ => Err(unexpected_reply()),
-        }
+        let mut all = self.respond(request::single(request)?, freshness, caller).await?.responses;
+        all.pop().and_then(|it| it.response).ok_or_else(unexpected_reply)
     }
+}
+
+/// The ranges whose records a transaction may return, each with its limit; 0: none.
+fn returned(txn: &Txn) -> Vec<(KeyRange, u64)> {
+    let of = |op: &Op| match op {
+        Op::Range(keys, selection) if !selection.count_only => {
+            Some((keys.clone(), selection.limit))
+        }
+        Op::Put { key, return_previous: true, .. } => {
+            Some((KeyRange::Single(Key::entry(key.clone())), 0))
+        }
+        Op::Delete { keys, return_previous: true } => Some((keys.clone(), 0)),
+        _ => None,
+    };
+    txn.operations().into_iter().filter_map(of).collect()
+}
+
+/// Refuses a transaction that reads the store many times over, since even building its response could exhaust the memory.
+fn check_ranges(state: &State, txn: &Txn, share: &Share) -> Result<(), Status> {
+    let (ranges, mut records) = (returned(txn), 0);
+    for (keys, limit) in ranges.iter().filter(|_| ranges.len() > 1) {
+        let limit = usize::try_from(*limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
+        records += state.range(keys).take(limit).count();
+        share.check_size(records * size_of::<KeyValue>())?;
+    }
+    Ok(())
 }
 
 /// The cost of a read that must wait for a turn. None: it is light.
@@ -142,11 +199,7 @@ impl Kv for Etcd {
             self.check_write_size(bytes, &caller)?;
         }
         let freshness = if is_serializable { self.serializable() } else { Freshness::Linearizable };
-        let (header, reply) = self.run(txn, freshness, &caller).await?;
-        match response::of(reply, header) {
-            Some(response_op::Response::ResponseTxn(response)) => Ok(Response::new(response)),
-            _ => Err(unexpected_reply()),
-        }
+        self.respond(txn, freshness, &caller).await.map(Response::new)
     }
 
     async fn compact(

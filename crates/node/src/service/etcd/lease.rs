@@ -64,7 +64,7 @@ impl Shared {
         identity: Identity,
     ) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let deadline = Instant::now() + deadline::allowed(None, &self.context.config.limits);
-        let caller = Caller { identity, deadline };
+        let caller = Caller { identity, deadline, share: Default::default() };
         // The local view may lack the lease, or have an earlier one with its id.
         let mut session = session_of_lease(&self.context.coordinator.view().state, id);
         let mut is_alive = self.is_renewed(session, &caller).await?;
@@ -160,31 +160,35 @@ impl Lease for Etcd {
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         let (pb::LeaseTimeToLiveRequest { id, keys: with_keys }, caller) =
             self.reader.open(request);
-        let (view, session) = self.find(id, &caller).await?;
-        let ended = pb::LeaseTimeToLiveResponse {
-            header: self.header_of(&view),
-            id,
-            ttl: -1,
-            ..Default::default()
+        let build = || async {
+            let (view, session) = self.find(id, &caller).await?;
+            let ended = pb::LeaseTimeToLiveResponse {
+                header: self.header_of(&view),
+                id,
+                ttl: -1,
+                ..Default::default()
+            };
+            let Some((session, ttl_ms)) =
+                session.and_then(|id| Some((id, view.state.session(id)?.ttl_ms)))
+            else {
+                return Ok(ended);
+            };
+            let bound = view.state.bound_to(session).filter(|_| with_keys).into_iter().flatten();
+            let bound: Vec<_> = bound.filter(|key| key.kind == Kind::Entry).cloned().collect();
+            let needs: Vec<_> =
+                bound.iter().map(|key| Need::read(KeyRange::Single(key.clone()))).collect();
+            caller.identity.check(&view.state, &needs)?;
+            drop(view);
+            let remaining = self.context.coordinator.time_to_live(session).await;
+            let remaining = remaining.map_err(|it| status::read(&it))?.unwrap_or(Duration::MAX);
+            // As in etcd, some time has always passed.
+            let remaining_ms =
+                u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX).min(ttl_ms - 1);
+            let (ttl, granted_ttl) = (seconds(remaining_ms), seconds(ttl_ms));
+            let keys = bound.into_iter().map(|key| key.bytes).collect();
+            Ok(pb::LeaseTimeToLiveResponse { ttl, granted_ttl, keys, ..ended })
         };
-        let Some((session, ttl_ms)) =
-            session.and_then(|id| Some((id, view.state.session(id)?.ttl_ms)))
-        else {
-            return Ok(Response::new(ended));
-        };
-        let bound = view.state.bound_to(session).filter(|_| with_keys).into_iter().flatten();
-        let bound: Vec<_> = bound.filter(|key| key.kind == Kind::Entry).cloned().collect();
-        let needs: Vec<_> =
-            bound.iter().map(|key| Need::read(KeyRange::Single(key.clone()))).collect();
-        caller.identity.check(&view.state, &needs)?;
-        drop(view);
-        let remaining = self.context.coordinator.time_to_live(session).await;
-        let remaining = remaining.map_err(|it| status::read(&it))?.unwrap_or(Duration::MAX);
-        // As in etcd, some time has always passed.
-        let remaining_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX).min(ttl_ms - 1);
-        let (ttl, granted_ttl) = (seconds(remaining_ms), seconds(ttl_ms));
-        let keys = bound.into_iter().map(|key| key.bytes).collect();
-        Ok(Response::new(pb::LeaseTimeToLiveResponse { ttl, granted_ttl, keys, ..ended }))
+        caller.fit(build).await.map(Response::new)
     }
 
     async fn lease_leases(
@@ -192,15 +196,17 @@ impl Lease for Etcd {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let (_, caller) = self.reader.open(request);
-        let view = self.view(Freshness::Linearizable, &caller, &[]).await?;
-        let (state, account) = (&view.state, caller.identity.limited_account(&view.state)?);
-        let is_visible =
-            |id: &SessionId| account.is_none() || state.owns_session(account.as_ref(), *id).is_ok();
-        let leases =
-            leases(state).filter(is_visible).map(|it| pb::LeaseStatus { id: lease_id(state, it) });
-        Ok(Response::new(pb::LeaseLeasesResponse {
-            header: self.header_of(&view),
-            leases: leases.collect(),
-        }))
+        let build = || async {
+            let view = self.view(Freshness::Linearizable, &caller, &[]).await?;
+            let (state, account) = (&view.state, caller.identity.limited_account(&view.state)?);
+            let is_visible = |id: &SessionId| {
+                account.is_none() || state.owns_session(account.as_ref(), *id).is_ok()
+            };
+            let leases = leases(state)
+                .filter(is_visible)
+                .map(|it| pb::LeaseStatus { id: lease_id(state, it) });
+            Ok(pb::LeaseLeasesResponse { header: self.header_of(&view), leases: leases.collect() })
+        };
+        caller.fit(build).await.map(Response::new)
     }
 }

@@ -97,6 +97,8 @@ async fn surround(
     let Some(status) = Status::from_header_map(response.headers()) else { return Ok(response) };
     let status = match status.code() {
         Code::Ok => return Ok(response),
+        // The request was not gRPC.
+        _ if !response.status().is_success() => return Ok(response),
         Code::Unimplemented if status.message().is_empty() => unsupported(uri.path()),
         // No client can recover from these, and etcd's texts would hide the cause.
         Code::Unauthenticated if status.message().contains("TLS") => status,

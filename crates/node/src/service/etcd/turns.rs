@@ -3,7 +3,8 @@
 //! The keys are those of etcd's client-side recipes, so both kinds of contenders exclude each other.
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream::BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
+use prost::Message as _;
 use quorate_core::{
     Key, KeyRange, Kind, Need, Revision, State,
     internal::etcd::{
@@ -21,7 +22,11 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{Etcd, routes::translate_end};
-use crate::{coordinator::Freshness, rpc::deadline, service::caller::Caller};
+use crate::{
+    coordinator::Freshness,
+    rpc::{deadline, framed},
+    service::caller::Caller,
+};
 
 /// The TTL of the lease that a contender without one gets, in seconds.
 const DEFAULT_TTL: i64 = 60;
@@ -279,10 +284,13 @@ impl Election for Etcd {
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<election::LeaderResponse>, Status> {
         let (request, caller) = self.reader.open(request);
-        let txn = first(&queue(&request.name), None);
-        let (header, reply) = self.run(txn, Freshness::Linearizable, &caller).await?;
-        let kv = Some(response::key_value(found(reply).ok_or(Error::ElectionNoLeader)?));
-        Ok(Response::new(election::LeaderResponse { header: Some(header), kv }))
+        let txn = || first(&queue(&request.name), None);
+        let build = || async {
+            let (header, reply) = self.run(txn(), Freshness::Linearizable, &caller).await?;
+            let kv = Some(response::key_value(found(reply).ok_or(Error::ElectionNoLeader)?));
+            Ok(election::LeaderResponse { header: Some(header), kv })
+        };
+        caller.fit(build).await.map(Response::new)
     }
 
     type ObserveStream = BoxStream<'static, Result<election::LeaderResponse, Status>>;
@@ -300,13 +308,22 @@ impl Election for Etcd {
         let present = leader
             .clone()
             .map(|it| Ok(election::LeaderResponse { header, kv: Some(response::key_value(it)) }));
+        let (share, identity) = (caller.share.clone(), caller.identity.clone());
         let observer = (self.clone(), queue, caller, (next, leader), permit);
         let later = futures::stream::try_unfold(observer, |mut it| async move {
             let response =
                 it.0.next_leader(&it.1, &mut it.3, &it.2).await.map_err(translate_end)?;
             Ok(Some((response, it)))
         });
-        Ok(Response::new(futures::stream::iter(present).chain(later).boxed()))
+        let reserving = share.clone();
+        let responses = futures::stream::iter(present).chain(later).and_then(move |response| {
+            let (share, identity) = (reserving.clone(), identity.clone());
+            async move {
+                share.reserve_next(response.encoded_len(), &identity).await;
+                Ok(response)
+            }
+        });
+        Ok(framed::respond(responses, &share))
     }
 
     async fn resign(

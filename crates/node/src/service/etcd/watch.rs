@@ -19,7 +19,7 @@ use super::{
 use crate::{
     coordinator::Freshness,
     identity::Identity,
-    rpc::deadline,
+    rpc::{deadline, framed, response_memory::Share},
     service::caller::Caller,
     watch::{Permit, Ticks},
 };
@@ -30,6 +30,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 struct Stream {
     etcd: Etcd,
     identity: Identity,
+    share: Share,
     /// None: the client has sent its last one. The watches go on.
     requests: Option<Streaming<pb::WatchRequest>>,
     watches: Watches<Permit>,
@@ -58,6 +59,7 @@ impl Watch for Etcd {
         let stream = Stream {
             etcd: self.clone(),
             identity: caller.identity,
+            share: caller.share.clone(),
             requests: Some(requests),
             watches: Watches::default(),
             ticks: self.watches.ticks(),
@@ -67,7 +69,7 @@ impl Watch for Etcd {
         let responses = futures::stream::try_unfold(stream, |mut stream| async {
             Ok::<_, Status>(stream.next().await.map_err(translate_end)?.map(|it| (it, stream)))
         });
-        Ok(Response::new(responses.boxed()))
+        Ok(framed::respond(responses, &caller.share))
     }
 }
 
@@ -82,8 +84,16 @@ impl Stream {
             {
                 self.take(request).await?;
             }
-            match self.step(due)? {
-                Step::Send(response) => return Ok(Some(response)),
+            let (step, lacking) = self.step(due)?;
+            if let Some(bytes) = lacking {
+                self.share.wait_for_next(bytes, &self.identity).await;
+            }
+            match step {
+                Step::Send(response) => {
+                    // Only the first fragment of a revision has its memory already.
+                    self.share.reserve_next(response.encoded_len(), &self.identity).await;
+                    return Ok(Some(response));
+                }
                 Step::Again => tokio::task::yield_now().await,
                 Step::Idle if self.requests.is_none() && self.watches.all().next().is_none() => {
                     return Ok(None);
@@ -100,10 +110,15 @@ impl Stream {
         }
     }
 
-    fn step(&mut self, due: Revision) -> Result<Step, Status> {
+    /// Also returns the size of events that must wait for memory.
+    fn step(&mut self, due: Revision) -> Result<(Step, Option<usize>), Status> {
         let view = self.etcd.context.coordinator.view();
         self.authorize(&view.state)?;
-        let mut step = self.watches.step(&view.state, due);
+        let mut lacking = None;
+        let mut step = self.watches.step_within(&view.state, due, |bytes| {
+            lacking = (!self.share.try_reserve_next(bytes)).then_some(bytes);
+            lacking.is_none()
+        });
         if let Step::Send(response) = &mut step {
             let revision = response.header.map_or(0, |it| it.revision);
             response.header =
@@ -114,7 +129,7 @@ impl Stream {
             metrics.bytes.inc_by(response.encoded_len() as u64);
             metrics.compacted.inc_by(u64::from(response.compact_revision > 0));
         }
-        Ok(step)
+        Ok((step, lacking))
     }
 
     /// Ends the stream of a caller who is no longer authenticated, and the watches that it may no longer have.
@@ -143,7 +158,7 @@ impl Stream {
         };
         let (etcd, request) = (&self.etcd, request?.request_union);
         let deadline = Instant::now() + deadline::allowed(None, &etcd.context.config.limits);
-        let caller = Caller { identity: self.identity.clone(), deadline };
+        let caller = Caller { identity: self.identity.clone(), deadline, share: Share::default() };
         let view = etcd.view(etcd.serializable(), &caller, &[]).await?;
         match request {
             Some(RequestUnion::CreateRequest(request)) => {

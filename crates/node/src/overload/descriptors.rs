@@ -1,0 +1,105 @@
+//! Divides the process's file descriptors between storage, peers and the listeners.
+//!
+//! Invariants: all listeners together leave [`RESERVED`] descriptors to storage and peers. Clients and HTTP share the
+//! rest, but clients always leave enough for probes, and HTTP takes at most half.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+use rustix::process::{Resource, getrlimit};
+
+/// For storage, logs, webhooks and connections between members. At most half of the limit.
+const RESERVED: usize = 256;
+/// HTTP connections that are possible however many clients are connected.
+const HTTP_MIN: usize = 32;
+const HTTP_MAX: usize = 1_024;
+const PENDING_MAX: usize = 1_024;
+
+/// The descriptors of one coordinator's listeners. A clone is another handle.
+#[derive(Debug, Clone)]
+pub(crate) struct Descriptors {
+    /// The limit of the process.
+    pub(crate) limit: usize,
+    /// The size of each queue of pending connections: the TLS handshakes of a listener, and the connections to the peer
+    /// address that have made no call.
+    pub(crate) pending_max: usize,
+    /// For client and HTTP connections together.
+    shared: usize,
+    clients: Arc<AtomicUsize>,
+    http: Arc<AtomicUsize>,
+}
+
+/// Counts an open connection until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Descriptor(Arc<AtomicUsize>);
+
+impl Descriptors {
+    /// Within the current soft limit.
+    pub(crate) fn of_process(has_tls: bool) -> Self {
+        let limit = getrlimit(Resource::Nofile).current.and_then(|it| it.try_into().ok());
+        Self::within(limit.unwrap_or(usize::MAX), has_tls)
+    }
+
+    fn within(limit: usize, has_tls: bool) -> Self {
+        let pending_max = (limit / 16).clamp(1, PENDING_MAX);
+        let queues = if has_tls { 4 } else { 1 };
+        let shared = (limit - RESERVED.min(limit / 2)).saturating_sub(queues * pending_max).max(4);
+        Self { limit, pending_max, shared, clients: Arc::default(), http: Arc::default() }
+    }
+
+    /// How many client connections may be open now.
+    pub(crate) fn clients_max(&self) -> usize {
+        self.shared.saturating_sub(self.http.load(Relaxed).max(HTTP_MIN.min(self.shared / 4)))
+    }
+
+    /// How many HTTP connections may be open now.
+    pub(crate) fn http_max(&self) -> usize {
+        self.shared.saturating_sub(self.clients.load(Relaxed)).min(self.shared / 2).min(HTTP_MAX)
+    }
+
+    /// Counts a client connection. None: there are already `max`, or as many as the limit allows.
+    pub(crate) fn client(&self, max: usize) -> Option<Descriptor> {
+        let max = max.min(self.clients_max());
+        self.clients
+            .fetch_update(Relaxed, Relaxed, |open| (open < max).then_some(open + 1))
+            .ok()?;
+        Some(Descriptor(self.clients.clone()))
+    }
+
+    /// Counts an HTTP connection. The caller closes those beyond [`Self::http_max`].
+    pub(crate) fn http(&self) -> Descriptor {
+        self.http.fetch_add(1, Relaxed);
+        Descriptor(self.http.clone())
+    }
+}
+
+impl Drop for Descriptor {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listeners_leave_the_reserve_in_whichever_order_they_fill() {
+        for (limit, has_tls) in
+            [(64, true), (256, false), (1_024, false), (1_024, true), (9_999, true)]
+        {
+            for http_is_first in [false, true] {
+                let all = Descriptors::within(limit, has_tls);
+                let fill_http = || (0..all.http_max()).map(|_| all.http()).collect::<Vec<_>>();
+                let early = http_is_first.then(fill_http);
+                let clients: Vec<_> = std::iter::from_fn(|| all.client(usize::MAX)).collect();
+                let http = early.unwrap_or_else(fill_http);
+                let pending = all.pending_max * if has_tls { 4 } else { 1 };
+                assert_eq!(clients.len() + http.len() + pending, limit - RESERVED.min(limit / 2));
+                assert!(http.len() >= HTTP_MIN.min(limit / 16) && clients.len() >= http.len());
+            }
+        }
+    }
+}
