@@ -120,14 +120,7 @@ impl Gateway {
         if method.is_stream() {
             return Ok(events::response(method.clone(), response.into_body(), share));
         }
-        let whole = response.into_body().collect().await;
-        let whole = whole.map_err(|error| Status::internal(error.to_string()))?;
-        if let Some(status) = whole.trailers().and_then(failure::of) {
-            return Err(status);
-        }
-        let mut frames = Frames::default();
-        frames.add(whole.to_bytes());
-        let answer = frames.next().unwrap_or_default();
+        let answer = first_message(response.into_body()).await?;
         written(method, answer, &share, |parts| {
             parts.iter().map(|it| format!("{}\n", it.json)).collect()
         })
@@ -163,6 +156,22 @@ impl Gateway {
             Err(never) => match never {},
         }
     }
+}
+
+/// Reads a response to its end. Further messages, which a pipeline has, are not kept.
+async fn first_message(mut body: Body) -> Result<Bytes, Status> {
+    let (mut frames, mut first) = (Frames::default(), None);
+    while let Some(piece) = body.frame().await {
+        let piece = piece.map_err(|error| Status::internal(error.to_string()))?;
+        if let Some(status) = piece.trailers_ref().and_then(failure::of) {
+            return Err(status);
+        }
+        if let (Ok(data), None) = (piece.into_data(), &first) {
+            frames.add(data);
+            first = frames.next();
+        }
+    }
+    Ok(first.unwrap_or_default())
 }
 
 fn query(uri: &Uri) -> Result<Value, Status> {
