@@ -8,7 +8,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-use rustix::process::{Resource, getrlimit};
+use quorate_platform::process::descriptors_max;
 
 /// For storage, logs, webhooks and connections between members. At most half of the limit.
 const RESERVED: usize = 256;
@@ -38,7 +38,7 @@ pub(crate) struct Descriptor(Arc<AtomicUsize>);
 impl Descriptors {
     /// Within the current soft limit.
     pub(crate) fn of_process(has_tls: bool) -> Self {
-        let limit = getrlimit(Resource::Nofile).current.and_then(|it| it.try_into().ok());
+        let limit = descriptors_max().and_then(|it| it.try_into().ok());
         Self::within(limit.unwrap_or(usize::MAX), has_tls)
     }
 

@@ -88,5 +88,6 @@ fn append(batch: &mut BytesMut, message: &impl Message) {
     batch.reserve(PREFIX_BYTES + length);
     batch.put_u8(0);
     batch.put_u32(u32::try_from(length).expect("settings bound a message far below 4 GiB"));
-    message.encode(batch).expect("a BytesMut grows as needed");
+    // `encode` would compute the length again.
+    message.encode_raw(batch);
 }
