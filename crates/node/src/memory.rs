@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The smaller of `node.memory_bytes` and the system's limit.
-fn limit(configured: Option<u64>) -> MemoryLimit {
+pub(crate) fn limit(configured: Option<u64>) -> MemoryLimit {
     let configured = configured.map(|bytes| MemoryLimit { bytes, source: "node.memory_bytes" });
     configured.into_iter().chain(memory::limit()).min().unwrap_or(ASSUMED)
 }

@@ -18,16 +18,13 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, TryStreamExt as _};
+use futures::FutureExt as _;
 use quorate_plan::Strategies;
 use quorate_storage::{Disk, Executor, Fatal, SimulatedBarrier, SledDisk, SledOptions};
 use quorate_tls::Acceptor;
 use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle, time::Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::{
-    service::Routes,
-    transport::server::{Router, TcpIncoming},
-};
+use tonic::{service::Routes, transport::server::Router};
 
 use crate::{
     clock::SystemClock,
@@ -58,8 +55,6 @@ use internal::Sockets;
 const GRACE: Duration = Duration::from_secs(5);
 /// How long a start may take before clients are told what it waits for.
 const SOON: Duration = Duration::from_millis(300);
-/// Connections to the peer address whose other side has yet to say who it is: one more waits.
-const HANDSHAKES_MAX: usize = 256;
 /// How long a leader that stops tries to hand leadership over.
 const HANDOVER_MAX: Duration = Duration::from_millis(1_500);
 
@@ -214,10 +209,10 @@ impl Node {
         let (storage, tasks) = (replica.storage_metrics(), replica.tasks().clone());
         let routes = server::routes(replica.peer(), stop_peers.clone());
         let routes = replica.seed_service().into_iter().fold(routes, seed::add_service);
-        let server = server::builder(&config).add_routes(routes);
+        let server = server::router(&config, routes);
         let peers = serve_peers(server, &tasks, listeners.peer, peers, stop_peers.clone());
         let http = (addresses.metrics, &http, etcd);
-        let servers = Servers::new(&config, security.clone(), http, storage, tasks);
+        let servers = Servers::new((&config, memory_bytes), security.clone(), http, storage, tasks);
         let servers = servers.map_err(metrics_error)?;
         let metrics = listeners.http.map(|listener| {
             let _services = services.enter();
@@ -426,12 +421,7 @@ fn serve_peers(
     acceptor: Acceptor,
     stop: CancellationToken,
 ) -> JoinHandle<()> {
-    let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-    let incoming = incoming.map_ok(|stream| (stream, ()));
-    let accepted = acceptor.accept_all(incoming, HANDSHAKES_MAX);
-    // Who should have used TLS is no coordinator of this cluster: it is told nothing.
-    let accepted = accepted.try_filter(|(accepted, ())| std::future::ready(!accepted.is_refused));
-    let incoming = accepted.map_ok(|(accepted, ())| accepted.stream);
+    let incoming = server::incoming(listener, acceptor);
     let until = stop.clone();
     tokio::spawn(tasks.lasting("peer server", until, async move {
         let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()).await;

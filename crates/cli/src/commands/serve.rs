@@ -35,7 +35,7 @@ pub(super) async fn run(args: Serve) -> Result<()> {
         config::LogFormat::Json => LogFormat::Json,
     });
     logging::install(args.logging.log.as_ref().unwrap_or(&config.log.filter), format)?;
-    descriptors::prepare(config);
+    descriptors::raise_limit();
     use_small_pages();
 
     let mut stop = StopSignal::install()?;

@@ -23,16 +23,20 @@ pub(crate) enum Resource {
     WriteQueue,
     /// The queue of heavy reads.
     ReadQueue,
+    /// The memory for responses that clients have not received yet.
+    ResponseMemory,
 }
 
 impl Resource {
-    const ALL: [Self; 3] = [Self::RequestMemory, Self::WriteQueue, Self::ReadQueue];
+    const ALL: [Self; 4] =
+        [Self::RequestMemory, Self::WriteQueue, Self::ReadQueue, Self::ResponseMemory];
 
     fn label(self) -> &'static str {
         match self {
             Self::RequestMemory => "request_memory",
             Self::WriteQueue => "write_queue",
             Self::ReadQueue => "read_queue",
+            Self::ResponseMemory => "response_memory",
         }
     }
 
@@ -41,6 +45,7 @@ impl Resource {
             Self::RequestMemory => "too many large requests are in flight",
             Self::WriteQueue => "too many writes, or too expensive ones, are waiting",
             Self::ReadQueue => "too many expensive reads are waiting",
+            Self::ResponseMemory => "too many large responses are in flight",
         }
     }
 }
@@ -50,7 +55,7 @@ impl Resource {
 pub(crate) struct Shedding {
     shed: IntCounterVec,
     /// By resource: when it was last logged.
-    logged: Arc<Mutex<[Option<Instant>; 3]>>,
+    logged: Arc<Mutex<[Option<Instant>; 4]>>,
 }
 
 impl Shedding {

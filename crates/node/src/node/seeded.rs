@@ -70,7 +70,7 @@ impl Start<'_> {
         let tasks = Tasks::new(stop.clone(), watch::Sender::new(None));
         let routes = seed::add_service(Routes::default(), applicant.service());
         let acceptor = self.security.of_peers().map_err(security_error)?;
-        let server = server::builder(&self.server.config).add_routes(routes);
+        let server = server::router(&self.server.config, routes);
         serve_peers(server, &tasks, duplicate(&self.sockets.peer)?, acceptor, stop.clone());
 
         let storage = applicant.storage_metrics();
@@ -80,8 +80,8 @@ impl Start<'_> {
         }
         let http =
             (Addresses::of(self.sockets)?.metrics, &self.server.http, self.server.etcd_limits());
-        let servers =
-            Servers::new(&self.server.config, self.security.clone(), http, storage, tasks);
+        let config = (&self.server.config, self.server.memory_bytes);
+        let servers = Servers::new(config, self.security.clone(), http, storage, tasks);
         let servers = servers.map_err(metrics_error)?;
         if let Some(http) = &self.sockets.http {
             servers.serve_metrics(duplicate(http)?, stop.clone()).map_err(security_error)?;

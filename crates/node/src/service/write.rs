@@ -158,7 +158,7 @@ impl Writer {
         self.wait_for_level(command.since(), sender.caller.deadline).await;
         let origin = self.admit(&command, sender).await?;
         let request = Request { command, call: sender.call, origin };
-        let Caller { identity, deadline } = &sender.caller;
+        let Caller { identity, deadline, .. } = &sender.caller;
         let committed = self.coordinator.propose_as(identity.flow(), request, *deadline).await;
         committed.map_err(|unanswered| {
             if matches!(unanswered, Unanswered::Overloaded { .. }) {

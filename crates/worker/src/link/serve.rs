@@ -72,6 +72,11 @@ impl LinkServer {
 
     /// Authenticates a sender, before any of its frames is read.
     async fn admit(&self, request: Request<()>) -> Result<Option<Permit>, Status> {
+        // A foreign web page can post to this port with its user's certificate, but not with gRPC's content type.
+        let content_type = request.metadata().get("content-type");
+        if !content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc")) {
+            return Err(Status::invalid_argument("the content type must be application/grpc"));
+        }
         let Some(authorizer) = &self.authorizer else { return Ok(None) };
         let remote = request.extensions().get::<Remote>().cloned().unwrap_or_default();
         let ticket =
