@@ -176,7 +176,7 @@ impl Writer {
             Some(refusal) => Request { call: sender.call, ..refusal.into() },
             None => Request { command, call: sender.call, origin },
         };
-        let Caller { identity, deadline } = &sender.caller;
+        let Caller { identity, deadline, .. } = &sender.caller;
         let committed = self.coordinator.propose_as(identity.flow(), request, *deadline).await;
         committed.map_err(|unanswered| {
             if matches!(unanswered, Unanswered::Overloaded { .. }) {
