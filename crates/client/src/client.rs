@@ -60,17 +60,18 @@ impl Client {
     /// # Errors
     /// When the configuration is wrong.
     pub fn secured(config: ClientConfig, security: Security) -> Result<Self, Error> {
-        Self::embedded(config, security, Embedding::default())
+        Self::embedded(config, security, Embedding::default(), Watermark::default())
     }
 
     pub(crate) fn embedded(
         config: ClientConfig,
         security: Security,
         embedding: Embedding,
+        watermark: Watermark,
     ) -> Result<Self, Error> {
         let pool = EndpointPool::new(&config, &security, &embedding)?;
         let endpoints = pool.endpoints().cloned().collect();
-        let link = Arc::new(Link { config, pool, watermark: Watermark::default(), embedding });
+        let link = Arc::new(Link { config, pool, watermark, embedding });
         let (keeper, writes) = (Keeper::new(link.clone()), Writes::default());
         Ok(Self(Arc::new(Shared { link, endpoints, security, keeper, writes })))
     }

@@ -7,7 +7,13 @@ use tokio::runtime::Handle;
 use tonic::body::Body;
 
 pub use crate::left_behind::state_warnings;
-use crate::{client::Client, config::ClientConfig, error::Error, security::Security};
+use crate::{
+    client::Client,
+    config::ClientConfig,
+    error::Error,
+    security::Security,
+    watermark::{Identity, Watermark},
+};
 
 /// Serves gRPC calls without a connection.
 pub type InProcess =
@@ -32,12 +38,38 @@ impl Embedding {
     /// When the configuration is invalid.
     pub fn client(&self, config: ClientConfig, security: Security) -> Result<Client, Error> {
         let _entered = self.runtime.as_ref().map(Handle::enter);
-        Client::embedded(config, security, self.clone())
+        Client::embedded(config, security, self.clone(), Watermark::default())
     }
 
     /// The runtime for background tasks. None: there is none, as in a destructor on a plain thread.
     pub(crate) fn runtime(&self) -> Option<Handle> {
         self.runtime.clone().or_else(|| Handle::try_current().ok())
+    }
+}
+
+/// A cluster that was restored or recovered, and responds at a client's endpoints in place of the client's own.
+///
+/// A client stays with its cluster, so that its user never sees time go back. Code that can start over from nothing, such as a
+/// worker, continues with a new client.
+#[derive(Debug, Clone, Copy)]
+pub struct Successor(Identity);
+
+impl Successor {
+    /// The one that has responded to this client, if any.
+    #[must_use]
+    pub fn seen_by(client: &Client) -> Option<Self> {
+        client.watermark().successor().map(Self)
+    }
+
+    /// A client of this cluster that is configured like `former`.
+    #[must_use]
+    pub fn client(self, former: &Client) -> Client {
+        let embedding = former.link().embedding.clone();
+        let runtime = embedding.runtime.clone();
+        let _entered = runtime.as_ref().map(Handle::enter);
+        let (config, security) = (former.config().clone(), former.security().clone());
+        Client::embedded(config, security, embedding, Watermark::of(self.0))
+            .expect("the former client was made from the same configuration")
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
+use parking_lot::Mutex;
 use quorate_core::{ClusterId, RestoreEpoch, Revision};
 use quorate_proto::convert::Header;
 
@@ -23,9 +24,21 @@ pub(crate) struct Identity {
 pub(crate) struct Watermark {
     identity: OnceLock<Identity>,
     revision: AtomicU64,
+    /// The other cluster that responded with the highest restore epoch, if that is higher than this one's.
+    successor: Mutex<Option<Identity>>,
 }
 
 impl Watermark {
+    /// One that accepts only this cluster.
+    pub(crate) fn of(identity: Identity) -> Self {
+        Self { identity: identity.into(), ..Self::default() }
+    }
+
+    /// The restored cluster that has responded in place of this client's.
+    pub(crate) fn successor(&self) -> Option<Identity> {
+        *self.successor.lock()
+    }
+
     /// The highest revision seen.
     pub(crate) fn revision(&self) -> Revision {
         Revision(self.revision.load(Ordering::Acquire))
@@ -46,9 +59,13 @@ impl Watermark {
             return Ok(());
         }
         let Identity { cluster_id, restore_epoch } = answered;
+        let mut successor = self.successor.lock();
+        if restore_epoch > successor.unwrap_or(known).restore_epoch {
+            *successor = Some(answered);
+        }
         Err(format!(
             "the response is from cluster {cluster_id} (restore epoch {restore_epoch}), but this \
-             client uses cluster {} (restore epoch {}); after a restore, restart the client or worker",
+             client uses cluster {} (restore epoch {}); after a restore, restart the client",
             known.cluster_id, known.restore_epoch
         ))
     }

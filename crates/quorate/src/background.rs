@@ -5,6 +5,7 @@
 use std::{thread, time::Duration};
 
 use futures::FutureExt as _;
+use quorate_client::internal::Successor;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     task::JoinHandle,
@@ -86,6 +87,28 @@ impl Background {
         self.closing.cancel();
         self.owners.close();
         self.owners.wait().await;
+    }
+}
+
+/// The clients of a task that owns something. Unlike the host's client, they follow a restore.
+#[derive(Debug, Clone)]
+pub(crate) struct OwnerClients {
+    /// For its session.
+    pub(crate) control: quorate_client::Client,
+    /// For the host's fenced writes.
+    pub(crate) fenced: quorate_client::Client,
+}
+
+impl OwnerClients {
+    pub(crate) fn of(client: &crate::Client) -> Self {
+        Self { control: client.background.control.clone(), fenced: client.raw.clone() }
+    }
+
+    /// The clients of the restored cluster, if one has responded.
+    pub(crate) fn after_restore(&self) -> Option<Self> {
+        let successor = Successor::seen_by(&self.control)?;
+        let (control, fenced) = (successor.client(&self.control), successor.client(&self.fenced));
+        Some(Self { control, fenced })
     }
 }
 

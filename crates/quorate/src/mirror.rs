@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_client::{Client, Error, Start, Watch, WatchEvent, WatchOptions};
+use quorate_client::{Client, Error, Start, Watch, WatchEvent, WatchOptions, internal::Successor};
 use quorate_core::{Filter, Key, Record};
 use tokio::time::{Instant, sleep_until};
 
@@ -53,6 +53,9 @@ impl Mirror {
         if let Err(error) = &stepped {
             self.retry_at = Some(Instant::now() + RETRY_AFTER);
             if !error.is_retryable() {
+                if let Some(successor) = Successor::seen_by(&self.client) {
+                    self.client = successor.client(&self.client);
+                }
                 self.watch = self.client.watch(self.options.clone());
                 self.snapshot.clear();
             }

@@ -22,7 +22,7 @@ use tokio_util::{
 
 use crate::{
     Client,
-    background::{Background, LogLimit},
+    background::{Background, LogLimit, OwnerClients},
     host::Host,
     session::election_prefix,
 };
@@ -74,7 +74,7 @@ impl Client {
         }
         let candidate = Candidate {
             name: name.to_owned(),
-            client: self.raw.clone(),
+            clients: OwnerClients::of(self),
             background: self.background.clone(),
             host: self.host(),
             ttl: self.session_ttl,
@@ -119,7 +119,7 @@ type RunningJob = AbortOnDropHandle<Result<(), JobError>>;
 
 struct Candidate {
     name: String,
-    client: quorate_client::Client,
+    clients: OwnerClients,
     background: Arc<Background>,
     host: Host,
     ttl: Duration,
@@ -128,10 +128,17 @@ struct Candidate {
 }
 
 impl Candidate {
-    async fn run(self) {
+    async fn run(mut self) {
         let mut log = LogLimit::default();
         while !self.stop.is_cancelled() {
-            if let Err(error) = self.term().await
+            let ended = self.term().await;
+            if let Some(clients) = self.clients.after_restore() {
+                tracing::warn!(
+                    singleton = self.name,
+                    "the cluster was restored; campaigning again"
+                );
+                self.clients = clients;
+            } else if let Err(error) = ended
                 && log.is_due()
             {
                 tracing::warn!(singleton = self.name, %error, "cannot campaign; retrying");
@@ -148,7 +155,7 @@ impl Candidate {
     async fn term(&self) -> Result<(), LockError> {
         let label = Some(format!("singleton {}", self.name));
         let options = SessionOptions { label, ..SessionOptions::new(self.ttl) };
-        let opening = self.background.control.open_session(options);
+        let opening = self.clients.control.open_session(options);
         let Some(session) = self.stop.run_until_cancelled(opening).await else { return Ok(()) };
         let session = session?;
         // Dropping the leadership resigns, so it is kept until the job has ended.
@@ -186,11 +193,11 @@ impl Candidate {
         leadership: &mut Option<Arc<Leadership>>,
         job: &mut Option<RunningJob>,
     ) -> Result<(), LockError> {
-        let (singleton, label) = (self.name.as_str(), self.client.config().label.clone());
+        let (singleton, label) = (self.name.as_str(), self.clients.fenced.config().label.clone());
         let won = session.campaign(&election_prefix(singleton), label).await?;
         let leadership = leadership.insert(Arc::new(won));
         tracing::info!(singleton, epoch = %leadership.epoch(), "starting the job");
-        let (client, session) = (self.client.clone(), session.clone());
+        let (client, session) = (self.clients.fenced.clone(), session.clone());
         let context = SingletonContext { client, session, leadership: leadership.clone() };
         let ended = tokio::select! {
             biased;

@@ -175,7 +175,8 @@ impl Ownership {
     ///
     /// # Errors
     /// With reason `ALREADY_EXISTS` when another session that lives has the worker's name, and when the cluster
-    /// does not answer or refuses. The next call tries again.
+    /// does not answer or refuses. The next call tries again. Reason `WRONG_CLUSTER` is final: the cluster was restored or
+    /// replaced, so start over with a new [`Client`].
     pub async fn next(&mut self) -> Result<OwnershipEvent, Error> {
         loop {
             match &mut self.stage {

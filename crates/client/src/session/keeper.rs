@@ -263,6 +263,11 @@ impl Task {
             self.tried.add(stream.index);
         }
         if self.tried.len() >= pool.len() {
+            if self.link.watermark.successor().is_some() {
+                // A restore has ended every session, and what they held may be granted again.
+                let sessions = std::mem::take(&mut self.kept.table.lock().sessions);
+                sessions.values().for_each(|kept| kept.lease.end(SessionLoss::Ended));
+            }
             let wait = delay(self.link.config.backoff, self.rounds).min(patience);
             self.rounds = self.rounds.saturating_add(1);
             tokio::time::sleep(wait).await;

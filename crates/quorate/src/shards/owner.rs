@@ -22,6 +22,7 @@ use futures::{
 };
 use quorate_client::{
     OwnedPartition, Ownership, OwnershipEvent, Reason, SessionOptions, WorkerProfile,
+    internal::Successor,
 };
 use quorate_core::{Epoch, LoadId, Name, PartitionId, SessionId};
 use tokio::{
@@ -38,7 +39,7 @@ use super::{
 };
 use crate::{
     Client, Error,
-    background::{LogLimit, RETRY_AFTER},
+    background::{LogLimit, OwnerClients, RETRY_AFTER},
     host::Host,
 };
 
@@ -64,7 +65,7 @@ pub(super) struct Owner {
 impl Owner {
     /// Serves until it is stopped. `registered` gets the outcome of the first registration.
     pub(super) async fn run(self, registered: oneshot::Sender<Result<(), Error>>) {
-        let mut holder = Holder::new(&self);
+        let mut holder = Holder::new(&self, OwnerClients::of(&self.client));
         let outcome = self.stop.run_until_cancelled(holder.register()).await;
         let outcome = outcome.unwrap_or(Err(Error::Stopped));
         let is_registered = outcome.is_ok();
@@ -83,6 +84,13 @@ impl Owner {
                 }
                 () = holder.serve() => {}
             }
+            let is_idle = holder.ownership.session().is_none() && !self.stop.is_cancelled();
+            if let Some(clients) = holder.clients.after_restore().filter(|_| is_idle) {
+                tracing::warn!(%set, "the cluster was restored; registering again");
+                holder = Holder::new(&self, clients);
+                continue;
+            }
+            let clients = holder.clients.clone();
             holder.leave().await;
             if self.stop.is_cancelled()
                 || self.stop.run_until_cancelled(self.host.responds()).await.is_none()
@@ -90,12 +98,8 @@ impl Owner {
                 return;
             }
             tracing::info!(%set, "the host responds again; taking shards");
-            holder = Holder::new(&self);
+            holder = Holder::new(&self, clients);
         }
-    }
-
-    fn control(&self) -> &quorate_client::Client {
-        &self.client.background.control
     }
 }
 
@@ -108,6 +112,7 @@ impl Drop for Owner {
 /// The worker, from its registration until it leaves.
 struct Holder<'a> {
     owner: &'a Owner,
+    clients: OwnerClients,
     ownership: Ownership,
     /// Cancelling a token starts the handoff of that ownership.
     handoffs: BTreeMap<(PartitionId, Epoch), CancellationToken>,
@@ -116,12 +121,13 @@ struct Holder<'a> {
 }
 
 impl<'a> Holder<'a> {
-    fn new(owner: &'a Owner) -> Self {
+    fn new(owner: &'a Owner, clients: OwnerClients) -> Self {
         let options = SessionOptions::new(owner.client.session_ttl);
         let ownership =
-            owner.control().own_partitions(&owner.worker, owner.profile.clone(), options);
+            clients.control.own_partitions(&owner.worker, owner.profile.clone(), options);
         Self {
             owner,
+            clients,
             ownership,
             handoffs: BTreeMap::new(),
             tenures: FuturesUnordered::new(),
@@ -161,15 +167,14 @@ impl<'a> Holder<'a> {
         }
     }
 
-    /// Returns when it was stopped and has handed off every shard.
+    /// Returns when it was stopped and has handed off every shard, or when the cluster was restored.
     async fn serve(&mut self) {
-        let owner = self.owner;
+        let (owner, control) = (self.owner, self.clients.control.clone());
         let set = &owner.definition.name;
         // Drained first, so that a released shard is not granted to this worker again.
         let mut drain = pin!(async {
             owner.stop.cancelled().await;
-            if let Err(error) = owner.control().drain_worker(&owner.worker).timeout(LEAVE_MAX).await
-            {
+            if let Err(error) = control.drain_worker(&owner.worker).timeout(LEAVE_MAX).await {
                 tracing::debug!(%set, %error, "the worker was not drained");
             }
         });
@@ -196,6 +201,8 @@ impl<'a> Holder<'a> {
                     retry_at = event.is_err().then(|| Instant::now() + RETRY_AFTER);
                     match event {
                         Ok(event) => self.handle(event),
+                        // Without a session it has no shards left.
+                        Err(_) if self.ownership.session().is_none() && Successor::seen_by(&control).is_some() => return,
                         Err(error) if log.is_due() => tracing::warn!(%set, %error, "cannot take shards; retrying"),
                         Err(_) => {}
                     }
@@ -208,7 +215,8 @@ impl<'a> Holder<'a> {
         let owner = self.owner;
         match event {
             OwnershipEvent::Registered(session) => {
-                let reporting = report_loads(owner.control().clone(), owner.table.clone(), session);
+                let reporting =
+                    report_loads(self.clients.control.clone(), owner.table.clone(), session);
                 self.reporter = Some(AbortOnDropHandle::new(tokio::spawn(reporting)));
             }
             OwnershipEvent::Assigned(partition) | OwnershipEvent::Changed(partition) => {
@@ -218,7 +226,9 @@ impl<'a> Holder<'a> {
                     self.ownership.release(&partition);
                 } else {
                     let handoff = vacant.insert(CancellationToken::new()).clone();
-                    self.tenures.push(Tenure::begin(owner, partition).run(handoff).boxed());
+                    self.tenures.push(
+                        Tenure::begin(owner, &self.clients.fenced, partition).run(handoff).boxed(),
+                    );
                 }
             }
             OwnershipEvent::ReleaseRequested(partition) | OwnershipEvent::Deleted(partition) => {
@@ -263,14 +273,9 @@ struct Tenure<'a> {
 }
 
 impl<'a> Tenure<'a> {
-    fn begin(owner: &'a Owner, partition: OwnedPartition) -> Self {
+    fn begin(owner: &'a Owner, client: &quorate_client::Client, partition: OwnedPartition) -> Self {
         let shard = |number| {
-            Shard::new(
-                number,
-                partition.clone(),
-                owner.client.raw.clone(),
-                owner.table.has_load.clone(),
-            )
+            Shard::new(number, partition.clone(), client.clone(), owner.table.has_load.clone())
         };
         let shards: Vec<_> = numbers(partition.processes()).map(shard).collect();
         for shard in &shards {

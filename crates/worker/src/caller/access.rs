@@ -4,7 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorate_client::{Client, Code, Error, senders};
+use quorate_client::{Client, Code, Error, internal::Successor, senders};
 use quorate_core::Name;
 use tokio::{sync::watch, time::sleep};
 
@@ -41,7 +41,10 @@ pub(super) async fn monitor(
                 Err(_) => {}
             }
         }
-        let now = expiry(&client).or_else(|| by_cluster.clone()).or_else(|| links.denied());
+        let now = restored(&client)
+            .or_else(|| expiry(&client))
+            .or_else(|| by_cluster.clone())
+            .or_else(|| links.denied());
         let now = now.map(Cause::from);
         denial.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
         let failing = links.failing().pop_first().filter(|_| now.is_none());
@@ -50,6 +53,11 @@ pub(super) async fn monitor(
         }
         logged = failing;
     }
+}
+
+/// The workers of a restored cluster refuse a caller of the former one.
+fn restored(client: &Client) -> Option<String> {
+    Successor::seen_by(client).map(|_| "the cluster was restored: restart this client".to_owned())
 }
 
 /// An expired certificate fails in the TLS handshake, which looks like an outage.

@@ -9,7 +9,9 @@ use std::{
 };
 
 use futures::future::join_all;
-use quorate_client::{Client, Error, OwnedPartition, Ownership, OwnershipEvent, WatchEvent};
+use quorate_client::{
+    Client, Error, OwnedPartition, Ownership, OwnershipEvent, Reason, WatchEvent,
+};
 use quorate_core::{ClusterId, Epoch, Name, PartitionId, SessionId};
 use quorate_tls::Acceptor;
 use tokio::{
@@ -190,6 +192,11 @@ impl Incarnation {
                         tracing::warn!(?why, "the session is lost; stopping all processes");
                         self.stop_all(tell).await;
                         return Ok(false);
+                    }
+                    Err(error) if error.reason() == Some(Reason::WrongCluster) => {
+                        // The keep-alives end the session, and registering again decides what follows.
+                        tracing::debug!(%error, "another cluster responds");
+                        sleep(RETRY_AFTER).await;
                     }
                     Ok(event) => self.owns(event, ownership, tell).await,
                     Err(error) => {

@@ -26,7 +26,8 @@ use std::{
 };
 
 use quorate_client::{
-    Client, Error, OwnershipEvent, Reason, SessionOptions, WorkerProfile, security::Security,
+    Client, Error, OwnershipEvent, Reason, SessionOptions, WorkerProfile, internal::Successor,
+    security::Security,
 };
 use quorate_core::{
     Name, PartitionId, Resources,
@@ -190,31 +191,31 @@ impl Worker {
         Self { client, name, options, components }
     }
 
-    /// Runs until `end`. Then its partitions move to others, and it leaves. `tell` hears what happens.
+    /// Runs until `end`. Then its partitions move to others, and it leaves. `tell` hears what happens. If the cluster is
+    /// restored or recovered, it stops its processes and registers there.
     ///
     /// # Errors
     /// When it cannot listen, or the cluster refuses it: another worker with this name lives, or its access was revoked.
+    /// With reason `WRONG_CLUSTER` when a cluster that is not a restored one responds at its endpoints.
     pub async fn run(
         self,
         end: impl Future<Output = ()> + Send,
         mut tell: impl FnMut(WorkerEvent) + Send,
     ) -> Result<(), WorkerError> {
-        let Self { client, name, options, components } = self;
+        let Self { mut client, name, options, components } = self;
         let watchdog =
             Watchdog::of_program(options.aborts_when_stuck).map_err(WorkerError::Thread)?;
         let groups = control_groups(&options, &name)?;
         let metrics = WorkerMetrics::default();
         let _server = show(&metrics, options.metrics, &mut tell).await?;
         let listen = |source| WorkerError::Listen { address: options.listen, source };
-        let listener =
-            TcpListener::bind(options.listen).await.map_err(listen)?.into_std().map_err(listen)?;
+        let listener = TcpListener::bind(options.listen).await.map_err(listen)?;
         let bound = listener.local_addr().map_err(listen)?;
+        let listener = listener.into_std().map_err(listen)?;
         let acceptor = acceptor(client.security(), options.secures_links)?;
-        let address = options.address.clone().unwrap_or_else(|| bound.to_string());
-        let address = if acceptor.is_plain() { address } else { format!("{SECURED}{address}") };
-        let (capacity, labels) = (options.capacity.clone(), labels(&options, &components));
-        let profile = WorkerProfile { address: address.clone(), capacity, labels };
-        let mut ownership = client.own_partitions(&name, profile, options.session.clone());
+        let profile = profile(&options, &components, bound, &acceptor);
+        let own = |it: &Client| it.own_partitions(&name, profile.clone(), options.session.clone());
+        let mut ownership = own(&client);
         let mut end = std::pin::pin!(end);
         // A name is free when its last session has ended, which may be this worker's own.
         let mut refused_since = None;
@@ -234,6 +235,12 @@ impl Worker {
                     sleep(RETRY_AFTER).await;
                     continue;
                 }
+                Err(error) if error.reason() == Some(Reason::WrongCluster) => {
+                    client = Successor::seen_by(&client).ok_or(error)?.client(&client);
+                    tracing::warn!("the cluster was restored; registering again");
+                    ownership = own(&client);
+                    continue;
+                }
                 Err(error) if may_register_later(&error) => {
                     tracing::warn!(%error, "cannot register yet");
                     sleep(RETRY_AFTER).await;
@@ -241,7 +248,7 @@ impl Worker {
                 }
                 Err(error) => return Err(error.into()),
             };
-            tell(WorkerEvent::Registered { address: address.clone() });
+            tell(WorkerEvent::Registered { address: profile.address.clone() });
             let listener = listener.try_clone().and_then(TcpListener::from_std).map_err(listen)?;
             let start = Incarnation::start(
                 client.clone(),
@@ -271,6 +278,22 @@ fn may_register_later(error: &quorate_client::Error) -> bool {
     error.is_retryable()
         || error.kind() == quorate_client::ErrorKind::OutcomeUnknown
         || error.reason() == Some(Reason::SessionExpired)
+}
+
+/// What it registers with.
+fn profile(
+    options: &WorkerOptions,
+    components: &Components,
+    bound: SocketAddr,
+    acceptor: &Acceptor,
+) -> WorkerProfile {
+    let address = options.address.clone().unwrap_or_else(|| bound.to_string());
+    let address = if acceptor.is_plain() { address } else { format!("{SECURED}{address}") };
+    WorkerProfile {
+        address,
+        capacity: options.capacity.clone(),
+        labels: labels(options, components),
+    }
 }
 
 /// Its own labels, and those that say what it can do.
