@@ -25,6 +25,8 @@ Prints one line per revision, oldest first: the first change, the number of furt
 made them and why. JSON output has all changes, in the format of `quorate watch`. The settings
 history_age_ms_max and history_bytes_max limit how far the history goes back.
 
+With KEY or --prefix, a deletion shows the deleted value. JSON output has it in full.
+
 Examples:
   quorate history greeting
   quorate history --prefix config/ --from 120

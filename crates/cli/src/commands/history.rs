@@ -16,12 +16,16 @@ pub(super) async fn run(context: &Context, args: History) -> Result<()> {
     let client = context.client()?;
     let end = changes::now(&client).await.map_err(|error| context.explain(&error))?;
     let filter = filter(&args);
-    let kept = Changes { from: args.from, end: Some(end), filter, with_previous: false };
+    let with_previous = args.key.is_some() || args.prefix.is_some();
+    let kept = Changes { from: args.from, end: Some(end), filter, with_previous };
     let show = |mut event: WatchEvent| {
         let WatchEvent::Changes { changes, .. } = &mut event else { return Ok(()) };
         if let Some(key) = &args.key {
             changes.retain(|change| change.key.bytes == key.as_bytes());
         }
+        // The put that wrote a deleted value may have left the history long ago.
+        let puts = changes.iter_mut().filter(|change| change.current.is_some());
+        puts.for_each(|put| put.previous = None);
         if changes.is_empty() { Ok(()) } else { write(context, &event) }
     };
     kept.each(context, &client, show).await
