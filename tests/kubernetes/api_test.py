@@ -119,6 +119,7 @@ def main() -> int:
             follow_guide()
             check_objects()
             check_mistakes_are_refused()
+            run("kubectl", "-n", NAMESPACE, "apply", "-f", "config/kubernetes/recovery.yaml", *STRICT)
         except Exception:
             print_logs(directory)
             raise

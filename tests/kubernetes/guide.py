@@ -13,9 +13,9 @@ NAMESPACE = "quorate"
 PATIENCE_S = 120
 
 
-def steps() -> list[list[str]]:
-    """The words of each command in the section's `sh` blocks."""
-    section = (ROOT / "docs/deployment.md").read_text().split("\n## Kubernetes\n")[1].split("\n## ")[0]
+def steps(heading: str = "Kubernetes") -> list[list[str]]:
+    """The words of each command in a section's `sh` blocks."""
+    section = (ROOT / "docs/deployment.md").read_text().split(f"# {heading}\n")[1].split("\n##")[0]
     script = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)).replace("\\\n", "")
     return [shlex.split(line) for line in script.splitlines()]
 

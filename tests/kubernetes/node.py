@@ -60,8 +60,11 @@ class Node:
         (volume / "..new").replace(volume / "..data")
 
     def start(self, name: str) -> "Pod":
-        """Starts a pod of a StatefulSet, such as `quorate-0`, with a new IP address."""
-        self.pods[name] = Pod(self, name, self.objects["StatefulSet", name.rsplit("-", 1)[0]]["spec"])
+        """Starts a single pod, or one of a StatefulSet such as `quorate-0`, with a new IP address."""
+        if single := self.objects.get(("Pod", name)):
+            self.pods[name] = Pod(self, name, {"serviceName": None, "template": single})
+        else:
+            self.pods[name] = Pod(self, name, self.objects["StatefulSet", name.rsplit("-", 1)[0]]["spec"])
         self.update_dns()
         return self.pods[name]
 
@@ -102,7 +105,7 @@ class Pod:
         self.connect()
         self.mount_image()
         self.mount_volumes()
-        command = self.inside(*ENTRYPOINT, *map(self.expand, self.container["args"]))
+        command = self.inside(*self.container.get("command", ENTRYPOINT), *map(self.expand, self.container["args"]))
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
@@ -137,7 +140,8 @@ class Pod:
                 source = self.node.directory / "volumes" / (shared.get("name") or shared["secretName"])
                 modes = {file: shared.get("defaultMode", 0o644) for file in source.glob("..data/*")}
             else:
-                source = self.node.directory / "volumes" / f"{mount['name']}-{self.name}"
+                claim = volume.get("persistentVolumeClaim", {}).get("claimName", f"{mount['name']}-{self.name}")
+                source = self.node.directory / "volumes" / claim
                 source.mkdir(exist_ok=True)
                 modes = {source: 0o2775}
             for path, mode in modes.items():

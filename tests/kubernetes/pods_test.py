@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from guide import NAMESPACE, enter, print_logs, run, skip, steps, succeeds, wait
+from guide import NAMESPACE, PATIENCE_S, enter, print_logs, run, skip, steps, succeeds, wait
 from node import Node
 
 COORDINATORS = ("quorate-0", "quorate-1", "quorate-2")
@@ -30,8 +30,8 @@ def create_secret(node: Node, step: list[str]) -> None:
     node.publish(step[step.index("generic") + 1], {key: Path(file).read_text() for key, file in files})
 
 
-def roll_out(node: Node, names: tuple[str, ...]) -> None:
-    if names == COORDINATORS:
+def roll_out(node: Node, names: tuple[str, ...], is_recovered: bool = False) -> None:
+    if names == COORDINATORS and not is_recovered:
         # The others may wait for a node or a volume. The first must not be restarted meanwhile, nor get clients.
         first = node.start(names[0])
         wait("a lone coordinator is alive", lambda: first.passes("startupProbe") and first.passes("livenessProbe"))
@@ -120,6 +120,44 @@ def renew_certificates(node: Node) -> None:
         wait(f"{name} reloads", lambda at=address: ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate(at)) == renewed)
 
 
+def follow_recovery(node: Node, heading: str) -> None:
+    for step in steps(heading):
+        match step[3:] if step[0] == "kubectl" else step:
+            case ["quorate", *_]:
+                run(*step)
+            case ["scale", _, "--replicas=0"]:
+                for name in [name for name, pod in node.pods.items() if pod.service == "quorate"]:
+                    node.pods[name].delete()
+            case ["scale", _, "--replicas=3"]:
+                roll_out(node, COORDINATORS, is_recovered=True)
+            case ["delete", "pvc", "--ignore-not-found", *claims]:
+                for claim in claims:
+                    shutil.rmtree(node.directory / "volumes" / claim)
+            case ["apply", "-f", file]:
+                node.apply(file)
+                node.start("quorate-recovery")
+            case ["exec", _, name, "--", *command, "<", file]:
+                with Path(file).open("rb") as backup:
+                    subprocess.run(node.pods[name].inside(*command), stdin=backup, timeout=PATIENCE_S, check=True)
+            case ["exec", _, name, "--", *command]:
+                run(*node.pods[name].inside(*command), stdin="yes\n")
+            case ["delete", "pod", name]:
+                node.pods[name].delete(signal.SIGKILL)
+            case _:
+                assert "wait" in step, f"unknown step: {step}"
+    wait("three members vote", lambda: len(voters(node)) == 3)
+    wait("the workers register again", lambda: [it["state"] for it in admin(node, "worker list")] == ["active"] * 2)
+
+
+def recover_a_survivor(node: Node) -> None:
+    follow_recovery(node, "Recover from quorum loss")
+
+
+def restore_a_backup(node: Node) -> None:
+    admin(node, "snapshot save backup.quorate")
+    follow_recovery(node, "Restore from a backup")
+
+
 def test(binary: str, directory: Path, has_users: bool) -> None:
     os.umask(0o022)
     # Hides the pods' mounts from whoever removes the directory.
@@ -130,7 +168,8 @@ def test(binary: str, directory: Path, has_users: bool) -> None:
         follow_guide(node)
         admin(node, "kv put kept yes")
         run_job(node, "first")
-        for event in (restart_all_in_turn, crash_all_coordinators, lose_a_volume, add_a_replica, renew_certificates):
+        routine = (restart_all_in_turn, crash_all_coordinators, lose_a_volume, add_a_replica, renew_certificates)
+        for event in (*routine, recover_a_survivor, restore_a_backup):
             event(node)
             assert admin(node, "kv get kept")[0]["value"] == "yes"
             run_job(node, event.__name__)

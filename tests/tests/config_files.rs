@@ -52,7 +52,7 @@ fn every_shipped_file_is_loaded() {
         } else if name == Path::new("full.toml") {
             let config = Config::from_toml(&text).expect("a coordinator's configuration");
             assert_eq!(config.node.id, MemberId(1), "the file of every field");
-        } else if name == Path::new("seeds.toml") {
+        } else if name == Path::new("seeds.toml") || name.starts_with("seeds") {
             let server = ServerConfig::from_toml_with(&text, []).expect("a coordinator with seeds");
             assert_eq!(server.seeds.map(|seeds| seeds.addresses.len()), Some(3));
         } else if name == Path::new("workers.toml") {

@@ -1,4 +1,4 @@
-//! The procedures of docs/runbooks.md, typed word for word, each in a cluster of its own.
+//! The procedures of docs/runbooks.md, typed word for word, each in a cluster of its own whose data directories are mount points.
 
 use anyhow::Result;
 use quorate_tests::story;
@@ -10,7 +10,7 @@ macro_rules! procedures {
         $(
             #[test]
             fn $test() -> Result<()> {
-                story::follow(DOCUMENT, $heading)
+                story::follow_on_mount_points(DOCUMENT, $heading, quorate_skip::platform)
             }
         )+
 
@@ -29,6 +29,7 @@ procedures! {
     another_machine: "Replace a machine",
     other_addresses: "Change addresses",
     a_lost_majority: "Disaster recovery after quorum loss",
+    a_restore: "Restore a backup",
     a_worker_drains: "Drain a worker",
     a_partition_is_split: "A partition is too large",
     connections: "Connections are broken",

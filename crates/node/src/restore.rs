@@ -1,10 +1,10 @@
-//! Makes a new cluster from a backup, offline: fills the data directories of its members.
+//! Makes a new cluster offline, from a backup or from the data of a surviving member.
 //!
 //! ```text
-//! configurations: of one cluster, ids and directories of their own, empty
+//! configurations: of one cluster, ids and directories of their own, without a member's data
 //!   -> backup: read whole and checked
 //!   -> state: new cluster id, larger restore epoch, sessions ended; for etcd's API, a raised revision
-//!   -> each directory
+//!   -> staged in each directory -> committed in each
 //! ```
 //!
 //! Invariants: nothing is written before everything was checked; all members are given the same
@@ -12,9 +12,13 @@
 //! from the others must be given the same backup, cluster id and restore epoch, and must all raise
 //! the revision or all keep it; the cluster id is checked against these. Must not know about command lines.
 
+#[doc(hidden)]
+pub mod internal;
+mod survivor;
+
 use std::{
     collections::BTreeMap,
-    fs::{self, File},
+    fs::File,
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -25,14 +29,17 @@ use quorate_core::{
     Transaction, apply, internal::etcd::with_raised_revision,
 };
 use quorate_storage::{
-    Backup, BackupError, Disk, Executor, MemberAddress, NodeIdentity, Options, RestoreError,
-    SledDisk, SledOptions, backup,
+    Backup, BackupError, Executor, MemberAddress, NodeIdentity, Options, RestoreError, SledDisk,
+    SledOptions, backup,
+    internal::{DataDir, is_vacant},
 };
 
+use self::internal::Numbering;
 use crate::{
-    bootstrap::members_hash,
+    bootstrap::former_clusters,
     clock::{Clock as _, SystemClock},
     config::Config,
+    seeds::FOUNDING_FILE,
 };
 
 /// What the restored cluster is called, beyond what the configurations say.
@@ -42,13 +49,6 @@ pub struct Choice {
     pub cluster_id: Option<ClusterId>,
     /// None: the larger one of the backup's + 1 and the seconds since 1970.
     pub restore_epoch: Option<RestoreEpoch>,
-}
-
-/// At which revision the restored cluster continues.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Numbering {
-    Kept,
-    Raised,
 }
 
 /// What was restored.
@@ -94,7 +94,7 @@ pub enum RestoreFailure {
         /// Why not.
         source: io::Error,
     },
-    /// Writing failed half way.
+    /// A directory cannot be locked or written.
     #[error("restoring member {member} into {}: {source}", dir.display())]
     Write {
         /// The member.
@@ -128,7 +128,7 @@ pub async fn restore(
     configs: &[Config],
     choice: Choice,
 ) -> Result<Restored, RestoreFailure> {
-    restore_with(path, configs, choice, Numbering::Kept).await
+    internal::restore_members(|| read_backup(path), configs, choice, Numbering::Kept).await
 }
 
 /// Like [`restore`], for a cluster that serves etcd's API: it continues a billion revisions after the
@@ -142,7 +142,7 @@ pub async fn restore_raised(
     configs: &[Config],
     choice: Choice,
 ) -> Result<Restored, RestoreFailure> {
-    restore_with(path, configs, choice, Numbering::Raised).await
+    internal::restore_members(|| read_backup(path), configs, choice, Numbering::Raised).await
 }
 
 /// Moves the state's clock to the restore epoch, a Unix time that all members agree on. With the backup's time, the first write
@@ -154,36 +154,79 @@ fn at_restore(mut state: State) -> State {
     state
 }
 
-async fn restore_with(
-    path: &Path,
-    configs: &[Config],
-    choice: Choice,
-    numbering: Numbering,
-) -> Result<Restored, RestoreFailure> {
-    check_configs(configs)?;
-    configs.iter().try_for_each(|config| check_empty(&config.node.data_dir))?;
-    let backup = read_backup(path)?;
-    let identity = identity(&backup, choice, numbering)?;
-    let state = match numbering {
-        Numbering::Kept => backup.state.restored(identity),
-        Numbering::Raised => with_raised_revision(at_restore(backup.state.restored(identity))),
-    };
-    let voters = voters(configs);
-    let mut written = Vec::new();
-    for config in configs {
-        let dir = config.node.data_dir.clone();
-        written.push(dir.clone());
-        let filled = fill(config, identity, &voters, state.clone()).await;
-        filled.map_err(|source| {
-            let (member, written) = (config.node.id, written.clone());
-            RestoreFailure::Write { member, dir, source, written }
-        })?;
-        tracing::info!(member = %config.node.id, cluster = %identity.cluster_id, "restored");
+/// A cluster that is about to be written.
+struct NewCluster {
+    name: String,
+    members_hash: u64,
+    voters: BTreeMap<MemberId, MemberAddress>,
+    /// The clusters that it replaces.
+    former: Vec<ClusterId>,
+    state: State,
+}
+
+impl NewCluster {
+    /// A cluster without members that continues from `state`.
+    fn of(state: State, name: String, identity: Identity, numbering: Numbering) -> Self {
+        let former = vec![state.identity().cluster_id];
+        let state = match numbering {
+            Numbering::Kept => state.restored(identity),
+            Numbering::Raised => with_raised_revision(at_restore(state.restored(identity))),
+        };
+        Self { name, members_hash: 0, voters: BTreeMap::new(), former, state }
     }
-    let members: Vec<_> = configs.iter().map(|config| config.node.id).collect();
-    let missing = voters.into_keys().filter(|id| !members.contains(id)).collect();
-    let (records, accounts) = (state.len(), state.records_of(Kind::Account).count());
-    Ok(Restored { identity, revision: state.revision(), records, accounts, members, missing })
+
+    /// Writes these members into vacant directories. None is committed before all are staged.
+    async fn restore(&self, members: &[(MemberId, &Path)]) -> Result<Restored, RestoreFailure> {
+        let failed = |&(member, dir): &(MemberId, &Path), source, written: &[PathBuf]| {
+            RestoreFailure::Write { member, dir: dir.to_owned(), source, written: written.to_vec() }
+        };
+        let mut locked = Vec::new();
+        for member in members {
+            locked.push(DataDir::lock(member.1).map_err(|it| failed(member, it.into(), &[]))?);
+            // Reading the backup takes time, in which a coordinator may have run.
+            check_empty(member.1)?;
+        }
+        for (member, dir) in members.iter().zip(&locked) {
+            self.stage(member.0, dir).await.map_err(|error| failed(member, error, &[]))?;
+        }
+        let mut written = Vec::new();
+        for (member, dir) in members.iter().zip(locked) {
+            written.push(member.1.to_owned());
+            dir.commit().map_err(|error| failed(member, error.into(), &written))?;
+            let cluster = self.state.identity().cluster_id;
+            tracing::info!(member = %member.0, %cluster, "restored");
+        }
+        Ok(self.summary(members.iter().map(|(id, _)| *id).collect()))
+    }
+
+    async fn stage(&self, member_id: MemberId, dir: &DataDir) -> Result<(), RestoreError> {
+        let Identity { cluster_id, restore_epoch } = self.state.identity();
+        let identity = NodeIdentity {
+            member_id,
+            cluster_id,
+            restore_epoch,
+            cluster_name: self.name.clone(),
+            members_hash: self.members_hash,
+            initialized: true,
+        };
+        let disk = Arc::new(SledDisk::new(dir.staging(), SledOptions::default())?);
+        former_clusters::write(&*disk, &self.former)?;
+        let (options, state) = (Options::default(), self.state.clone());
+        quorate_storage::restore(disk, options, Executor::Threads, &identity, &self.voters, state)
+            .await
+    }
+
+    fn summary(&self, members: Vec<MemberId>) -> Restored {
+        let state = &self.state;
+        Restored {
+            identity: state.identity(),
+            revision: state.revision(),
+            records: state.len(),
+            accounts: state.records_of(Kind::Account).count(),
+            missing: self.voters.keys().copied().filter(|id| !members.contains(id)).collect(),
+            members,
+        }
+    }
 }
 
 /// All must be members of one cluster, each with an id and a directory of its own.
@@ -218,22 +261,20 @@ fn check_configs(configs: &[Config]) -> Result<(), RestoreFailure> {
     Ok(())
 }
 
-/// Nothing may be there, or an empty directory.
 fn check_empty(dir: &Path) -> Result<(), RestoreFailure> {
-    let unreadable = |source| RestoreFailure::Unreadable { path: dir.to_owned(), source };
-    match fs::read_dir(dir).map(|mut entries| entries.next().is_some()) {
-        Ok(true) => Err(RestoreFailure::NotEmpty(dir.to_owned())),
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unreadable(error)),
-        Ok(false) | Err(_) => Ok(()),
+    match is_vacant(dir, &[FOUNDING_FILE]) {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(RestoreFailure::NotEmpty(dir.to_owned())),
+        Err(source) => Err(RestoreFailure::Unreadable { path: dir.to_owned(), source }),
     }
 }
 
 fn identity(
-    backup: &Backup,
+    state: &State,
     choice: Choice,
     numbering: Numbering,
 ) -> Result<Identity, RestoreFailure> {
-    let before = backup.state.identity();
+    let before = state.identity();
     let smallest = RestoreEpoch(before.restore_epoch.get().saturating_add(1));
     let seconds = RestoreEpoch(SystemClock.unix_ms() / 1_000);
     let restore_epoch = choice.restore_epoch.unwrap_or(smallest.max(seconds));
@@ -243,7 +284,7 @@ fn identity(
             before.restore_epoch
         )));
     }
-    let drawn_for = fingerprint(backup, restore_epoch, numbering);
+    let drawn_for = fingerprint(state, restore_epoch, numbering);
     let (other, first_restore) = match numbering {
         Numbering::Kept => (Numbering::Raised, "raised the revision, but this one would not"),
         Numbering::Raised => (Numbering::Kept, "kept the revision, but this one would raise it"),
@@ -251,7 +292,7 @@ fn identity(
     let cluster_id = match choice.cluster_id {
         None => draw(drawn_for, before.cluster_id),
         Some(id) if is_drawn_for(id, drawn_for) && id != before.cluster_id => id,
-        Some(id) if is_drawn_for(id, fingerprint(backup, restore_epoch, other)) => {
+        Some(id) if is_drawn_for(id, fingerprint(state, restore_epoch, other)) => {
             return Err(RestoreFailure::Configuration(format!(
                 "the first restore of cluster {id} {first_restore}: listen.etcd and \
                  --raise-revision must be the same for all members"
@@ -269,9 +310,9 @@ fn identity(
 
 /// The upper part of a new cluster's id, which says of what it was restored: members that are restored
 /// apart from each other must begin with the same state, or they would never agree again.
-fn fingerprint(backup: &Backup, restore_epoch: RestoreEpoch, numbering: Numbering) -> u64 {
+fn fingerprint(state: &State, restore_epoch: RestoreEpoch, numbering: Numbering) -> u64 {
     // 2^64 / the golden ratio: every bit of both numbers reaches the upper half.
-    let mixed = backup.state.hash().0 ^ restore_epoch.get().rotate_left(32);
+    let mixed = state.hash().0 ^ restore_epoch.get().rotate_left(32);
     fingerprint_of(ClusterId(mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
         ^ u64::from(numbering == Numbering::Raised)
 }
@@ -309,22 +350,9 @@ fn voters(configs: &[Config]) -> BTreeMap<MemberId, MemberAddress> {
         .collect()
 }
 
-async fn fill(
-    config: &Config,
-    cluster: Identity,
-    voters: &BTreeMap<MemberId, MemberAddress>,
-    state: quorate_core::State,
-) -> Result<(), RestoreError> {
-    let identity = NodeIdentity {
-        member_id: config.node.id,
-        cluster_id: cluster.cluster_id,
-        restore_epoch: cluster.restore_epoch,
-        cluster_name: config.cluster.name.as_str().to_owned(),
-        members_hash: members_hash(&config.cluster.initial_members),
-        initialized: true,
-    };
-    let options = SledOptions { cache_bytes: config.storage.cache_bytes, ..SledOptions::default() };
-    let disk: Arc<dyn Disk> = Arc::new(SledDisk::new(&config.node.data_dir, options)?);
-    let options = Options::default();
-    quorate_storage::restore(disk, options, Executor::Threads, &identity, voters, state).await
+/// The addresses that a configuration states. An empty one is unknown: the member records it when it starts.
+fn stated_address(config: &Config) -> MemberAddress {
+    let own = config.own_address();
+    let (peer, client) = own.listens.unwrap_or_default();
+    MemberAddress { peer: own.peer.unwrap_or(peer), client: own.client.unwrap_or(client) }
 }

@@ -26,6 +26,8 @@ mod executor;
 mod format;
 mod fragment;
 pub mod identity;
+#[doc(hidden)]
+pub mod internal;
 mod journal;
 mod layout;
 pub mod log;

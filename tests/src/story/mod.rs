@@ -8,6 +8,7 @@
 //! are shown as the usual ones, and folders of its own; commands wait longer for answers, and the
 //! binary is the one that was built beside the test.
 
+mod mounts;
 mod rules;
 mod steps;
 mod terminal;
@@ -17,6 +18,7 @@ use std::{
     fs,
     net::{IpAddr, Ipv4Addr},
     path::Path,
+    process::Command,
     sync::atomic::{AtomicU8, Ordering},
     time::{Duration, Instant},
 };
@@ -24,6 +26,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
 
+pub use self::mounts::MountPoints;
 use self::{
     rules::Names,
     steps::{Step, Typed},
@@ -87,10 +90,27 @@ pub fn headings(document: &str) -> Result<Vec<String>> {
 /// # Errors
 /// When something else is shown; it names the line of the document.
 pub fn follow(document: &str, heading: &str) -> Result<()> {
+    follow_in(Story::new()?, document, heading)
+}
+
+/// Like [`follow`], with [`MountPoints`] as data directories. `skip` is called if they are not available.
+///
+/// # Errors
+/// As [`follow`].
+pub fn follow_on_mount_points(
+    document: &str,
+    heading: &str,
+    skip: impl FnOnce(&'static str),
+) -> Result<()> {
+    let mut story = Story::new()?;
+    story.mounts = Some(MountPoints::create(&story.folder.path().join("quorate"), skip)?);
+    follow_in(story, document, heading)
+}
+
+fn follow_in(mut story: Story, document: &str, heading: &str) -> Result<()> {
     let text = fs::read_to_string(root().join(document))?;
     let steps = steps::steps(&text, heading);
     ensure!(!steps.is_empty(), "{document} tells nothing under {heading:?}");
-    let mut story = Story::new()?;
     for step in &steps {
         story.take(step).with_context(|| {
             let typed = step.typed.as_ref();
@@ -112,6 +132,7 @@ struct Story {
     shown_as: Vec<(String, String)>,
     environment: Vec<(&'static str, String)>,
     names: Names,
+    mounts: Option<MountPoints>,
     folder: TempDir,
 }
 
@@ -127,6 +148,7 @@ impl Story {
             shown_as: Vec::new(),
             environment,
             names: Names::default(),
+            mounts: None,
             folder: tempfile::tempdir()?,
         })
     }
@@ -160,6 +182,13 @@ impl Story {
         }
     }
 
+    fn type_in(&self, command: &str) -> Result<Terminal> {
+        let shell = Path::new("sh");
+        let shell =
+            self.mounts.as_ref().map_or_else(|| Command::new(shell), |it| it.command(shell));
+        Terminal::run(shell, command, &self.environment)
+    }
+
     fn terminal(&self, step: &Step) -> Result<&Terminal> {
         let terminals = [&self.servers, &self.terminals];
         let mut found = terminals.into_iter().filter_map(|all| all.get(&step.terminal));
@@ -169,7 +198,7 @@ impl Story {
     /// Starts a cluster, again if another member leads than in the document.
     fn start(&mut self, step: &Step, command: &str) -> Result<()> {
         for _ in 0..5 {
-            let terminal = Terminal::run(command, &self.environment)?;
+            let terminal = self.type_in(command)?;
             let until = Instant::now() + PATIENCE;
             let mut shown = Vec::new();
             while shown.last().is_none_or(|line: &String| !line.starts_with("Ctrl-C stops it.")) {
@@ -224,7 +253,7 @@ impl Story {
         if let Some(mut before) = self.servers.remove(&step.terminal) {
             before.ended(Instant::now() + PATIENCE).context("what served there before")?;
         }
-        let terminal = Terminal::run(&self.typed(told), &self.environment)?;
+        let terminal = self.type_in(&self.typed(told))?;
         self.servers.insert(step.terminal.clone(), terminal);
         self.follow(step)
     }
@@ -279,7 +308,7 @@ impl Story {
         }
         let until = Instant::now() + PATIENCE;
         while LOOKS.iter().any(|look| told.starts_with(look)) {
-            let shown = Terminal::run(&command, &self.environment)?.rest(until)?;
+            let shown = self.type_in(&command)?.rest(until)?;
             let shown: Vec<_> = shown.iter().map(|line| self.as_told(line)).collect();
             if self.names.same(&step.shown, &shown) {
                 return Ok(());
@@ -289,7 +318,7 @@ impl Story {
             }
             std::thread::sleep(POLL);
         }
-        let terminal = Terminal::run(&command, &self.environment)?;
+        let terminal = self.type_in(&command)?;
         self.terminals.insert(step.terminal.clone(), terminal);
         self.follow(step)
     }

@@ -6,6 +6,7 @@
 //!   a line with such a hash            roles of members, and any numbers behind the first: a status;
 //!                                      its quota may not be known yet
 //!   member 3 leads, in term 2          any member, any term
+//!   the summary of a backup or restore any numbers of records and bytes
 //!   columns                            any width
 //!   ten digits that begin with 17, 18  any others: seconds since 1970
 //!   a line that ends with ...          any rest
@@ -54,11 +55,12 @@ impl Names {
         };
         let is_status = told.iter().any(|word| is_hash(word));
         let leads = told.get(2).is_some_and(|word| *word == "leads,");
+        let is_summary = matches!(told.first(), Some(&("saved" | "restored" | "recovered")));
         let mut before = "";
         told.len() == shown.len()
             && told.iter().zip(shown.iter().copied()).enumerate().all(|(index, (told, shown))| {
                 let name = std::mem::replace(&mut before, told);
-                let free = (is_status && index > 0) || leads;
+                let free = (is_status && index > 0) || leads || (is_summary && index > 5);
                 *told == shown && !is_named(name, told)
                     || is_hash(told) && is_hash(shown)
                     || without_times(told).is_some_and(|it| without_times(shown) == Some(it))

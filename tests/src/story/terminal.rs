@@ -28,9 +28,12 @@ pub(crate) struct Terminal {
 }
 
 impl Terminal {
-    /// Types a command.
-    pub(crate) fn run(command: &str, environment: &[(&str, String)]) -> Result<Self> {
-        let mut shell = Command::new("sh");
+    /// Types a command into a shell.
+    pub(crate) fn run(
+        mut shell: Command,
+        command: &str,
+        environment: &[(&str, String)],
+    ) -> Result<Self> {
         let names = std::env::vars_os().map(|(name, _)| name);
         for name in names.filter(|name| name.to_string_lossy().starts_with("QUORATE_")) {
             shell.env_remove(name);

@@ -17,6 +17,7 @@ mod network;
 mod node;
 mod pool;
 mod quota;
+mod recover;
 mod security;
 mod session;
 mod settings;
@@ -52,6 +53,7 @@ pub(crate) use self::{
     node::{ConfigCommand, Dev, LogFormat, Serve},
     pool::{AllocationCommand, AllocationRequest, PoolCommand, PoolCreate},
     quota::QuotaCommand,
+    recover::Recover,
     security::{CertificateCommand, Secured, ServingCertificate},
     session::SessionCommand,
     settings::{Balance, SettingsCommand, Switch},
@@ -274,6 +276,8 @@ pub(crate) enum Command {
     /// Save, inspect and restore backups
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Make a stopped survivor a new cluster after quorum loss
+    Recover(Recover),
     /// Copy the data of another store into a backup
     #[command(subcommand)]
     Import(ImportCommand),
@@ -309,6 +313,7 @@ impl Command {
                 | Self::Serve(_)
                 | Self::Config(_)
                 | Self::Certificate(_)
+                | Self::Recover(_)
                 | Self::Import(_)
                 | Self::Completions { .. }
         )
@@ -442,6 +447,7 @@ mod tests {
             "quorate snapshot save",
             "quorate snapshot restore f",
             "quorate snapshot restore f --config a --cluster-id 0123456789abcdef",
+            "quorate snapshot save f --data-dir d --consistency local",
             "quorate import etcd f",
             "quorate import etcd f --from a:1 --user root",
             "quorate import etcd f --from a:1 --etcd-cert c --etcd-key k",

@@ -11,12 +11,12 @@ use super::values;
 /// What to do with backups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Save a consistent backup of the cluster to a file
+    /// Save a consistent backup of the cluster, or of a stopped member, to a file or pipe
     Save(SnapshotSave),
     /// Check a backup file and show what it contains; needs no cluster
     #[command(after_help = INSPECT_EXAMPLES)]
     Inspect {
-        /// Backup file
+        /// Backup file; - for standard input
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
@@ -28,7 +28,7 @@ pub(crate) enum SnapshotCommand {
 #[derive(Debug, Args)]
 #[command(after_help = SAVE_EXAMPLES)]
 pub(crate) struct SnapshotSave {
-    /// File to create
+    /// File to create; - for standard output
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
     /// Replace the file if it exists
@@ -37,16 +37,26 @@ pub(crate) struct SnapshotSave {
     /// Consistency of the backup: linearizable, at-least=REV, or local (needs no quorum)
     #[arg(long, value_name = "LEVEL", default_value = "linearizable", value_parser = values::consistency)]
     pub(crate) consistency: Consistency,
+    /// Read the data directory of a stopped coordinator instead of asking the cluster
+    #[arg(long, value_name = "DIR", conflicts_with = "consistency")]
+    pub(crate) data_dir: Option<PathBuf>,
 }
 
 const SAVE_EXAMPLES: &str = "\
 The cluster keeps serving reads and writes. The backup contains all records at one revision:
 keys, networks, workers, settings and so on, but not the history of changes. The file appears
-under its final name only after it is complete, checked and synced to disk.
+under its final name only after it is complete, checked and synced to disk. A pipe gets the
+bytes as they arrive: they are a whole backup only if the exit code is 0. With -, the report goes
+to standard error.
+
+With --data-dir, run it as the coordinator's user. The backup then also includes log entries that
+the member did not know to be committed.
 
 Examples:
   quorate snapshot save backup.quorate
   quorate snapshot save backup.quorate --force --output json
+  quorate snapshot save - | gzip > backup.quorate.gz
+  quorate snapshot save backup.quorate --data-dir /var/lib/quorate
   quorate snapshot save last.quorate --consistency local --endpoints 10.0.0.2:7101
                           save what one coordinator has, after the quorum was lost";
 
@@ -62,18 +72,21 @@ Examples:
 #[derive(Debug, Args)]
 #[command(
     after_help = RESTORE_EXAMPLES,
-    override_usage = "quorate snapshot restore [OPTIONS] <FILE> --config <FILE>..."
+    override_usage = "quorate snapshot restore [OPTIONS] <FILE> <--config <FILE>...|--data-dir <DIR>>"
 )]
 pub(crate) struct SnapshotRestore {
-    /// Backup file
+    /// Backup file; - for standard input
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
     /// Configuration file of a member of the new cluster; repeat the option for each member
-    #[arg(long, value_name = "FILE", required = true)]
+    #[arg(long, value_name = "FILE", required_unless_present = "data_dir")]
     pub(crate) config: Vec<PathBuf>,
     /// Data directory of that member; overrides node.data_dir. Repeat it in the order of --config
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Vec<PathBuf>,
+    /// Make this member the only one of the new cluster, whatever cluster.initial_members says
+    #[arg(long)]
+    pub(crate) alone: bool,
     /// Cluster id that the first restore printed; only to restore further members on other machines
     #[arg(long, value_name = "ID", value_parser = values::cluster_id, requires = "restore_epoch")]
     pub(crate) cluster_id: Option<ClusterId>,
@@ -86,8 +99,14 @@ pub(crate) struct SnapshotRestore {
 }
 
 const RESTORE_EXAMPLES: &str = "\
-Fills the data directories of the new cluster's members, which must be empty or missing. Then
-start the members with `quorate serve --config FILE`.
+Fills a data directory, which must be missing or empty except for lost+found. Run it as the
+coordinator's user, then start the coordinator as usual.
+
+With seeds, restore one member only: the others join it when they start with empty data
+directories. An embedded node has no configuration file: give only --data-dir.
+
+With cluster.initial_members, restore every member. Or restore one with --alone, start it, and run
+`quorate member rejoin --config FILE` for each of the others.
 
 The new cluster has its own cluster id and a higher restore epoch. Sessions of the old cluster
 have ended, partitions have no owners, and clients cannot resume watches of the old cluster.
@@ -96,10 +115,11 @@ etcd's clients know no restore epoch. So if the configurations have listen.etcd 
 revision is raised: these clients find their old revision compacted, and read their keys again.
 Use --raise-revision if the API is turned on elsewhere, later, or on only some members.
 
-To restore members on other machines, run the command there with the same backup and with the
---cluster-id and --restore-epoch that the first restore printed.
+To restore initial members on other machines, run the command there with the same backup and with
+the --cluster-id and --restore-epoch that the first restore printed.
 
 Examples:
   quorate snapshot restore backup.quorate --config node1.toml --data-dir /var/lib/quorate
+  zcat backup.quorate.gz | quorate snapshot restore - --config seeds.toml
   quorate snapshot restore backup.quorate \\
       --config node1.toml --config node2.toml --config node3.toml";

@@ -26,6 +26,7 @@ mod network;
 mod plan;
 mod pool;
 mod quota;
+mod recover;
 mod reshape;
 mod scale;
 mod serve;
@@ -101,6 +102,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<ExitCode> {
         Command::Quota(command) => quota::run(context, command).await,
         Command::Maintenance { switch } => settings::maintenance(context, switch).await,
         Command::Snapshot(command) => snapshot::run(context, command).await,
+        Command::Recover(args) => recover::run(context, args).await,
         Command::Import(command) => import::run(context, command).await,
         Command::Session(command) => session::run(context, command).await,
         Command::Role(command) => access::run_role(context, command).await,

@@ -1,58 +1,160 @@
-//! `snapshot`: backups.
+//! `snapshot`: backups, to and from files and pipes.
+
+mod restore;
 
 use std::{
     fs::{self, File},
-    io::{BufWriter, Write},
-    os::unix::fs::OpenOptionsExt as _,
+    io::{self, BufWriter, IsTerminal as _, Write},
+    os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::atomic::{AtomicU64, Ordering},
 };
 
 use anyhow::{Context as _, Result};
+use bytes::Bytes;
 use quorate_client::SnapshotDownload;
-use quorate_core::MemberId;
 use quorate_json::time::rfc3339;
 use quorate_node::{
-    config::ServerConfig,
-    restore::{self, Choice, RestoreFailure, Restored},
-    storage::Backup,
+    restore::{RestoreFailure, read_backup},
+    storage::{Backup, BackupPieces, backup},
 };
-use serde::Serialize;
 
-use super::{Context, config::load_with_id};
+pub(super) use self::restore::RestoredRow;
+use super::{Context, recover};
 use crate::{
-    args::{SnapshotCommand, SnapshotRestore, SnapshotSave},
+    args::{SnapshotCommand, SnapshotSave},
     failure::Failure,
     output::{
         self,
         snapshot::{BackupRow, count_kinds},
-        text,
     },
     progress::while_running,
 };
+
+/// The file name of standard input and output.
+const STANDARD: &str = "-";
+/// A backup is synced as it comes. All of it at the end would stall a coordinator on the same disk.
+const UNSYNCED_BYTES_MAX: usize = 2 << 20;
 
 /// Runs a command of the group.
 pub(super) async fn run(context: &Context, command: SnapshotCommand) -> Result<()> {
     match command {
         SnapshotCommand::Save(args) => save(context, args).await,
         SnapshotCommand::Inspect { file } => inspect(context, &file),
-        SnapshotCommand::Restore(args) => restore(context, args).await,
+        SnapshotCommand::Restore(args) => restore::run(context, args).await,
+    }
+}
+
+/// Where the bytes of a backup come from.
+enum Source {
+    Cluster(Box<SnapshotDownload>),
+    Directory(Box<BackupPieces>),
+}
+
+impl Source {
+    async fn open(context: &Context, args: &SnapshotSave) -> Result<Self> {
+        if let Some(dir) = &args.data_dir {
+            return Ok(Self::Directory(recover::open(dir).await?.into_backup().into()));
+        }
+        let call = context.client()?.save_snapshot().consistency(args.consistency);
+        Ok(Self::Cluster(call.await.map_err(|error| context.explain(&error))?.value.into()))
+    }
+
+    /// Passes all bytes to `write`, and reports the progress.
+    async fn copy(
+        mut self,
+        context: &Context,
+        mut write: impl FnMut(&[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let total = match &self {
+            Self::Cluster(download) => download.records(),
+            Self::Directory(pieces) => pieces.records(),
+        };
+        let done = AtomicU64::new(0);
+        let copying = async {
+            while let Some((bytes, records)) = self.next(context).await? {
+                write(&bytes)?;
+                done.store(records, Ordering::Relaxed);
+            }
+            Ok(())
+        };
+        while_running("records saved", &done, total, copying).await
+    }
+
+    async fn next(&mut self, context: &Context) -> Result<Option<(Bytes, u64)>> {
+        Ok(match self {
+            Self::Cluster(download) => {
+                let part = download.next().await.map_err(|error| context.explain(&error))?;
+                part.map(|part| (part.bytes, part.records))
+            }
+            Self::Directory(pieces) => pieces.next().map(|piece| (piece.bytes, piece.records)),
+        })
     }
 }
 
 async fn save(context: &Context, args: SnapshotSave) -> Result<()> {
-    let SnapshotSave { file, force, consistency } = args;
-    refuse_existing(&file, force)?;
-    let call = context.client()?.save_snapshot().consistency(consistency);
-    let opened = call.await.map_err(|error| context.explain(&error))?;
-    let write = async |part: &Path, created| save_to(context, part, created, opened.value).await;
-    let backup = create_atomically(&file, force, write).await?;
-    let row = row(&file, &backup);
+    let file = &args.file;
+    let backup = if is_stream(file) {
+        save_to_stream(context, &args).await?
+    } else {
+        refuse_existing(file, args.force)?;
+        let source = Source::open(context, &args).await?;
+        let write = async |part: &Path, created| save_to(context, part, created, source).await;
+        create_atomically(file, args.force, write).await?
+    };
+    let row = row(file, &backup);
     let line = format!(
         "saved revision {} of cluster {} to {}: {} records, {} bytes",
         row.revision, row.cluster_id, row.file, row.records, row.bytes
     );
-    context.output.one(&line, &row)
+    if !is_stdout(file) {
+        return context.output.one(&line, &row);
+    }
+    output::note(&if context.output.is_json() { serde_json::to_string(&row)? } else { line });
+    Ok(())
+}
+
+fn is_stdout(file: &Path) -> bool {
+    [STANDARD, "/dev/stdout", "/dev/fd/1"].map(Path::new).contains(&file)
+}
+
+/// Whether a backup is written through the name, and must not replace it.
+fn is_stream(file: &Path) -> bool {
+    let kind = file.metadata().map(|found| found.file_type());
+    is_stdout(file)
+        || file.starts_with("/dev/fd")
+        || kind.is_ok_and(|kind| kind.is_fifo() || kind.is_char_device())
+}
+
+/// A stream cannot be read back, so the bytes are checked as they pass.
+async fn save_to_stream(context: &Context, args: &SnapshotSave) -> Result<Backup> {
+    let file = &args.file;
+    // Not as the cause: a broken pipe ends other commands successfully, but here the backup is lost.
+    let cannot = |error: &dyn std::fmt::Display| {
+        Failure::rejected(format!("cannot write the backup to {}: {error}", file.display()))
+    };
+    if is_stdout(file) && io::stdout().is_terminal() {
+        let failure = Failure::usage("a backup is binary, but standard output is a terminal");
+        return Err(failure.hint("redirect it, or name a file").into());
+    }
+    let named = (!is_stdout(file)).then(|| File::create(file));
+    let mut named = named.transpose().map_err(|error| cannot(&error))?;
+    let source = Source::open(context, args).await?;
+    let (reader, mut checker) = io::pipe()?;
+    let checking = tokio::task::spawn_blocking(|| backup::read(io::BufReader::new(reader)));
+    let write = move |bytes: &[u8]| {
+        // The checker stops reading only with an error, which is reported below.
+        let _ = checker.write_all(bytes);
+        let written = match &mut named {
+            Some(named) => named.write_all(bytes).map_err(Into::into),
+            None => context.output.bytes(bytes),
+        };
+        Ok(written.map_err(|error| cannot(&error))?)
+    };
+    source.copy(context, write).await?;
+    let checked = checking.await?;
+    Ok(checked
+        .map_err(|error| Failure::rejected(format!("the output is not a valid backup: {error}")))?)
 }
 
 /// Lets `write` fill, sync and check a private file under a temporary name, then renames it.
@@ -80,6 +182,10 @@ pub(super) async fn create_atomically<T>(
 
 /// Fails if the file exists and may not be replaced.
 pub(super) fn refuse_existing(file: &Path, force: bool) -> Result<()> {
+    if is_stream(file) {
+        let message = format!("{}: this command writes only to a regular file", file.display());
+        return Err(Failure::usage(message).into());
+    }
     if !force && file.symlink_metadata().is_ok() {
         let failure = Failure::rejected(format!("{} already exists", file.display()));
         return Err(failure.hint("replace it with --force").into());
@@ -95,50 +201,31 @@ fn beside(file: &Path) -> PathBuf {
 }
 
 /// Receives a backup, makes it durable and checks what was written.
-async fn save_to(
-    context: &Context,
-    part: &Path,
-    file: File,
-    download: SnapshotDownload,
-) -> Result<Backup> {
-    let (done, total) = (AtomicU64::new(0), download.records());
-    let receiving = receive(context, file, part, download, &done);
-    while_running("records saved", &done, total, receiving).await?;
+async fn save_to(context: &Context, part: &Path, file: File, source: Source) -> Result<Backup> {
+    let cannot = || format!("cannot write {}", part.display());
+    let (mut writer, mut unsynced) = (BufWriter::with_capacity(1 << 20, file), 0);
+    let write = |bytes: &[u8]| {
+        writer.write_all(bytes).with_context(cannot)?;
+        unsynced += bytes.len();
+        if unsynced >= UNSYNCED_BYTES_MAX {
+            writer.get_ref().sync_data().with_context(cannot)?;
+            unsynced = 0;
+        }
+        Ok(())
+    };
+    source.copy(context, write).await?;
+    let file = writer.into_inner().map_err(io::IntoInnerError::into_error);
+    file.and_then(|file| file.sync_all()).with_context(cannot)?;
     read_back(part).await
 }
 
 /// Reads and checks the backup that was just written.
 pub(super) async fn read_back(part: &Path) -> Result<Backup> {
     let part = part.to_owned();
-    let checked = tokio::task::spawn_blocking(move || restore::read_backup(&part)).await?;
+    let checked = tokio::task::spawn_blocking(move || read_backup(&part)).await?;
     checked.map_err(|error| {
         Failure::rejected(format!("the saved file is not a valid backup: {error}")).into()
     })
-}
-
-/// A backup is synced as it comes. All of it at the end would stall a coordinator on the same disk.
-const UNSYNCED_BYTES_MAX: usize = 2 << 20;
-
-async fn receive(
-    context: &Context,
-    file: File,
-    part: &Path,
-    mut download: SnapshotDownload,
-    done: &AtomicU64,
-) -> Result<()> {
-    let cannot = || format!("cannot write {}", part.display());
-    let (mut writer, mut unsynced) = (BufWriter::with_capacity(1 << 20, file), 0);
-    while let Some(next) = download.next().await.map_err(|error| context.explain(&error))? {
-        writer.write_all(&next.bytes).with_context(cannot)?;
-        unsynced += next.bytes.len();
-        if unsynced >= UNSYNCED_BYTES_MAX {
-            writer.get_ref().sync_data().with_context(cannot)?;
-            unsynced = 0;
-        }
-        done.store(next.records, Ordering::Relaxed);
-    }
-    let file = writer.into_inner().map_err(std::io::IntoInnerError::into_error);
-    file.and_then(|file| file.sync_all()).with_context(cannot)
 }
 
 /// Makes a new name durable.
@@ -149,8 +236,21 @@ fn sync_folder(file: &Path) -> Result<()> {
     synced.with_context(|| format!("cannot sync {}", folder.display()))
 }
 
+/// Reads and checks a backup from a file, a pipe or standard input.
+fn read(file: &Path) -> Result<Backup, RestoreFailure> {
+    if file != Path::new(STANDARD) {
+        return read_backup(file);
+    }
+    let read = if io::stdin().is_terminal() {
+        Err(io::Error::other("it is a terminal: redirect it, or name a file").into())
+    } else {
+        backup::read(io::stdin().lock())
+    };
+    read.map_err(|source| RestoreFailure::Backup { path: "standard input".into(), source })
+}
+
 fn inspect(context: &Context, file: &Path) -> Result<()> {
-    let backup = restore::read_backup(file).map_err(|error| refused(&error))?;
+    let backup = read(file).map_err(|error| refused(&error))?;
     let row = row(file, &backup);
     if context.output.is_json() {
         return context.output.one("", &row);
@@ -176,125 +276,6 @@ fn row(file: &Path, backup: &Backup) -> BackupRow {
     }
 }
 
-/// What `restore` says.
-#[derive(Serialize)]
-struct RestoredRow {
-    cluster_id: String,
-    restore_epoch: u64,
-    revision: u64,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    revision_raised: bool,
-    records: usize,
-    accounts: usize,
-    members: Vec<u64>,
-    missing: Vec<u64>,
-}
-
-async fn restore(context: &Context, args: SnapshotRestore) -> Result<()> {
-    let servers = configs(&args)?;
-    let revision_raised = args.raise_revision || serve_etcd(&servers)?;
-    let configs: Vec<_> = servers.into_iter().map(|server| server.config).collect();
-    let choice = Choice { cluster_id: args.cluster_id, restore_epoch: args.restore_epoch };
-    let restored = if revision_raised {
-        restore::restore_raised(&args.file, &configs, choice).await
-    } else {
-        restore::restore(&args.file, &configs, choice).await
-    };
-    let restored = restored.map_err(|error| refused(&error))?;
-    let Restored { identity, revision, records, accounts, members, missing } = restored;
-    let ids = |members: &[MemberId]| members.iter().map(|id| id.get()).collect::<Vec<_>>();
-    let row = RestoredRow {
-        cluster_id: identity.cluster_id.to_string(),
-        restore_epoch: identity.restore_epoch.get(),
-        revision: revision.get(),
-        revision_raised,
-        records,
-        accounts,
-        members: ids(&members),
-        missing: ids(&missing),
-    };
-    if !row.missing.is_empty() {
-        output::note(&format!(
-            "warning: {} not restored yet. Before you start the cluster, restore what is missing from \
-             the same backup, with --cluster-id {} --restore-epoch {}{}",
-            named(&row.missing),
-            row.cluster_id,
-            row.restore_epoch,
-            if revision_raised { " --raise-revision" } else { "" }
-        ));
-    }
-    let mut line = format!(
-        "restored {} at revision {revision} with {records} records: cluster {}, restore \
-         epoch {}{}",
-        named(&row.members),
-        row.cluster_id,
-        row.restore_epoch,
-        match accounts {
-            0 => String::new(),
-            _ => format!(
-                "\nkept with their roles and tokens: {}",
-                text::count(accounts as u64, "account")
-            ),
-        }
-    );
-    if revision_raised {
-        line.push_str("\nraised the revision by a billion, so that etcd's clients cannot resume at an old one");
-    }
-    context.output.lines(&line, &row)
-}
-
-/// Whether the members serve etcd's API. They must agree, because all begin with the same state.
-fn serve_etcd(servers: &[ServerConfig]) -> Result<bool, Failure> {
-    let find = |etcd| servers.iter().find(|it| it.etcd == etcd).map(|it| it.config.node.id);
-    match (find(true), find(false)) {
-        (Some(with), Some(without)) => {
-            let message =
-                format!("member {with} has listen.etcd = true, but member {without} does not");
-            Err(Failure::usage(message)
-                .hint("set it in all configurations, or add --raise-revision"))
-        }
-        (with, _) => Ok(with.is_some()),
-    }
-}
-
-fn named(members: &[u64]) -> String {
-    let ids: Vec<_> = members.iter().map(u64::to_string).collect();
-    format!("{} {}", if ids.len() == 1 { "member" } else { "members" }, ids.join(", "))
-}
-
-/// The members' configurations, with their data directories.
-fn configs(args: &SnapshotRestore) -> Result<Vec<ServerConfig>> {
-    if !args.data_dir.is_empty() && args.data_dir.len() != args.config.len() {
-        let (dirs, configs) = (args.data_dir.len(), args.config.len());
-        let message = format!("--config is given {configs} times, but --data-dir {dirs} times");
-        return Err(Failure::usage(message)
-            .hint("give a --data-dir for each --config, in the same order")
-            .into());
-    }
-    let load = |(at, path): (usize, &PathBuf)| {
-        let instead =
-            "restore with the seeds as cluster.initial_members, then start with this file";
-        let mut server = load_with_id(path, instead)?;
-        if let Some(dir) = args.data_dir.get(at) {
-            server.config.set_data_dir(dir)?;
-        }
-        Ok(server)
-    };
-    args.config.iter().enumerate().map(load).collect()
-}
-
 fn refused(error: &RestoreFailure) -> Failure {
-    let failure = match error {
-        RestoreFailure::Configuration(_) => Failure::usage(error.to_string()),
-        _ => Failure::rejected(error.to_string()),
-    };
-    match error {
-        RestoreFailure::Write { written, .. } => {
-            let dirs: Vec<_> = written.iter().map(|dir| dir.display().to_string()).collect();
-            failure
-                .hint(format!("delete the contents of {} before you try again", dirs.join(" and ")))
-        }
-        RestoreFailure::NotEmpty(_) => failure.hint("nothing was written"),
-        _ => failure,
-    }
+    Failure::rejected(error.to_string())
 }

@@ -159,11 +159,7 @@ fn come_back(cluster: &Cluster) {
         .fails(1, &["data directory is corrupt", "quorate member rejoin"]);
 
     let mut serving = rejoin(cluster, &config, "member 3 is back as member 6, a voter");
-    let aside = fs::read_dir(cluster.dir()).unwrap().find_map(|entry| {
-        let path = entry.unwrap().path();
-        path.to_str().unwrap().contains("node3.member-3-").then_some(path)
-    });
-    assert!(aside.expect("its data was set aside").join(log).exists());
+    assert!(data.join("removed-1").join(log).exists(), "its data was set aside");
     assert_eq!(states(cluster), ["1 voter", "2 voter", "6 voter"]);
     assert!(serving.stop().success());
 

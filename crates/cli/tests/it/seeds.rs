@@ -175,7 +175,6 @@ fn a_backup_restored_with_initial_members_starts_with_seeds() {
         let files = files.iter().flat_map(|file| ["--config", file]);
         site.run(0, &restore.iter().map(String::as_str).chain(files).collect::<Vec<_>>())
     };
-    run_restore(&[site.path("all.toml")]).fails(2, &["initial_members"]);
 
     let members = [0, 1, 2].map(|at| {
         let (id, peer, client) = (at + 1, &site.seeds()[at], site.clients[at].address());

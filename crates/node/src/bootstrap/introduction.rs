@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use quorate_core::{ClusterId, MemberId, RestoreEpoch};
 use quorate_proto::v1;
-use quorate_storage::{Mark, NodeIdentity, Published, Storage};
+use quorate_storage::{Disk, Mark, NodeIdentity, Published, Storage};
 use tokio::sync::watch;
 
-use super::BootstrapError;
+use super::{BootstrapError, former_clusters};
 use crate::{
     clock::Clock,
     config::{Cluster, Member},
@@ -22,6 +22,7 @@ pub(crate) struct Introduction {
     me: MemberId,
     cluster: Cluster,
     members_hash: u64,
+    former_clusters: Vec<ClusterId>,
     storage: Storage,
     draw: fn() -> u64,
     clock: Arc<dyn Clock>,
@@ -37,7 +38,7 @@ impl Introduction {
     pub(crate) fn new(
         me: MemberId,
         cluster: Cluster,
-        storage: Storage,
+        (storage, disk): (Storage, &dyn Disk),
         (draw, clock): (fn() -> u64, Arc<dyn Clock>),
     ) -> Self {
         let members_hash = members_hash(&cluster.initial_members);
@@ -47,6 +48,7 @@ impl Introduction {
             me,
             cluster,
             members_hash,
+            former_clusters: former_clusters::read(disk),
             storage,
             draw,
             process: draw(),
@@ -175,12 +177,13 @@ impl Introduction {
         Ok(identity)
     }
 
-    /// Answers who this is.
+    /// Answers who this is. `removed_sender` with another cluster id than the sender's means that its cluster was replaced.
     pub(crate) fn identify(
         &self,
         request: &v1::IdentifyRequest,
     ) -> Result<v1::IdentifyResponse, PeerError> {
-        if request.to != 0 {
+        let is_replaced = self.former_clusters.contains(&ClusterId(request.cluster_id));
+        if request.to != 0 && !is_replaced {
             self.meant(request.to)?;
         }
         Ok(v1::IdentifyResponse {
@@ -190,7 +193,8 @@ impl Introduction {
             knows_sender: self.knows(MemberId(request.from)),
             cluster_name: self.cluster.name.as_str().to_owned(),
             members_hash: self.members_hash,
-            removed_sender: self.was_removed(MemberId(request.from), request.cluster_id),
+            removed_sender: is_replaced
+                || self.was_removed(MemberId(request.from), request.cluster_id),
             marks: self.marks(),
             level: Some(self.level()),
             unix_ms: Some(self.clock.unix_ms()),

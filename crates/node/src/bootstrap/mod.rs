@@ -15,6 +15,7 @@
 //! it joins one ([`admission`]).
 
 mod admission;
+pub(crate) mod former_clusters;
 mod introduction;
 
 use std::{sync::Arc, time::Duration};
@@ -90,6 +91,19 @@ pub enum BootstrapError {
         /// What the cluster says.
         message: String,
     },
+    /// Its cluster was recovered or restored without it.
+    #[error(
+        "member {me} must not participate again: {message}. Its data may hold writes that the new \
+         cluster lacks, so keep a copy. To join the new cluster, empty the data directory and start \
+         again; with node.id, run `quorate member rejoin --config FILE` instead"
+    )]
+    #[non_exhaustive]
+    Replaced {
+        /// This member.
+        me: MemberId,
+        /// Which cluster replaced its own, and where.
+        message: String,
+    },
     /// It means to join another cluster than the one it found.
     #[error("member {me} cannot join the cluster at {at}: {message}")]
     OtherCluster {
@@ -123,6 +137,28 @@ pub enum BootstrapError {
     Record(#[from] std::io::Error),
 }
 
+impl BootstrapError {
+    /// What the message of a removal record begins with if the whole cluster was replaced.
+    const REPLACED: &str = "its cluster was replaced";
+
+    /// The error for a member that found the successor of its cluster at an address.
+    pub(crate) fn replaced(me: MemberId, successor: ClusterId, address: &str) -> Self {
+        let message = format!(
+            "{} by cluster {successor}, which was recovered or restored at {address}",
+            Self::REPLACED
+        );
+        Self::Replaced { me, message }
+    }
+
+    /// The error that a removal record stands for.
+    pub(crate) fn recorded(me: MemberId, message: String) -> Self {
+        if message.starts_with(Self::REPLACED) {
+            return Self::Replaced { me, message };
+        }
+        Self::Removed { me, message }
+    }
+}
+
 /// What bootstrap found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Joined {
@@ -142,7 +178,7 @@ pub(crate) async fn join(
     entrance: &Entrance,
 ) -> Result<Joined, BootstrapError> {
     if let Some(message) = storage.removal() {
-        return Err(BootstrapError::Removed { me: introduction.me(), message });
+        return Err(BootstrapError::recorded(introduction.me(), message));
     }
     if !introduction.entrances().is_empty() {
         let identity = match storage.identity() {

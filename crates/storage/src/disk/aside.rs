@@ -1,10 +1,20 @@
-//! Sets a data directory aside: whole, under another name, never while somebody uses it.
+//! Archives and replaces the data in a directory, never while a coordinator uses it.
 //!
-//! An archive does the same within the directory, which may be a mount point or hold other files.
+//! Everything happens inside the directory, which may be a mount point, have a read-only parent, or hold other files.
+//!
+//! ```text
+//! new.partial   is being written           a crash keeps the old data
+//! new.ready     is committed               the old data moves to removed.partial, which becomes removed-N
+//! new.moving    the old data is archived   the new data moves into the directory
+//! ```
+//!
+//! Invariant: whoever takes the directory's lock finishes a committed replacement first, so it finds all of the old data or
+//! all of the new.
 
 use std::{
     fs::{self, File},
-    io,
+    io::{self, Write as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -13,14 +23,16 @@ use quorate_platform::private;
 
 use super::{
     CHECKPOINTS, STATE,
-    locked::{COPIES, lock_all},
+    locked::{COPIES, lock_all, remove},
     log_first,
-    sled::{sync_dir, sync_with_parent},
+    sled::{if_found, naming, sync_dir, sync_with_parent},
 };
 use crate::error::OpenError;
 
+/// The file with the ids of the clusters that this member's cluster has replaced.
+pub const FORMER_CLUSTERS: &str = "former-clusters";
 /// Everything that storage keeps in a data directory, besides the log databases and the lock.
-const ENTRIES: [&str; 9] = [
+const ENTRIES: [&str; 10] = [
     STATE,
     CHECKPOINTS,
     COPIES,
@@ -30,9 +42,122 @@ const ENTRIES: [&str; 9] = [
     "identity.copy",
     "confirmations",
     "removal",
+    FORMER_CLUSTERS,
 ];
+const LOCK: &str = "lock";
 /// The archive that is being filled. While it exists, the data directory is incomplete.
 const PARTIAL_ARCHIVE: &str = "removed.partial";
+const ARCHIVE_PREFIX: &str = "removed-";
+const NEW_PARTIAL: &str = "new.partial";
+const NEW_READY: &str = "new.ready";
+const NEW_MOVING: &str = "new.moving";
+/// Bytes of the trial write: enough for the small files that a command adds.
+const TRIAL_BYTES: usize = 16 << 10;
+
+/// The locked data directory of a stopped coordinator. Dropping it discards uncommitted new data.
+#[derive(Debug)]
+pub struct DataDir {
+    dir: PathBuf,
+    _locks: Vec<File>,
+}
+
+impl DataDir {
+    /// Locks a directory, which is created if it is missing, and checks that this user can write to it and move its data.
+    ///
+    /// # Errors
+    /// [`OpenError::Locked`] when a coordinator uses it; of the disk.
+    pub fn lock(dir: &Path) -> Result<Self, OpenError> {
+        naming(dir, || {
+            private::create_dir_all(dir)?;
+            private::options().open(dir.join(LOCK)).map(drop)
+        })?;
+        let locked = Self { dir: dir.to_owned(), _locks: lock(dir)?.unwrap_or_default() };
+        finish_replacement(dir)?;
+        locked.check_access()?;
+        Ok(locked)
+    }
+
+    /// Where it is.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Moves the data, and the `other` files, into a new subdirectory `removed-N`. None: there is nothing to move.
+    ///
+    /// # Errors
+    /// Of the disk. Another call continues.
+    pub fn archive(&self, other: &[&str]) -> io::Result<Option<PathBuf>> {
+        archive(&self.dir, other)
+    }
+
+    /// The subdirectory in which to write the data for [`DataDir::commit`].
+    #[must_use]
+    pub fn staging(&self) -> PathBuf {
+        self.dir.join(NEW_PARTIAL)
+    }
+
+    /// Replaces the data with the staged data, which must be durable. Returns the archive of the old data, if there was any.
+    ///
+    /// # Errors
+    /// Of the disk. If the replacement was committed, the next start finishes it.
+    pub fn commit(self) -> io::Result<Option<PathBuf>> {
+        rename(&self.staging(), &self.dir.join(NEW_READY))?;
+        finish_replacement(&self.dir)
+    }
+
+    fn check_access(&self) -> io::Result<()> {
+        let trial = self.staging();
+        let user = naming(&self.dir, || {
+            let mut file = private::create_file(&trial)?;
+            file.write_all(&[0; TRIAL_BYTES])?;
+            file.sync_all()?;
+            Ok(file.metadata()?.uid())
+        })?;
+        remove(&trial)?;
+        for name in data_in(&self.dir, &[])? {
+            // Moving a directory changes its `..`, which needs write permission.
+            let path = self.dir.join(name);
+            let found = path.symlink_metadata()?;
+            let write_bits = if found.uid() == user { 0o200 } else { 0o022 };
+            if found.is_dir() && user != 0 && found.mode() & write_bits == 0 {
+                let message = format!("{} is not writable by user {user}", path.display());
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        // The next owner of the lock tries again, and reports a failure.
+        let _ = remove(&self.staging());
+    }
+}
+
+/// Whether a directory holds the data of a member. Changes nothing.
+///
+/// # Errors
+/// Of the disk.
+pub fn holds_member(dir: &Path) -> io::Result<bool> {
+    let marks = ["identity", "identity.copy", NEW_READY, NEW_MOVING];
+    Ok(names_in(dir)?.iter().any(|name| marks.contains(&name.as_str())))
+}
+
+/// Whether a directory is missing, or holds only `lost+found`, archives, the `other` files, and what a coordinator writes
+/// before it becomes a member. Changes nothing.
+///
+/// # Errors
+/// Of the disk.
+pub fn is_vacant(dir: &Path, other: &[&str]) -> io::Result<bool> {
+    let is_known = |name: &String| {
+        is_data(name, other)
+            || name.starts_with(ARCHIVE_PREFIX)
+            || ["lost+found", LOCK, NEW_PARTIAL, PARTIAL_ARCHIVE].contains(&name.as_str())
+    };
+    Ok(!holds_member(dir)? && names_in(dir)?.iter().all(is_known))
+}
 
 /// Durably marks the data in a directory for [`finish_archive`].
 ///
@@ -49,27 +174,73 @@ pub fn begin_archive(dir: &Path) -> io::Result<()> {
 /// # Errors
 /// [`OpenError::Locked`] when a coordinator uses the data; of the disk.
 pub fn finish_archive(dir: &Path, other: &[&str]) -> Result<Option<PathBuf>, OpenError> {
-    let partial = dir.join(PARTIAL_ARCHIVE);
-    if !partial.try_exists()? {
+    if !dir.join(PARTIAL_ARCHIVE).try_exists()? {
         return Ok(None);
     }
     let _locks = lock(dir)?;
-    for entry in fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()? {
-        let name = entry.file_name();
-        let Some(name) = name.to_str() else { continue };
-        if ENTRIES.contains(&name) || other.contains(&name) || log_first(name).is_some() {
-            fs::rename(dir.join(name), partial.join(name))?;
+    Ok(archive(dir, other)?)
+}
+
+/// Finishes a committed replacement, and discards an uncommitted one. The caller holds the lock.
+pub(super) fn finish_replacement(dir: &Path) -> io::Result<Option<PathBuf>> {
+    let (ready, moving) = (dir.join(NEW_READY), dir.join(NEW_MOVING));
+    remove(&dir.join(NEW_PARTIAL))?;
+    let mut archived = None;
+    if ready.try_exists()? {
+        sync_dir(dir)?;
+        archived = archive(dir, &[])?;
+        rename(&ready, &moving)?;
+    }
+    if moving.try_exists()? {
+        sync_dir(dir)?;
+        for name in names_in(&moving)?.iter().filter(|name| *name != LOCK) {
+            rename(&moving.join(name), &dir.join(name))?;
         }
+        sync_with_parent(&moving)?;
+        remove(&moving)?;
+        sync_dir(dir)?;
+    }
+    Ok(archived)
+}
+
+fn archive(dir: &Path, other: &[&str]) -> io::Result<Option<PathBuf>> {
+    let (partial, names) = (dir.join(PARTIAL_ARCHIVE), data_in(dir, other)?);
+    if names.is_empty() && !partial.try_exists()? {
+        return Ok(None);
+    }
+    begin_archive(dir)?;
+    for name in names {
+        rename(&dir.join(&name), &partial.join(&name))?;
     }
     sync_with_parent(&partial)?;
-    let numbered = |number: u64| dir.join(format!("removed-{number}"));
+    let numbered = |number: u64| dir.join(format!("{ARCHIVE_PREFIX}{number}"));
     let mut number = 1;
     while numbered(number).try_exists()? {
         number += 1;
     }
-    fs::rename(&partial, numbered(number))?;
+    rename(&partial, &numbered(number))?;
     sync_dir(dir)?;
     Ok(Some(numbered(number)))
+}
+
+fn is_data(name: &str, other: &[&str]) -> bool {
+    ENTRIES.contains(&name) || other.contains(&name) || log_first(name).is_some()
+}
+
+fn data_in(dir: &Path, other: &[&str]) -> io::Result<Vec<String>> {
+    Ok(names_in(dir)?.into_iter().filter(|name| is_data(name, other)).collect())
+}
+
+/// Empty if the directory is missing.
+fn names_in(dir: &Path) -> io::Result<Vec<String>> {
+    let entries = if_found(fs::read_dir(dir))?.into_iter().flatten();
+    entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+}
+
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    #[cfg(test)]
+    tests::crash_point()?;
+    naming(from, || fs::rename(from, to))
 }
 
 /// Renames a data directory and gives its new name, or None when there is none or nothing is in
@@ -119,8 +290,64 @@ fn lock(dir: &Path) -> Result<Option<Vec<File>>, OpenError> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
     use crate::disk::{Disk, SledDisk, SledOptions};
+
+    thread_local! {
+        static RENAMES_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
+    }
+
+    pub(super) fn crash_point() -> io::Result<()> {
+        let left = RENAMES_LEFT.get().checked_sub(1).ok_or_else(|| io::Error::other("crash"))?;
+        RENAMES_LEFT.set(left);
+        Ok(())
+    }
+
+    #[test]
+    fn after_a_crash_at_any_step_a_start_finds_the_old_data_or_the_new() {
+        let files = ["identity", "durability", "journal", "checkpoints/1"];
+        let fill = |dir: &Path, content: &str| {
+            fs::create_dir_all(dir.join("checkpoints")).unwrap();
+            files.iter().for_each(|name| fs::write(dir.join(name), content).unwrap());
+        };
+        let holds = |dir: &Path, content: &str| {
+            files.iter().all(|name| fs::read_to_string(dir.join(name)).unwrap() == content)
+        };
+        for renames in 0.. {
+            let dir = tempfile::tempdir().unwrap();
+            let dir = dir.path();
+            fill(dir, "old");
+            fs::write(dir.join("removal"), "old").unwrap();
+            fs::create_dir(dir.join("lost+found")).unwrap();
+            let locked = DataDir::lock(dir).unwrap();
+            fill(&locked.staging(), "new");
+            RENAMES_LEFT.set(renames);
+            let is_done = locked.commit().is_ok();
+            assert!(holds_member(dir).unwrap() && !is_vacant(dir, &[]).unwrap());
+            // The first start crashes too.
+            let start = || SledDisk::new(dir, SledOptions::default()).unwrap().directory();
+            RENAMES_LEFT.set(1);
+            drop(start());
+            RENAMES_LEFT.set(usize::MAX);
+            drop(start().unwrap());
+
+            let mut names = names_in(dir).unwrap();
+            names.retain(|name| !files.contains(&name.as_str()));
+            names.sort();
+            if renames == 0 {
+                assert!(holds(dir, "old"));
+                assert_eq!(names, ["checkpoints", "lock", "lost+found", "removal"]);
+            } else {
+                assert!(holds(dir, "new") && holds(&dir.join("removed-1"), "old"), "{renames}");
+                assert_eq!(names, ["checkpoints", "lock", "lost+found", "removed-1"]);
+            }
+            if is_done {
+                break;
+            }
+        }
+    }
 
     #[test]
     fn an_archive_resumes_after_a_crash_and_leaves_foreign_files() {

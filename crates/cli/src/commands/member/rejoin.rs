@@ -1,24 +1,25 @@
 //! `member rejoin`: a machine whose member lost its data comes back as a new member.
 //!
 //! Each step is done once, however often the command is run: what was done is read from the
-//! cluster and from the note in the data directory. Nothing is deleted.
+//! cluster and from the note in the data directory. Nothing is deleted, and nothing is changed
+//! before the data directory is locked and known to be writable.
 
-use std::{
-    collections::BTreeSet,
-    path::PathBuf,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result};
-use quorate_client::{Client, ClientConfig, Member, MemberState};
-use quorate_core::MemberId;
-use quorate_node::{rejoin::Rejoin as Note, storage};
+use quorate_client::{Client, ClientConfig, ErrorKind, Member, MemberState, Reason};
+use quorate_core::{MemberId, RestoreEpoch};
+use quorate_node::{
+    rejoin::{self, Rejoin as Note},
+    restore::internal::DataDir,
+    storage,
+};
 use serde::Serialize;
 
 use super::{removal, wait::until_promoted};
 use crate::{
     args::Rejoin,
-    commands::{Context, config::load_with_id, serve},
+    commands::{Context, config::load_with_id, recover, serve},
     failure::Failure,
     output,
 };
@@ -65,7 +66,9 @@ pub(super) async fn run(context: &Context, args: Rejoin) -> Result<()> {
 
 async fn bring_back(context: &Context, args: &Rejoin, machine: &Machine) -> Result<()> {
     let client = context.client()?;
-    let members = client.members().await.map_err(|error| context.explain(&error))?.value.members;
+    let listed = client.members().await.map_err(|error| context.explain(&error))?;
+    let (is_restored, members) =
+        (listed.header.restore_epoch > RestoreEpoch(0), listed.value.members);
     let known = members.iter().find(|member| member.id == machine.lost);
     let begun = machine.noted.as_ref().filter(|_| {
         known.is_some_and(|member| {
@@ -74,12 +77,14 @@ async fn bring_back(context: &Context, args: &Rejoin, machine: &Machine) -> Resu
     });
     let (note, set_aside) = match begun {
         Some(note) => (note.clone(), None),
-        None => machine.begin(context, &client, &members, args.force).await?,
+        None => machine.begin(context, &client, (&members, is_restored), args.force).await?,
     };
     let options = serve::options_of(&args.config, args.data_dir.as_deref());
     output::note(&format!("start the coordinator, if it is not running: quorate serve {options}"));
     let member = until_promoted(context, &client, note.id).await?;
-    let line = format!("member {} is back as member {}, a voter", note.replaces, note.id);
+    let new_id =
+        if note.id == note.replaces { String::new() } else { format!(" member {},", note.id) };
+    let line = format!("member {} is back as{new_id} a voter", note.replaces);
     let row = RejoinedRow {
         member_id: note.id.get(),
         replaces: note.replaces.get(),
@@ -124,7 +129,7 @@ impl Machine {
         &self,
         context: &Context,
         client: &Client,
-        members: &[Member],
+        (members, is_restored): (&[Member], bool),
         force: bool,
     ) -> Result<(Note, Option<PathBuf>)> {
         let lost = self.lost;
@@ -136,26 +141,40 @@ impl Machine {
             return Err(Failure::usage(line).into());
         }
         // Should an earlier run have lost its note, there is another one at this address.
-        let mut here: BTreeSet<MemberId> = BTreeSet::from([lost]);
-        for member in members.iter().filter(|member| member.peer_address == self.peer) {
+        let here: Vec<_> = members.iter().filter(|it| it.peer_address == self.peer).collect();
+        for member in &here {
             is_stopped(context, member).await?;
-            here.insert(member.id);
         }
-        storage::check_unused(&self.dir).map_err(|error| self.in_use(&error))?;
+        recover::warn_if_root(&self.dir);
+        let dir = DataDir::lock(&self.dir).map_err(|error| self.unusable(&error))?;
 
-        for id in here {
-            let removed = client.remove_member(id, removal(force)).await;
-            removed.map_err(|error| context.explain(&error))?;
-            output::note(&format!("member {id} removed"));
+        // A cluster that was recovered or restored without this member has never used its id.
+        let is_unused =
+            is_restored && here.iter().all(|it| it.id == lost && it.state == MemberState::Joining);
+        let readded = if is_unused { self.add_again(context, client).await? } else { None };
+        if readded.is_none() {
+            let others = here.iter().map(|member| member.id).filter(|id| *id != lost);
+            for id in std::iter::once(lost).chain(others) {
+                match client.remove_member(id, removal(force)).await {
+                    Ok(_) => output::note(&format!("member {id} removed")),
+                    Err(error) if is_restored && error.kind() == ErrorKind::NotFound => {}
+                    Err(error) => return Err(context.explain(&error)),
+                }
+            }
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let aside = storage::set_aside(&self.dir, &format!(".member-{lost}-{now}"));
-        let aside = aside.map_err(|error| self.in_use(&error))?;
+        let aside = dir.archive(&[rejoin::FILE]).with_context(|| {
+            format!("cannot set the data of member {lost} aside; run this command again")
+        })?;
         if let Some(aside) = &aside {
             output::note(&format!("its old data is kept in {}", aside.display()));
         }
-        let added = client.add_member(None, &self.peer, &self.client).await;
-        let id = added.map_err(|error| context.explain(&error))?.value.id;
+        let id = match readded {
+            Some(id) => id,
+            None => {
+                let added = client.add_member(None, &self.peer, &self.client).await;
+                added.map_err(|error| context.explain(&error))?.value.id
+            }
+        };
         let others = members.iter().filter(|member| member.peer_address != self.peer);
         let note = Note {
             id,
@@ -165,18 +184,25 @@ impl Machine {
             join: others.map(|member| member.peer_address.clone()).collect(),
         };
         note.write(&self.dir).with_context(|| format!("cannot write to {}", self.dir.display()))?;
-        output::note(&format!("member {id} added in its place"));
+        output::note(&format!(
+            "member {id} added{}",
+            if id == lost { "" } else { " in its place" }
+        ));
         Ok((note, aside))
     }
 
-    fn in_use(&self, error: &storage::OpenError) -> Failure {
-        let line = format!("cannot set the data of member {} aside: {error}", self.lost);
-        match error {
-            storage::OpenError::Locked { .. } => {
-                Failure::rejected(line).hint("stop the coordinator first")
-            }
-            _ => Failure::rejected(line),
+    /// Adds the member under its former id. None: the cluster has used that id.
+    async fn add_again(&self, context: &Context, client: &Client) -> Result<Option<MemberId>> {
+        match client.add_member(Some(self.lost), &self.peer, &self.client).await {
+            Ok(added) => Ok(Some(added.value.id)),
+            Err(error) if error.reason() == Some(Reason::AlreadyExists) => Ok(None),
+            Err(error) => Err(context.explain(&error)),
         }
+    }
+
+    fn unusable(&self, error: &storage::OpenError) -> Failure {
+        let line = format!("cannot set the data of member {} aside: {error}", self.lost);
+        Failure::rejected(line).hint(recover::remedy(error)).hint("nothing was changed")
     }
 }
 

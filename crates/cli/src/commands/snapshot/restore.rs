@@ -1,0 +1,182 @@
+//! `snapshot restore`: a new cluster from a backup.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use quorate_core::MemberId;
+use quorate_node::{
+    config::ServerConfig,
+    restore::{
+        Choice, RestoreFailure, Restored,
+        internal::{Numbering, restore_alone, restore_members},
+    },
+};
+use serde::Serialize;
+
+use super::{read, refused};
+use crate::{
+    args::SnapshotRestore,
+    commands::{Context, config::load, recover},
+    failure::Failure,
+    output::{self, text},
+};
+
+/// A new cluster, as `snapshot restore` and `recover` report it.
+#[derive(Serialize)]
+pub(in crate::commands) struct RestoredRow {
+    cluster_id: String,
+    restore_epoch: u64,
+    revision: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    revision_raised: bool,
+    records: usize,
+    accounts: usize,
+    members: Vec<u64>,
+    missing: Vec<u64>,
+}
+
+impl RestoredRow {
+    pub(in crate::commands) fn new(restored: &Restored, numbering: Numbering) -> Self {
+        let ids = |members: &[MemberId]| members.iter().map(|id| id.get()).collect();
+        Self {
+            cluster_id: restored.identity.cluster_id.to_string(),
+            restore_epoch: restored.identity.restore_epoch.get(),
+            revision: restored.revision.get(),
+            revision_raised: numbering == Numbering::Raised,
+            records: restored.records,
+            accounts: restored.accounts,
+            members: ids(&restored.members),
+            missing: ids(&restored.missing),
+        }
+    }
+
+    /// The report for people, which begins with `verb`.
+    pub(in crate::commands) fn lines(&self, verb: &str) -> Vec<String> {
+        let Self { cluster_id, restore_epoch, revision, records, .. } = self;
+        let mut lines = vec![format!(
+            "{verb} {} at revision {revision} with {records} records: cluster {cluster_id}, \
+             restore epoch {restore_epoch}",
+            named(&self.members),
+        )];
+        if self.accounts > 0 {
+            let accounts = text::count(self.accounts as u64, "account");
+            lines.push(format!("kept with their roles and tokens: {accounts}"));
+        }
+        if self.revision_raised {
+            lines.push("raised the revision by a billion, so that etcd's clients cannot resume at an old one".into());
+        }
+        lines
+    }
+}
+
+pub(super) async fn run(context: &Context, args: SnapshotRestore) -> Result<()> {
+    let servers = configs(&args)?;
+    let raises = args.raise_revision || serve_etcd(&servers)?;
+    let numbering = if raises { Numbering::Raised } else { Numbering::Kept };
+    let is_alone = is_alone(&args, &servers)?;
+    let configs: Vec<_> = servers.iter().map(|server| server.config.clone()).collect();
+    let dirs: Vec<_> = match &configs[..] {
+        [] => args.data_dir.iter().collect(),
+        _ => configs.iter().map(|config| &config.node.data_dir).collect(),
+    };
+    dirs.iter().for_each(|dir| recover::warn_if_root(dir));
+    let read = || read(&args.file);
+    let restored = if is_alone {
+        let joining = configs.get(1..).unwrap_or_default();
+        restore_alone(read, (dirs[0], configs.first()), joining, numbering).await
+    } else {
+        let choice = Choice { cluster_id: args.cluster_id, restore_epoch: args.restore_epoch };
+        restore_members(read, &configs, choice, numbering).await
+    };
+    let row = RestoredRow::new(&restored.map_err(|error| explain(&error))?, numbering);
+    if !row.missing.is_empty() {
+        output::note(&format!(
+            "warning: {} not restored yet. Before you start the cluster, restore what is missing from \
+             the same backup, with --cluster-id {} --restore-epoch {}{}\n\
+             or empty the data directory and restore with --alone: the others then join",
+            named(&row.missing),
+            row.cluster_id,
+            row.restore_epoch,
+            if raises { " --raise-revision" } else { "" }
+        ));
+    }
+    let mut lines = row.lines("restored");
+    if is_alone {
+        if dirs.len() > 1 {
+            lines.push(format!("its data directory is {}", dirs[0].display()));
+        }
+        lines.push(recover::next_steps(servers.first()).to_owned());
+    }
+    context.output.lines(&lines.join("\n"), &row)
+}
+
+/// Whether the new cluster begins with one member, which the others join.
+fn is_alone(args: &SnapshotRestore, servers: &[ServerConfig]) -> Result<bool, Failure> {
+    let cluster = |it: &ServerConfig| (it.seeds.is_some(), it.config.cluster.name.clone());
+    let has_seeds = servers.iter().any(|server| server.seeds.is_some());
+    if has_seeds && servers.iter().any(|server| cluster(server) != cluster(&servers[0])) {
+        let message = "the configurations differ in [cluster]: all or none must have seeds, and \
+                       the name must be the same";
+        return Err(Failure::usage(message));
+    }
+    let is_alone = args.alone || has_seeds || servers.is_empty();
+    if is_alone && args.cluster_id.is_some() {
+        return Err(Failure::usage("--cluster-id is only for restoring further initial members")
+            .hint("with seeds or --alone, restore one member only: the others join it"));
+    }
+    Ok(is_alone)
+}
+
+/// Whether the members serve etcd's API. They must agree, because all begin with the same state.
+fn serve_etcd(servers: &[ServerConfig]) -> Result<bool, Failure> {
+    let find = |etcd| servers.iter().find(|it| it.etcd == etcd).map(|it| it.config.node.id);
+    match (find(true), find(false)) {
+        (Some(with), Some(without)) => {
+            let message =
+                format!("member {with} has listen.etcd = true, but member {without} does not");
+            Err(Failure::usage(message)
+                .hint("set it in all configurations, or add --raise-revision"))
+        }
+        (with, _) => Ok(with.is_some()),
+    }
+}
+
+fn named(members: &[u64]) -> String {
+    let ids: Vec<_> = members.iter().map(u64::to_string).collect();
+    format!("{} {}", if ids.len() == 1 { "member" } else { "members" }, ids.join(", "))
+}
+
+/// The members' configurations, with their data directories.
+fn configs(args: &SnapshotRestore) -> Result<Vec<ServerConfig>> {
+    let is_embedded = args.config.is_empty() && args.data_dir.len() == 1;
+    if !is_embedded && !args.data_dir.is_empty() && args.data_dir.len() != args.config.len() {
+        let (dirs, configs) = (args.data_dir.len(), args.config.len());
+        let message = format!("--config is given {configs} times, but --data-dir {dirs} times");
+        return Err(Failure::usage(message)
+            .hint("give a --data-dir for each --config, in the same order")
+            .into());
+    }
+    let load_one = |(at, path): (usize, &PathBuf)| {
+        let mut server = load(path)?;
+        if let Some(dir) = args.data_dir.get(at) {
+            server.config.set_data_dir(dir)?;
+        }
+        Ok(server)
+    };
+    args.config.iter().enumerate().map(load_one).collect()
+}
+
+fn explain(error: &RestoreFailure) -> Failure {
+    match error {
+        RestoreFailure::Configuration(_) => Failure::usage(error.to_string()),
+        RestoreFailure::Write { written, .. } if !written.is_empty() => {
+            let dirs: Vec<_> = written.iter().map(|dir| dir.display().to_string()).collect();
+            refused(error)
+                .hint(format!("delete the contents of {} before you try again", dirs.join(" and ")))
+        }
+        RestoreFailure::Write { .. } | RestoreFailure::NotEmpty(_) => {
+            refused(error).hint("nothing was written")
+        }
+        _ => refused(error),
+    }
+}

@@ -1,0 +1,77 @@
+//! What `node` needs to work on the data directory of a stopped coordinator. Not part of the released API.
+
+use std::{io, path::Path, sync::Arc};
+
+use futures::TryStreamExt as _;
+use openraft::{
+    EntryPayload,
+    storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _},
+};
+use quorate_core::{Stamp, State, Term, apply_request};
+
+pub use crate::disk::aside::{DataDir, FORMER_CLUSTERS, holds_member, is_vacant};
+use crate::{
+    Executor, Membership, NodeIdentity, OpenError, Options, SledDisk, SledOptions, Started, Storage,
+};
+
+/// Everything that a stopped member has.
+#[derive(Debug)]
+pub struct Contents {
+    /// Who it is.
+    pub identity: NodeIdentity,
+    /// The state after its last log entry. A member learns of commits late, so entries that it does not know to be committed
+    /// may have been acknowledged.
+    pub state: State,
+    /// The last membership in its log.
+    pub membership: Membership,
+    /// Why it may not start, if that was recorded.
+    pub removal: Option<String>,
+}
+
+/// Opens a data directory as a start does, and applies its whole log to a copy of the state. None: it holds no member's data.
+///
+/// # Errors
+/// [`OpenError`].
+pub async fn read_contents(dir: &Path) -> Result<Option<Contents>, OpenError> {
+    let disk = Arc::new(SledDisk::new(dir, SledOptions::default())?);
+    let storage = Storage::open(disk, Options::default(), Executor::Threads)?;
+    let contents = replay(&storage).await;
+    storage.close().await;
+    contents.map_err(OpenError::unwrapped)
+}
+
+async fn replay(storage: &Storage) -> Result<Option<Contents>, OpenError> {
+    let Some(identity) = storage.identity() else { return Ok(None) };
+    let Started { mut log, mut machine, published, .. } = storage.start(identity.cluster())?;
+    let (mut last, membership) = machine.applied_state().await?;
+    let (mut state, mut membership) =
+        (published.load().state.clone(), membership.membership().clone());
+    let mut reader = log.get_log_reader().await;
+    let entries = reader.entries_stream(last.map_or(0, |last| last.index() + 1)..).await;
+    let mut entries = std::pin::pin!(entries);
+    while let Some(entry) = entries.try_next().await? {
+        let (id, next) = (entry.log_id, last.map_or(0, |last| last.index() + 1));
+        if Some(id) < last {
+            // Entries of an older term, which a checkpoint from the leader has overruled.
+            break;
+        }
+        if id.index() != next {
+            return Err(OpenError::Damaged(format!("log entry {next} is missing")));
+        }
+        last = Some(id);
+        match entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Membership(newer) => membership = newer,
+            EntryPayload::Normal(proposal) => {
+                let unreadable = |error| io::Error::other(format!("log entry {next}: {error}"));
+                let batch = proposal.decode().map_err(unreadable)?;
+                let term = Term(id.committed_leader_id().term);
+                let at = Stamp { time_ms: batch.time_ms, term };
+                for request in &batch.requests {
+                    apply_request(&mut state, at, request);
+                }
+            }
+        }
+    }
+    Ok(last.map(|_| Contents { identity, state, membership, removal: storage.removal() }))
+}
