@@ -205,13 +205,10 @@ impl Worker {
         let Self { mut client, name, options, components } = self;
         let watchdog =
             Watchdog::of_program(options.aborts_when_stuck).map_err(WorkerError::Thread)?;
-        let groups = control_groups(&options, &name)?;
-        let metrics = WorkerMetrics::default();
+        let (groups, metrics) = (control_groups(&options, &name)?, WorkerMetrics::default());
         let _server = show(&metrics, options.metrics, &mut tell).await?;
         let listen = |source| WorkerError::Listen { address: options.listen, source };
-        let listener = TcpListener::bind(options.listen).await.map_err(listen)?;
-        let bound = listener.local_addr().map_err(listen)?;
-        let listener = listener.into_std().map_err(listen)?;
+        let (bound, listener) = bind(options.listen).await.map_err(listen)?;
         let acceptor = acceptor(client.security(), options.secures_links)?;
         let profile = profile(&options, &components, bound, &acceptor);
         let own = |it: &Client| it.own_partitions(&name, profile.clone(), options.session.clone());
@@ -236,8 +233,7 @@ impl Worker {
                     continue;
                 }
                 Err(error) if error.reason() == Some(Reason::WrongCluster) => {
-                    client = Successor::seen_by(&client).ok_or(error)?.client(&client);
-                    tracing::warn!("the cluster was restored; registering again");
+                    client = follow_restore(&client).ok_or(error)?;
                     ownership = own(&client);
                     continue;
                 }
@@ -271,6 +267,18 @@ impl Worker {
         ownership.leave().await?;
         Ok(())
     }
+}
+
+async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, std::net::TcpListener)> {
+    let listener = TcpListener::bind(address).await?;
+    Ok((listener.local_addr()?, listener.into_std()?))
+}
+
+/// A client of the restored cluster that has responded to `client`. None: the other cluster is not a restored one.
+fn follow_restore(client: &Client) -> Option<Client> {
+    let successor = Successor::seen_by(client)?;
+    tracing::warn!("the cluster was restored; registering again");
+    Some(successor.client(client))
 }
 
 /// Whether an outage caused the error. One that outlasts the TTL also ends the session that was to be registered.
