@@ -47,7 +47,7 @@
 //! | `seeds` | founding, joining and rejoining a cluster from a list of seeds |
 //! | `replica` | [`Replica`]: storage, consensus and all that acts by itself, without sockets |
 //! | `rejoin` | the identity of a member that comes back on an empty disk |
-//! | `restore` | a new cluster from a backup, offline |
+//! | `restore` | a new cluster from a backup or a surviving member, offline |
 //! | `servers` | the servers for clients and for metrics |
 //! | `node` | [`Node`]: a replica behind its sockets |
 

@@ -155,7 +155,7 @@ impl Replica {
         let introduction = Arc::new(Introduction::new(
             config.node.id,
             config.cluster.clone(),
-            storage.clone(),
+            (storage.clone(), &*environment.disk),
             (environment.draw_cluster_id, environment.clock.clone()),
         ));
         let learned = Learned {
@@ -378,6 +378,7 @@ impl Replica {
         let (fatal, storage, stop) = (self.fatal.clone(), self.storage.clone(), self.stop.clone());
         let context = self.seeded.as_ref().map(|seeded| seeded.context.clone());
         let (is_seeded, contact) = (context.is_some(), parts.contact.clone());
+        let members = parts.members.clone();
         let noticed = async move {
             let announcing = async {
                 match &context {
@@ -398,6 +399,7 @@ impl Replica {
                 message = removal.noticed() => BootstrapError::Removed { me, message },
                 message = announcing => BootstrapError::Removed { me, message },
                 message = confirmed.lost() => BootstrapError::OlderCopy { me, message },
+                (by, at) = members.successor() => BootstrapError::replaced(me, by, &at),
                 error = entering => error,
             }
         };
@@ -409,6 +411,7 @@ impl Replica {
             };
             let removal = match &error {
                 BootstrapError::Removed { message, .. } => Some(message),
+                BootstrapError::Replaced { message, .. } => Some(message),
                 // The next start then sets the data aside.
                 BootstrapError::OlderCopy { message, .. } if is_seeded => Some(message),
                 _ => None,

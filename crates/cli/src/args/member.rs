@@ -158,9 +158,9 @@ Examples:
 
 const REJOIN_EXAMPLES: &str = "\
 Run it on the machine whose data was lost, while its coordinator is stopped. It removes the lost
-member from the cluster, renames the old data directory (nothing is deleted), and adds a new
-member at the same addresses. The configuration file stays as it is: the new id is written to
-the data directory.
+member from the cluster, moves the old data to the subdirectory removed-N (nothing is deleted),
+and adds a new member at the same addresses. The configuration file stays as it is: the new id is
+written to the data directory.
 
 Start the coordinator when the command tells you to. The command waits until it has caught up
 (at most for --timeout, default 10m) and gives it a vote. If the command is interrupted, run it

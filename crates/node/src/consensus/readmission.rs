@@ -167,6 +167,10 @@ impl Readmission {
         let answer =
             tokio::time::timeout(self.patience, peer.identify(request)).await.ok()?.ok()?;
         if answer.cluster_id != cluster_id {
+            if answer.removed_sender {
+                // Its cluster was replaced, and other former members must not readmit it before it stops.
+                std::future::pending::<()>().await;
+            }
             return None;
         }
         if answer.sender_confirmed.is_some_and(|it| self.confirmed.check(it, id, None).is_err()) {

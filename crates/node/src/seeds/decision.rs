@@ -10,9 +10,9 @@ use super::plan;
 /// Responses or errors, by address.
 pub(super) type Responses = BTreeMap<String, Result<ProbeResponse, String>>;
 
-const RECOVERY: &str = "If a majority of its voters has lost its data, save a backup from a surviving \
-                        member and restore it, or stop all coordinators and empty their data \
-                        directories to bootstrap an empty cluster";
+const RECOVERY: &str = "If a majority of its voters has lost its data, stop a surviving member and run \
+                        `quorate recover --data-dir DIR` on it, or stop all coordinators and empty \
+                        their data directories to bootstrap an empty cluster";
 
 /// What to do next.
 #[derive(Debug, Clone, PartialEq)]

@@ -90,7 +90,7 @@ impl Discovery {
     ) -> Result<SeededMember, BootstrapError> {
         match (self.storage.identity(), self.storage.removal()) {
             (Some(identity), Some(message)) => {
-                return Err(BootstrapError::Removed { me: identity.member_id, message });
+                return Err(BootstrapError::recorded(identity.member_id, message));
             }
             (Some(identity), None) if self.storage.has_data() => {
                 return self.restart(identity).await;

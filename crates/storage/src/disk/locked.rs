@@ -53,6 +53,7 @@ impl LockedDirectory {
             }
             thread::sleep(LOCK_RETRY);
         }
+        super::aside::finish_replacement(dir)?;
         remove(&dir.join(COPIES))?;
         Ok(Self { dir: dir.to_owned(), engine, lock: RwLock::new(Some(file)), copies: 0.into() })
     }

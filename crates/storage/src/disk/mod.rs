@@ -4,7 +4,7 @@
 //! Invariants: writes to one database become durable in order: after a crash each database holds
 //! a prefix of what was applied to it, and at least what was applied before its last `sync`.
 
-mod aside;
+pub(crate) mod aside;
 mod directory;
 mod engine;
 mod fence;

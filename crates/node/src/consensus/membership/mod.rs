@@ -19,6 +19,7 @@ mod autopilot;
 mod conditions;
 mod enrollment;
 mod level;
+mod replaced;
 mod steps;
 
 use std::{ops::Deref, sync::Arc, time::Duration};
