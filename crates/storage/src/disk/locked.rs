@@ -58,6 +58,7 @@ impl LockedDirectory {
             }
             thread::sleep(LOCK_RETRY);
         }
+        super::aside::finish_replacement(dir)?;
         remove(&dir.join(COPIES))?;
         space.open();
         Ok(Self {
