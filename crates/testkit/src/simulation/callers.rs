@@ -23,7 +23,7 @@ use tokio::{
 };
 
 use super::{
-    members::Members,
+    members::{Members, Traffic},
     story::{Asked, End, Story, entry},
 };
 
@@ -54,8 +54,9 @@ impl Caller {
         let (mut calls, mut writes) = (JoinSet::new(), 0);
         while Instant::now() < until {
             sleep(Duration::from_millis(random.random_range(5..self.pause_ms_max))).await;
-            let Some(member) = self.members.any(&mut random) else { continue };
             let asked = draw(self.number, &mut writes, &self.guesses, &mut random);
+            let traffic = if asked.value().is_some() { Traffic::All } else { Traffic::Reads };
+            let Some(member) = self.members.any_for(traffic, &mut random) else { continue };
             calls.spawn(self.clone().call(member.coordinator, asked, writes % 3 == 0));
         }
         calls.join_all().await;

@@ -203,7 +203,8 @@ impl Faults {
         for _ in 0..self.random.random_range(1..=3) {
             let ids: Vec<MemberId> = self.cluster.members().collect();
             let leader = self.cluster.leader(Duration::from_secs(1)).await.unwrap_or(ids[0]);
-            links::hold(self.cluster.network(), &ids, leader, &mut self.random).await;
+            links::hold((self.cluster.network(), &self.members), &ids, leader, &mut self.random)
+                .await;
             sleep(self.draw(100..600)).await;
         }
         Ok(())

@@ -8,6 +8,7 @@ use quorate_node::core::MemberId;
 use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::{Instant, sleep_until};
 
+use super::members::{Members, Traffic};
 use crate::{SimNetwork, network::Hold};
 
 /// Each member sees only its two neighbours. With three members that is no cut.
@@ -60,9 +61,10 @@ pub(super) fn throttle(network: &SimNetwork, ids: &[MemberId], random: &mut StdR
 /// Holds the leader's links, or all links, and returns when they are released.
 ///
 /// The directions to and from the leader stall at different moments. Most holds last about as long as an
-/// election and the timeouts around it; some last much longer.
+/// election and the timeouts around it; some last much longer. In half of them, clients leave the leader when
+/// its messages stall, and readers return at some moment before the release.
 pub(super) async fn hold(
-    network: &SimNetwork,
+    (network, members): (&SimNetwork, &Members),
     ids: &[MemberId],
     leader: MemberId,
     random: &mut StdRng,
@@ -83,11 +85,20 @@ pub(super) async fn hold(
         })
         .collect();
     starts.sort_unstable();
+    let clients_leave: bool = random.random();
     for (start, from, to) in starts {
         sleep_until(start).await;
+        if clients_leave && from == leader {
+            members.route(leader, Traffic::None);
+        }
         network.hold(from, to, Hold { percent, until: first..=last });
     }
+    if clients_leave {
+        sleep_until(first - ms(random.random_range(0..400))).await;
+        members.route(leader, Traffic::Reads);
+    }
     sleep_until(last).await;
+    members.route(leader, Traffic::All);
     network.heal();
 }
 

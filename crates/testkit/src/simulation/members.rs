@@ -10,7 +10,16 @@ use rand::{rngs::StdRng, seq::IndexedRandom};
 
 /// The members that run. A clone is the same list.
 #[derive(Clone, Default)]
-pub(super) struct Members(Arc<Mutex<BTreeMap<MemberId, Member>>>);
+pub(super) struct Members(Arc<Mutex<BTreeMap<MemberId, (Member, Traffic)>>>);
+
+/// What clients send to a member. Steady load on a stalled member keeps it waiting for old calls, and so hides what
+/// it does with a new one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Traffic {
+    None,
+    Reads,
+    All,
+}
 
 /// How a member is called.
 #[derive(Clone)]
@@ -21,21 +30,33 @@ pub(super) struct Member {
 
 impl Members {
     pub(super) fn add(&self, coordinator: Coordinator, watches: WatchServer) {
-        self.0.lock().insert(coordinator.member_id(), Member { coordinator, watches });
+        let id = coordinator.member_id();
+        self.0.lock().insert(id, (Member { coordinator, watches }, Traffic::All));
     }
 
     pub(super) fn remove(&self, id: MemberId) {
         self.0.lock().remove(&id);
     }
 
-    /// This one. None: it does not run.
+    pub(super) fn route(&self, id: MemberId, traffic: Traffic) {
+        self.0.lock().entry(id).and_modify(|member| member.1 = traffic);
+    }
+
+    /// This one. None: it does not run, or clients avoid it.
     pub(super) fn get(&self, id: MemberId) -> Option<Member> {
-        self.0.lock().get(&id).cloned()
+        let members = self.0.lock();
+        members.get(&id).filter(|it| it.1 == Traffic::All).map(|it| it.0.clone())
     }
 
     /// Any of them. None: nobody runs.
     pub(super) fn any(&self, random: &mut StdRng) -> Option<Member> {
-        let members: Vec<_> = self.0.lock().values().cloned().collect();
-        members.choose(random).cloned()
+        self.any_for(Traffic::All, random)
+    }
+
+    /// Any that gets at least this traffic.
+    pub(super) fn any_for(&self, traffic: Traffic, random: &mut StdRng) -> Option<Member> {
+        let members = self.0.lock();
+        let members: Vec<_> = members.values().filter(|it| it.1 >= traffic).collect();
+        members.choose(random).map(|it| it.0.clone())
     }
 }
