@@ -101,16 +101,47 @@ async fn an_idle_cluster_replaces_a_leader_that_accepts_no_connections() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_blocked_follower_is_not_ready_but_still_makes_a_quorum_when_needed() {
+async fn the_member_that_reaches_all_takes_over_and_stays() {
+    for (members, is_blocked) in [(3, false), (3, true), (5, false), (5, true)] {
+        let (cluster, leader, others) = start(members, 3).await;
+        if is_blocked {
+            cluster.network().block(others[0], leader);
+        } else {
+            cluster.network().partition(&[leader], &others[..1]);
+        }
+        sleep(10 * SECOND).await;
+        serves_within(&cluster, &Vec::from_iter(cluster.members()), SECOND).await;
+        let after = term(&cluster, leader);
+        sleep(15 * SECOND).await;
+        assert_eq!(term(&cluster, leader), after);
+        cluster.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_follower_is_not_ready_but_still_makes_a_quorum_when_needed() {
     let (mut cluster, leader, others) = start(3, 3).await;
-    let before = term(&cluster, leader);
-    cluster.network().block(others[0], leader);
-    sleep(15 * SECOND).await;
-    assert_eq!((term(&cluster, leader), is_ready(&cluster, others[0])), (before, false));
     cluster.crash(others[1]);
-    serves_within(&cluster, &[leader], 8 * SECOND).await;
+    cluster.network().block(others[0], leader);
+    sleep(20 * SECOND).await;
+    let serving = cluster.leader(5 * SECOND).await.unwrap();
+    serves_within(&cluster, &[serving], 3 * SECOND).await;
+    assert!(serving != leader || !is_ready(&cluster, others[0]));
     cluster.network().heal();
-    serves_within(&cluster, &others[..1], 4 * SECOND).await;
+    serves_within(&cluster, &[leader, others[0]], 4 * SECOND).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connected_majority_serves_although_an_outsider_supports_the_leader() {
+    let (cluster, leader, others) = start(5, 5).await;
+    let (network, outsider) = (cluster.network(), others[3]);
+    network.partition(&[outsider], &others[..3]);
+    network.block(outsider, leader);
+    sleep(15 * SECOND).await;
+    network.partition(&[leader], &others[1..3]);
+    sleep(10 * SECOND).await;
+    serves_within(&cluster, &others[..3], SECOND).await;
     cluster.shutdown().await;
 }
 

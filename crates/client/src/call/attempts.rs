@@ -37,6 +37,8 @@ use crate::{
 
 /// An endpoint may be silent for this part of an attempt: 250 ms unless the configuration says otherwise.
 const STAGGERS_PER_ATTEMPT: u32 = 8;
+/// A retry needs this much time, or 2% of a shorter call's.
+const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
 /// See the module.
 pub(super) struct Attempts<'a, O> {
@@ -234,7 +236,9 @@ impl<'a, O: Operation> Attempts<'a, O> {
         }
         let now = Instant::now();
         let wait = wait.max(error.retry_after().unwrap_or_default());
-        if now + wait >= self.deadline {
+        // An attempt that is cut short would hide this error behind a timeout.
+        let needed = ((self.deadline - self.started) / 50).min(ATTEMPT_MIN);
+        if now + wait + needed >= self.deadline {
             return false;
         }
         if wait > Duration::ZERO {

@@ -273,7 +273,10 @@ async fn look(
         // An election is no loss of contact until it takes too long.
         let there = last_good.is_some_and(|at| at.elapsed() <= timing.limit / 2);
         if tell(leader, there) {
-            tracing::info!(leader = leader.map_or(0, MemberId::get), there, "contact changed");
+            match leader {
+                Some(leader) => tracing::info!(%leader, "in contact with a leader"),
+                None => tracing::info!("lost contact with the leader"),
+            }
         }
         if had_contact && !there {
             tracing::warn!(

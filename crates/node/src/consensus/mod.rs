@@ -27,6 +27,7 @@ pub(crate) mod reads;
 pub(crate) mod removal;
 pub(crate) mod step_down;
 pub(crate) mod succession;
+pub(crate) mod takeover;
 pub(crate) mod ticker;
 pub(crate) mod transfer;
 mod wire;

@@ -33,7 +33,9 @@ use super::{
     proposer::Proposer,
     readmission::Notices,
     reads::Reads,
-    succession, transfer, wire,
+    succession,
+    takeover::Leaderless,
+    transfer, wire,
 };
 use crate::{
     bootstrap::Introduction,
@@ -69,6 +71,8 @@ pub(crate) struct Serving {
     pub(crate) checkpoints: Checkpoints,
     /// Notes when the leader is heard.
     pub(crate) heard: Arc<LeaderHeard>,
+    /// Notes who has lost the leader that this member hears.
+    pub(crate) leaderless: Arc<Leaderless>,
     /// Acknowledges heartbeats without openraft.
     pub(crate) heartbeats: HeartbeatAck,
     /// Where forwarded commands go.
@@ -235,9 +239,13 @@ impl Peer for PeerService {
 
     async fn pre_vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
         let serving = self.admitted(request.header)?;
+        let candidate = sender(request.header);
         let request = wire::vote_request(request)?;
         let answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
-            Some(refusal) => refusal,
+            Some(refusal) => {
+                serving.leaderless.note(candidate);
+                refusal
+            }
             None => serving.raft.pre_vote(request).await.map_err(stopped)?,
         };
         Ok(wire::to_vote_response(&answer))

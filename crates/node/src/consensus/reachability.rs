@@ -98,7 +98,7 @@ impl Reachability {
         // On a slow link, the first probe may spend all its time on handshakes.
         let mut is_first = true;
         loop {
-            let cause = self.probe(leader, peer).await.err()?;
+            let cause = probe(&self.members, leader, peer).await.err()?;
             if !self.heard.within(limit / 2) {
                 return None;
             }
@@ -123,7 +123,7 @@ impl Reachability {
             }
         };
         let probing = async {
-            while self.probe(leader, peer).await.is_err() {
+            while probe(&self.members, leader, peer).await.is_err() {
                 sleep(RETRY_AFTER).await;
             }
         };
@@ -135,26 +135,35 @@ impl Reachability {
     }
 
     async fn reaches_quorum_without(&self, leader: MemberId) -> bool {
+        let reached = reachable(&self.members, |id| id != leader).await;
         let stored = self.members.raft.server_metrics().borrow_watched().membership_config.clone();
-        let others = stored.nodes().filter(|(id, _)| **id != leader.get());
-        let probes = others.map(|(id, address)| async move {
-            let id = MemberId(*id);
-            let peer = self.members.transport.peer(id, &address.peer, Lane::Control);
-            let is_reached = id == self.members.me || self.probe(id, peer.as_ref()).await.is_ok();
-            is_reached.then_some(id.get())
-        });
-        let reached: BTreeSet<u64> = join_all(probes).await.into_iter().flatten().collect();
         reached_by_quorum(stored.membership(), |id| reached.get(&id)).is_some()
     }
+}
 
-    /// A call that needs neither the disk nor a quorum.
-    async fn probe(&self, id: MemberId, peer: &dyn Peer) -> Result<(), String> {
-        let (from, to) = (self.members.me.get(), id.get());
-        let cluster_id = self.members.cluster.get();
-        let request = v1::IdentifyRequest { from, to, cluster_id, ..Default::default() };
-        let limit = self.members.contact_max;
-        let response = timeout(limit, peer.identify(request)).await;
-        let response = response.map_err(|_| format!("no response within {limit:?}"))?;
-        response.map(drop).map_err(|error| error.to_string())
-    }
+/// The voters among those selected to which this member can connect, including itself.
+pub(super) async fn reachable(
+    members: &Members,
+    select: impl Fn(MemberId) -> bool,
+) -> BTreeSet<u64> {
+    let stored = members.raft.server_metrics().borrow_watched().membership_config.clone();
+    let voters = stored.voter_ids().map(MemberId).filter(|id| select(*id));
+    let addresses: Vec<_> =
+        voters.filter_map(|id| Some((id, stored.get_node(&id.get())?))).collect();
+    let probes = addresses.into_iter().map(|(id, address)| async move {
+        let peer = members.transport.peer(id, &address.peer, Lane::Control);
+        let is_reached = id == members.me || probe(members, id, peer.as_ref()).await.is_ok();
+        is_reached.then_some(id.get())
+    });
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
+/// A call that needs neither the disk nor a quorum.
+async fn probe(members: &Members, id: MemberId, peer: &dyn Peer) -> Result<(), String> {
+    let (from, to, cluster_id) = (members.me.get(), id.get(), members.cluster.get());
+    let request = v1::IdentifyRequest { from, to, cluster_id, ..Default::default() };
+    let limit = members.contact_max;
+    let response = timeout(limit, peer.identify(request)).await;
+    let response = response.map_err(|_| format!("no response within {limit:?}"))?;
+    response.map(drop).map_err(|error| error.to_string())
 }

@@ -83,7 +83,7 @@ impl Succession {
     /// Ends with consensus.
     async fn keep(&self) {
         while let Some(lost) = self.lost().await {
-            tracing::info!(leader = %lost.id, "the leader is gone; starting an election");
+            tracing::info!(leader = %lost.id, "the leader does not respond; asking for votes");
             if self.replace(&lost).await.is_none() {
                 return;
             }

@@ -27,6 +27,7 @@ use crate::{
         reads::{self, Reads},
         step_down::{self, StepDown},
         succession::Succession,
+        takeover::{Leaderless, Takeover},
         ticker::Ticker,
     },
     coordinator::Parts,
@@ -72,7 +73,7 @@ impl Replica {
         let keeper = ClockKeeper::new(members.clone(), self.clock.clone());
         tasks.spawn_lasting("clock", keeper.run(stop.clone()));
         self.keep_addresses(&members);
-        self.supervise_leaders(&members);
+        let leaderless = self.supervise_leaders(&members);
         let sessions = self.start_sessions(&members);
         let (storage, stall_max) = (self.storage.clone(), self.config.raft.stall_max());
         let serving = Serving {
@@ -81,6 +82,7 @@ impl Replica {
             raft: raft.clone(),
             checkpoints,
             heard,
+            leaderless,
             proposer: proposer.clone(),
             reads: reads.clone(),
             keeper: Arc::new(sessions.keeper().clone()),
@@ -135,7 +137,7 @@ impl Replica {
     }
 
     /// Replaces a leader that is gone or cannot serve, whether it is this member or another.
-    fn supervise_leaders(&self, members: &Members) {
+    fn supervise_leaders(&self, members: &Members) -> Arc<Leaderless> {
         let (tasks, stop, heard) = (&self.tasks, &self.stop, self.heard.clone());
         let succession = Succession {
             members: members.clone(),
@@ -152,6 +154,10 @@ impl Replica {
             limits: step_down::Limits::of(&self.config.raft),
         };
         tasks.spawn_lasting("step-down", step_down.run(stop.clone()));
+        let leaderless = Arc::<Leaderless>::default();
+        let takeover = Takeover { members: members.clone(), leaderless: leaderless.clone() };
+        tasks.spawn_lasting("takeover", takeover.run(stop.clone()));
+        leaderless
     }
 
     fn start_sessions(&self, members: &Members) -> Sessions {

@@ -5,6 +5,8 @@
 //!
 //! - writes and reads succeed through a majority of the members;
 //! - they succeed through every member with a working disk that is connected to the leader;
+//! - they succeed through all members, if all run with working disks and one is connected to all others. With
+//!   three members, that covers every connected majority;
 //! - a member through which they fail does not report itself ready.
 
 use std::time::Duration;
@@ -58,10 +60,19 @@ async fn round(cluster: &SimCluster, healthy: &[MemberId], majority: usize) -> R
         return Err(format!("only {served:?} serve"));
     }
     let leader = cluster.leader_among(&served, CALL_MAX).await.map_err(|it| it.to_string())?;
+    let connects = |one, other| one == other || cluster.network().connects(one, other);
+    let is_hub =
+        |id: &&MemberId| cluster.members().all(|it| healthy.contains(&it) && connects(**id, it));
+    let hub = healthy.iter().find(is_hub);
     for (member, result) in members.into_iter().zip(results) {
         let (id, Err(error)) = (member.member_id(), result) else { continue };
         if healthy.contains(&id) && cluster.network().connects(id, leader) {
             return Err(format!("member {id} is connected to the leader and fails: {error}"));
+        }
+        if let Some(hub) = hub {
+            return Err(format!(
+                "member {hub} is connected to all, and member {id} fails: {error}"
+            ));
         }
         if is_serving(member) {
             return Err(format!("member {id} reports itself ready and fails: {error}"));

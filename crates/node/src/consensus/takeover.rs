@@ -1,0 +1,95 @@
+//! Moves leadership to a voter that can serve more members than the leader does.
+//!
+//! A voter that is cut off from the leader keeps asking for pre-votes, and is refused by those that hear the leader.
+//! One of those may be connected to both. If it reaches more voters than the leader can be serving, it asks the
+//! leader for a transfer.
+//!
+//! With stable links each takeover serves more voters, so they end. A link that works in one direction only can
+//! deceive the count, so the pause after a takeover doubles each time.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use quorate_core::MemberId;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{membership::Members, reachability::reachable, transfer};
+
+/// The longest pause between takeovers. After twice as long without one, it starts again from the shortest.
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// The voters whose pre-votes this member has refused because it has a leader.
+#[derive(Debug, Default)]
+pub(crate) struct Leaderless {
+    last_request: Mutex<BTreeMap<MemberId, Instant>>,
+    requested: Notify,
+}
+
+impl Leaderless {
+    pub(super) fn note(&self, candidate: MemberId) {
+        self.last_request.lock().insert(candidate, Instant::now());
+        self.requested.notify_one();
+    }
+
+    fn since(&self, start: Instant) -> Vec<MemberId> {
+        let mut requests = self.last_request.lock();
+        requests.retain(|_, at| *at >= start);
+        requests.keys().copied().collect()
+    }
+}
+
+/// See the module.
+pub(crate) struct Takeover {
+    pub(crate) members: Members,
+    pub(crate) leaderless: Arc<Leaderless>,
+}
+
+impl Takeover {
+    /// Runs until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let watching = async {
+            let (mut pause, mut last) = (self.members.contact_max, Instant::now());
+            loop {
+                self.leaderless.requested.notified().await;
+                let Some(cut_off) = self.lasting_gain().await else { continue };
+                tracing::warn!(
+                    ?cut_off,
+                    "taking over leadership: voters that this member reaches are cut off from the leader"
+                );
+                let (me, limit) = (Some(self.members.me), 2 * self.members.contact_max);
+                if let Err(error) =
+                    transfer::transfer(&self.members, me, Instant::now() + limit).await
+                {
+                    tracing::warn!(%error, "the takeover failed");
+                }
+                let is_calm =
+                    std::mem::replace(&mut last, Instant::now()).elapsed() > 2 * PAUSE_MAX;
+                pause = if is_calm { self.members.contact_max } else { pause };
+                sleep(pause).await;
+                pause = (2 * pause).min(PAUSE_MAX);
+            }
+        };
+        stop.run_until_cancelled(watching).await;
+    }
+
+    /// The voters that stay without the leader, if this member would serve more than it.
+    async fn lasting_gain(&self) -> Option<Vec<MemberId>> {
+        let limit = self.members.contact_max;
+        let leader = self.members.contact.leader().filter(|it| *it != self.members.me)?;
+        // A false alarm ends with the next heartbeat.
+        sleep(limit / 2).await;
+        let start = Instant::now();
+        let (reached, ()) = tokio::join!(reachable(&self.members, |_| true), sleep(limit * 3 / 2));
+        let voters: Vec<u64> = self.members.raft.voter_ids().collect();
+        let mut cut_off = self.leaderless.since(start);
+        cut_off.retain(|id| voters.contains(&id.get()));
+        let reached = voters.iter().filter(|id| reached.contains(id)).count();
+        let is_better = reached > voters.len() - cut_off.len();
+        let may_lead = voters.contains(&self.members.me.get());
+        (is_better && may_lead && self.members.contact.leader() == Some(leader)).then_some(cut_off)
+    }
+}
