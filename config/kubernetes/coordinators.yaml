@@ -69,7 +69,7 @@ spec:
   replicas: 3
   # The first pod cannot become ready alone.
   podManagementPolicy: Parallel
-  # Time for a restarted member to catch up before a rolling update stops the next.
+  # A new version must stay up this long before a rolling update stops the next member.
   minReadySeconds: 10
   selector:
     matchLabels:

@@ -5,12 +5,13 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 7] = [
+const EXTENSIBLE: [&str; 8] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/eviction.proto",
     "quorate/v1/quota.proto",
     "quorate/v1/readmission.proto",
+    "quorate/v1/roster.proto",
     "quorate/v1/seed.proto",
     "quorate/v1/sender.proto",
 ];

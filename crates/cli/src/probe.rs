@@ -5,8 +5,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_client::{
     Backoff, Client, ClientConfig, Consistency, Endpoint, Error, Member, MemberContact,
-    MemberStatus, Response, quotas::Quota, security::Security, vitals::vitals,
+    MemberStatus, Response, quotas::Quota, roster, security::Security, vitals::vitals,
 };
+use quorate_core::MemberId;
 use quorate_proto::v1::{MemberRole, MemberVitals};
 
 use crate::output::cluster::StatusRow;
@@ -62,44 +63,53 @@ impl Probe {
 
     /// The members that the coordinator at an endpoint knows of; without a majority too.
     pub(crate) async fn members(&self, endpoint: &str, timeout: Duration) -> Option<Vec<Member>> {
-        let endpoint = self.0.endpoints().iter().find(|known| known.as_str() == endpoint)?;
-        let call = self.0.members().via(endpoint).consistency(Consistency::Local);
+        let call = self.0.members().via(self.find(endpoint)?).consistency(Consistency::Local);
         Some(call.timeout(timeout).await.ok()?.value.members)
     }
 
-    /// Rows for members without a client address, as the coordinator at an endpoint reports them.
+    /// The members that it knows to be stopped gracefully. Older releases do not say.
+    pub(crate) async fn stopped(&self, endpoint: &str, timeout: Duration) -> Option<Vec<MemberId>> {
+        let call = roster::stopped(&self.0).via(self.find(endpoint)?).local();
+        Some(call.timeout(timeout).await.ok()?.value)
+    }
+
+    /// Fills in the rows of unreachable members that the coordinator at an endpoint can reach.
     pub(crate) async fn ask_through(
         &self,
         endpoint: &str,
-        ids: &[u64],
+        rows: &mut [StatusRow],
         timeout: Duration,
-    ) -> Vec<StatusRow> {
-        let endpoint = self.0.endpoints().iter().find(|known| known.as_str() == endpoint);
-        let Some(endpoint) = endpoint.filter(|_| !ids.is_empty()) else { return Vec::new() };
+    ) {
+        let is_missing = |row: &&mut StatusRow| row.member_id.is_some() && !row.runs();
+        let missing: Vec<_> = rows.iter_mut().filter(is_missing).collect();
+        let Some(endpoint) = self.find(endpoint).filter(|_| !missing.is_empty()) else { return };
         let reported = vitals(&self.0, endpoint).timeout(timeout).await;
-        let row = |id: &u64| {
-            let row = match &reported {
-                Ok(all) => match all.value.iter().find(|it| it.member_id == *id && it.answers) {
-                    Some(vitals) => reported_row(vitals),
-                    None => StatusRow::unreachable("", format!("no response to {endpoint}")),
-                },
-                Err(error) => StatusRow::unreachable("", error.to_string()),
+        for row in missing {
+            let is_it = |it: &&MemberVitals| Some(it.member_id) == row.member_id && it.answers;
+            let found = match &reported {
+                Ok(all) => all.value.iter().find(is_it).ok_or(format!("no response to {endpoint}")),
+                Err(error) => Err(error.to_string()),
             };
-            StatusRow { member_id: Some(*id), ..row }
-        };
-        ids.iter().map(row).collect()
+            match found {
+                Ok(vitals) => fill(row, vitals),
+                Err(error) => _ = row.error.get_or_insert(error),
+            }
+        }
+    }
+
+    fn find(&self, endpoint: &str) -> Option<&Endpoint> {
+        self.0.endpoints().iter().find(|known| known.as_str() == endpoint)
     }
 }
 
-fn reported_row(vitals: &MemberVitals) -> StatusRow {
-    let role = match vitals.role() {
+fn fill(row: &mut StatusRow, vitals: &MemberVitals) {
+    row.role = match vitals.role() {
         MemberRole::Leader => "leader",
         MemberRole::Follower => "follower",
         MemberRole::Learner => "learner",
         MemberRole::Candidate | MemberRole::Unspecified => "candidate",
     };
-    let (applied_index, revision) = (Some(vitals.applied_index), Some(vitals.revision));
-    StatusRow { role, applied_index, revision, ..StatusRow::default() }
+    (row.applied_index, row.revision) = (Some(vitals.applied_index), Some(vitals.revision));
 }
 
 fn row(endpoint: &Endpoint, answer: Response<MemberStatus>, store: Option<&Quota>) -> StatusRow {
@@ -132,6 +142,7 @@ fn row(endpoint: &Endpoint, answer: Response<MemberStatus>, store: Option<&Quota
         version: Some(status.version),
         level: Some(status.level.get()),
         level_known: Some(status.level_known.get()),
+        failures_tolerated: None,
         waits_for: None,
         error: None,
     }

@@ -44,6 +44,8 @@ pub mod pools;
 pub mod quotas;
 pub mod records;
 pub mod reshape;
+#[doc(hidden)]
+pub mod roster;
 pub mod scale;
 pub mod security;
 #[doc(hidden)]

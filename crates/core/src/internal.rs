@@ -17,7 +17,11 @@ pub use crate::{
             DiskBudget, disk_budget, disk_history_bytes_max, disk_refusal, is_disk_rule,
             reported_disks, store_capacity,
         },
-        last_backup_ms, prefix_quotas, reported_memory, set_quota, store_quota,
+        last_backup_ms, prefix_quotas, reported_memory,
+        roster::{
+            Presence, check_memory, exclude, has_presences, is_excluded, presence, report_presence,
+        },
+        set_quota, store_quota,
     },
     shard::{
         PROTOCOL_LABEL, SHARDS_MAX, Shard, logical_id, logical_name, logical_spec, shard_counts,

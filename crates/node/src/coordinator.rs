@@ -4,6 +4,8 @@
 //! to the part of consensus that answers it, waits while there is no leader, and tries again what was
 //! surely not applied. Must not know who calls.
 
+mod membership;
+
 use std::{
     collections::BTreeMap,
     sync::{
@@ -15,8 +17,7 @@ use std::{
 
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use quorate_core::{
-    ClusterId, Level, LogIndex, MemberId, Rejection, Request, Revision, SessionId, Stamp, Term,
-    apply_request,
+    ClusterId, Level, LogIndex, MemberId, Request, Revision, SessionId, Stamp, Term, apply_request,
     mutation::{Mutation, planted},
 };
 use quorate_platform::backoff::Backoff;
@@ -35,9 +36,8 @@ use crate::{
         membership::{Members, in_contact},
         proposer::{Answer, Origin, Proposer},
         reads::Reads,
-        transfer,
     },
-    members::{MemberChange, MemberContact, MemberInfo},
+    members::MemberContact,
     overload::Flow,
     planner::Planner,
     session::Sessions,
@@ -49,8 +49,9 @@ pub use crate::{
     outcome::{Committed, Fate, Freshness, Role, Status, Unanswered},
 };
 
-/// How often a leadership transfer is repeated after its target has lost the election.
-const TRANSFER_RETRIES: usize = 2;
+/// What a member waits for first after its start.
+pub(crate) const CATCHING_UP: &str =
+    "a leader: a majority of the voters must run and reach each other";
 
 /// What a [`Coordinator`] is made of.
 pub(crate) struct Parts {
@@ -73,6 +74,8 @@ pub(crate) struct Parts {
     pub(crate) leader_wait_max: Duration,
     /// How many reads were asked of it.
     pub(crate) reads_asked: AtomicU64,
+    /// What it waits for before it is ready: see `presence`. None: it is ready.
+    pub(crate) pending: watch::Sender<Option<&'static str>>,
 }
 
 /// The handle. See the module.
@@ -131,6 +134,11 @@ impl Coordinator {
     #[must_use]
     pub fn level_known(&self) -> Level {
         self.parts.members.level_known
+    }
+
+    /// A member that is silent for longer is lost.
+    pub(crate) fn contact_max(&self) -> Duration {
+        self.parts.contact_max
     }
 
     /// Its cluster.
@@ -405,6 +413,16 @@ impl Coordinator {
         self.parts.sessions.keeper().batches()
     }
 
+    /// What it waits for before it is ready. None: nothing.
+    pub(crate) fn pending(&self) -> &watch::Sender<Option<&'static str>> {
+        &self.parts.pending
+    }
+
+    /// Waits at most `interval`, sharing a wakeup with consensus.
+    pub(crate) async fn tick(&self, interval: Duration) {
+        self.parts.members.ticker.every(interval).await;
+    }
+
     /// How many reads were asked of it.
     pub(crate) fn reads_asked(&self) -> u64 {
         self.parts.reads_asked.load(Ordering::Relaxed)
@@ -496,89 +514,5 @@ impl Coordinator {
     #[must_use]
     pub fn in_contact(&self) -> watch::Receiver<bool> {
         self.parts.contact.subscribe()
-    }
-
-    /// Hands leadership to `target` (None: the most up-to-date voter) and waits until it leads.
-    ///
-    /// # Errors
-    /// [`Unanswered`] when it does not lead by the deadline.
-    pub async fn transfer_leader(
-        &self,
-        target: Option<MemberId>,
-        deadline: Instant,
-    ) -> Result<MemberId, Unanswered> {
-        let mut result = self.try_transfer(target, deadline).await;
-        // Another voter can win the election. Once a term has ended, no error may say that nothing was changed.
-        for _ in 0..TRANSFER_RETRIES {
-            let is_lost = matches!(
-                result,
-                Err(Unanswered::Unavailable { fate: Fate::Unknown, leader: Some(_), .. })
-            );
-            if !is_lost || target.is_none() || Instant::now() >= deadline {
-                break;
-            }
-            result = self.try_transfer(target, deadline).await.or(result);
-        }
-        result
-    }
-
-    async fn try_transfer(
-        &self,
-        target: Option<MemberId>,
-        deadline: Instant,
-    ) -> Result<MemberId, Unanswered> {
-        let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
-        loop {
-            self.wait_for_leader(patience).await?;
-            let refused = match transfer::transfer(&self.parts.members, target, deadline).await {
-                Err(error) if error.is_worth_another_try() => error,
-                answer => return answer,
-            };
-            // Leadership was just changing, perhaps as asked.
-            if target.is_some_and(|target| !self.is_voter(target)) || Instant::now() >= patience {
-                return Err(refused);
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    /// Changes who the members are, and waits until it is done. The same change twice is the same
-    /// as once. `origin` is kept with the revisions that it makes.
-    ///
-    /// # Errors
-    /// [`Unanswered`] when it was not done by the deadline, or nobody leads; a change that must not
-    /// be made is a [`Rejection`] and changes nothing.
-    pub async fn change_members(
-        &self,
-        change: &MemberChange,
-        origin: &quorate_core::Origin,
-        deadline: Instant,
-    ) -> Result<Result<MemberInfo, Rejection>, Unanswered> {
-        let mut begun = false;
-        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
-        loop {
-            let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
-            let waited = self.wait_for_leader(patience).await;
-            let given_up = waited.is_err() || Instant::now() + backoff.peek() >= deadline;
-            let answer = match waited {
-                Ok(()) => self.parts.members.change(change, origin, deadline).await,
-                Err(error) => Err(error),
-            };
-            let (fate, leader, message) = match answer {
-                Err(Unanswered::Unavailable { fate, leader, message }) => (fate, leader, message),
-                answer => return answer,
-            };
-            begun |= fate == Fate::Unknown;
-            // Leadership was just changing, perhaps so that the member that led can be removed.
-            if given_up {
-                let fate = if begun { Fate::Unknown } else { Fate::NotApplied };
-                return Err(Unanswered::Unavailable { fate, leader, message });
-            }
-            backoff.wait().await;
-        }
-    }
-
-    fn is_voter(&self, member: MemberId) -> bool {
-        self.parts.raft.voter_ids().any(|voter| voter == member.get())
     }
 }

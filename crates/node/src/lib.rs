@@ -22,6 +22,7 @@
 //! | `identity` | who calls, and what that one may do |
 //! | `strangers` | connections of which nobody knows who made them, a bounded number |
 //! | `members` | who the coordinators are, as callers see it |
+//! | `redundancy` | how many failures the members tolerate |
 //! | `outcome` | what a caller is told: freshness, outcome of a write, why there is no answer |
 //! | `activity` | what controllers and health checks did, in numbers |
 //! | `planner` | where plans are made: beside consensus, a bounded number at a time |
@@ -46,6 +47,7 @@
 //! | `http` | `/metrics`, `/health`, `/ready`, `/live` |
 //! | `initial_settings` | the settings that a new cluster begins with |
 //! | `seeds` | founding, joining and rejoining a cluster from a list of seeds |
+//! | `presence` | when a member is ready, and the handoff of its vote when it stops |
 //! | `replica` | [`Replica`]: storage, consensus and all that acts by itself, without sockets |
 //! | `rejoin` | the identity of a member that comes back on an empty disk |
 //! | `restore` | a new cluster from a backup or a surviving member, offline |
@@ -83,6 +85,8 @@ mod other_members;
 mod outcome;
 mod overload;
 mod periodic;
+mod presence;
+mod redundancy;
 mod rpc;
 mod security;
 mod seeds;

@@ -1,20 +1,22 @@
 //! The memory that this coordinator may use: it sizes the buffers, and is reported to the cluster, whose default
-//! store quota follows the smallest member.
+//! store quota follows the smallest voter.
 //!
-//! Each member proposes its own report, so the quota stays as it is while a member is down.
+//! Each voter proposes its own report, so the quota stays as it is while a voter is down. A learner does not lower
+//! the quota: it stops if the data outgrows it.
 
 use std::time::Duration;
 
 use quorate_core::{
-    Origin, Request,
-    internal::{QuotaId, reported_memory, set_quota},
+    MemberId, Origin, Request,
+    internal::{QuotaId, check_memory, has_presences, reported_memory, set_quota},
 };
 use quorate_platform::memory::{self, MemoryLimit};
-use tokio::time::{Instant, sleep};
+use quorate_storage::View;
+use tokio::time::Instant;
 
 use crate::{
     config::{Config, Raft, Storage},
-    coordinator::Coordinator,
+    coordinator::{CATCHING_UP, Coordinator},
 };
 
 /// Used where the system names no limit and none is configured.
@@ -25,7 +27,8 @@ const ADVISED_BYTES_MIN: u64 = 512 << 20;
 const MEMORY_PER_BUFFER_BYTE: u64 = 32;
 /// A container's limit can change while it runs.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How often the report is compared with the membership.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The smaller of `node.memory_bytes` and the system's limit.
 pub(crate) fn limit(configured: Option<u64>) -> MemoryLimit {
@@ -45,44 +48,81 @@ pub(crate) fn fit_buffers(mut config: Config, configured: Option<u64>) -> Config
     config
 }
 
-/// Keeps this member's report current. Runs until it is cancelled, or the coordinator stops.
-pub(crate) async fn report(coordinator: Coordinator, configured: Option<u64>) {
-    let (me, mut applied) = (coordinator.member_id(), coordinator.applied());
-    let command = |bytes| set_quota(QuotaId::Memory(me), Some(bytes));
-    while coordinator.view().state.admits(&command(1)).is_err() {
-        if applied.changed().await.is_err() {
-            return;
-        }
-    }
+/// Keeps this member's report current. Returns only if this member is a learner that cannot hold the data: the reason.
+pub(crate) async fn report(coordinator: Coordinator, configured: Option<u64>) -> String {
+    let me = coordinator.member_id();
+    let (mut memory, mut read_at) = (limit(configured), Instant::now());
     loop {
-        let MemoryLimit { bytes, source } = limit(configured);
-        let mut pause = CHECK_INTERVAL;
-        if reported_memory(&coordinator.view().state, me) != Some(bytes) {
-            let origin = Origin::new("member", "its memory limit");
-            let request = Request { origin, ..command(bytes).into() };
-            let committed = coordinator.propose(request, Instant::now() + CHECK_INTERVAL).await;
-            match committed.map(|committed| committed.outcome.result) {
-                Ok(Ok(_)) if bytes < ADVISED_BYTES_MIN => tracing::warn!(
-                    bytes,
-                    source,
-                    "less than 512 MiB of memory: this lowers the default quota of the whole cluster"
-                ),
-                Ok(Ok(_)) => tracing::info!(bytes, source, "reported the memory limit"),
-                Ok(Err(rejection)) => tracing::warn!(%rejection, "cannot report the memory limit"),
-                Err(unanswered) => {
-                    tracing::debug!(%unanswered, "the memory limit is not reported yet");
-                    pause = RETRY_INTERVAL;
+        if read_at.elapsed() >= CHECK_INTERVAL {
+            (memory, read_at) = (limit(configured), Instant::now());
+        }
+        // A view from before a restart may show an old role or old data.
+        if *coordinator.pending().borrow() != Some(CATCHING_UP) {
+            let next =
+                next_report(&coordinator.view(), (me, memory.bytes), coordinator.leads().is_some());
+            match next {
+                Ok(Some((member, bytes))) => {
+                    propose(&coordinator, member, bytes.and(Some(memory))).await
                 }
+                Ok(None) => {}
+                Err(reason) => return reason,
             }
         }
-        sleep(pause).await;
+        coordinator.tick(REPORT_INTERVAL).await;
+    }
+}
+
+/// The report that must be set or removed next. The leader removes those of former voters, which may be down.
+fn next_report(
+    view: &View,
+    (me, bytes): (MemberId, u64),
+    leads: bool,
+) -> Result<Option<(MemberId, Option<u64>)>, String> {
+    let state = &view.state;
+    // Learners of older releases report, and would repeat a report that is removed.
+    let learners = || {
+        let ids = view.membership.membership().learner_ids().map(MemberId);
+        ids.filter(|_| has_presences(state))
+    };
+    if learners().any(|learner| learner == me) {
+        return check_memory(state, bytes).map(|()| None);
+    }
+    let is_admitted = state.admits(&set_quota(QuotaId::Memory(me), Some(bytes))).is_ok();
+    if is_admitted && reported_memory(state, me) != Some(bytes) {
+        return Ok(Some((me, Some(bytes))));
+    }
+    let former = learners().find(|learner| leads && reported_memory(state, *learner).is_some());
+    Ok(former.map(|learner| (learner, None)))
+}
+
+async fn propose(coordinator: &Coordinator, member: MemberId, memory: Option<MemoryLimit>) {
+    let command = set_quota(QuotaId::Memory(member), memory.map(|it| it.bytes));
+    let request = Request { origin: Origin::new("member", "its memory limit"), ..command.into() };
+    let committed = coordinator.propose(request, Instant::now() + CHECK_INTERVAL).await;
+    match (committed.map(|committed| committed.outcome.result), memory) {
+        (Ok(Ok(_)), Some(MemoryLimit { bytes, source })) if bytes < ADVISED_BYTES_MIN => {
+            tracing::warn!(
+                bytes,
+                source,
+                "less than 512 MiB of memory: this lowers the default quota of the whole cluster"
+            );
+        }
+        (Ok(Ok(_)), Some(MemoryLimit { bytes, source })) => {
+            tracing::info!(bytes, source, "reported the memory limit");
+        }
+        (Ok(Ok(_)), None) => {}
+        (Ok(Err(rejection)), _) => {
+            tracing::warn!(%rejection, "cannot report the memory limit");
+            coordinator.tick(CHECK_INTERVAL).await;
+        }
+        (Err(unanswered), _) => {
+            tracing::debug!(%unanswered, "the memory limit is not reported yet")
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::MemberId;
-
     use super::*;
     use crate::config::Cluster;
 

@@ -18,18 +18,17 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use futures::FutureExt as _;
 use quorate_plan::Strategies;
 use quorate_storage::{Disk, Executor, Fatal, SimulatedBarrier, SledDisk, SledOptions};
 use quorate_tls::Acceptor;
-use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle, time::Instant};
+use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{service::Routes, transport::server::Router};
 
 use crate::{
     clock::SystemClock,
     config::{Config, Listeners, ServerConfig},
-    coordinator::{Coordinator, Role},
+    coordinator::Coordinator,
     health::Checks,
     memory, rejoin,
     replica::{Environment, Replica, StartError},
@@ -55,8 +54,6 @@ use internal::Sockets;
 const GRACE: Duration = Duration::from_secs(5);
 /// How long a start may take before clients are told what it waits for.
 const SOON: Duration = Duration::from_millis(300);
-/// How long a leader that stops tries to hand leadership over.
-const HANDOVER_MAX: Duration = Duration::from_millis(1_500);
 
 /// A running coordinator.
 pub struct Node {
@@ -232,8 +229,7 @@ impl Node {
         let (clients, routes, vitals) =
             servers.serve_clients(&coordinator, listeners.client, stop_clients.clone())?;
         replica.tell(Arc::new(vitals));
-        let reporting = memory::report(coordinator.clone(), memory_bytes);
-        replica.tasks().spawn(stop_clients.clone().run_until_cancelled_owned(reporting).map(drop));
+        replica.fail_after(memory::report(coordinator.clone(), memory_bytes));
         tokio::spawn(stop_clients.clone().run_until_cancelled_owned(security.clone().keep_up()));
         tracing::info!(
             member = %config.node.id,
@@ -299,16 +295,11 @@ impl Node {
         }
     }
 
-    /// Stops: hands leadership over, ends streams, finishes open calls, closes the storage.
+    /// Stops: passes on its vote and leadership, ends streams, finishes open calls, closes the storage.
     pub async fn shutdown(self) {
         let member = self.replica.member_id();
         tracing::info!(%member, "stopping");
-        if self.coordinator.status().role == Role::Leader {
-            let deadline = Instant::now() + HANDOVER_MAX;
-            if let Err(error) = self.coordinator.transfer_leader(None, deadline).await {
-                tracing::debug!(%member, %error, "leadership was not transferred");
-            }
-        }
+        self.replica.leave().await;
         self.stop_clients.cancel();
         let finished = futures::future::join_all(self.servers);
         let stopped = async {

@@ -39,6 +39,7 @@ use crate::{
     coordinator::{Coordinator, Parts},
     health::{self, Checks, Hook},
     initial_settings,
+    presence::Lifecycle,
     seeds::{self, SeededMember},
     tasks::Tasks,
     transport::{
@@ -113,6 +114,7 @@ pub struct Replica {
     tasks: Tasks,
     stop: CancellationToken,
     raft: std::sync::OnceLock<Raft>,
+    lifecycle: std::sync::OnceLock<Lifecycle>,
     /// By which it stamps and counts while it leads.
     clock: Arc<LeaderClock>,
     heard: Arc<LeaderHeard>,
@@ -189,6 +191,7 @@ impl Replica {
             tasks,
             stop,
             raft: std::sync::OnceLock::new(),
+            lifecycle: std::sync::OnceLock::new(),
             clock,
             heard: Arc::new(LeaderHeard::new()),
             acknowledgements: Arc::default(),
@@ -311,6 +314,10 @@ impl Replica {
         tracing::info!(member = %me, %cluster, "consensus started");
         let coordinator = Coordinator::new(parts, started.published);
         self.write_initial_settings(&coordinator, joined.initialise);
+        let seeds = self.seeded.as_ref().map(|seeded| seeded.context.clone());
+        let lifecycle =
+            self.lifecycle.get_or_init(|| Lifecycle::new(&coordinator, seeds, &self.stop));
+        self.tasks.spawn(lifecycle.clone().run());
         let clock: Arc<dyn Clock> = self.clock.clone();
         let _services = self.services.as_ref().map(Handle::enter);
         let reporting = crate::disk::report(coordinator.clone(), self.storage.space());
@@ -464,6 +471,24 @@ impl Replica {
         });
         let members: std::collections::BTreeMap<_, _> = members.collect();
         raft.initialize(members).await.map_err(|error| StartError::Consensus(error.to_string()))
+    }
+
+    /// Passes on its vote and leadership, before a graceful [`Replica::shutdown`].
+    pub(crate) async fn leave(&self) {
+        if let Some(lifecycle) = self.lifecycle.get() {
+            let has_failed = self.fatal.borrow().is_some();
+            lifecycle.leave(has_failed).await;
+        }
+    }
+
+    /// Makes this coordinator fail with the result of `watching`, if there is one.
+    pub(crate) fn fail_after(&self, watching: impl Future<Output = String> + Send + 'static) {
+        let (stop, fatal) = (self.stop.clone(), self.fatal.clone());
+        self.tasks.spawn(async move {
+            if let Some(reason) = stop.run_until_cancelled(watching).await {
+                fatal.send_replace(Some(Fatal(reason)));
+            }
+        });
     }
 
     /// Stops everything in order; what was acknowledged stays. What does not end in time is left, and

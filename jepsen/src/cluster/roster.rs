@@ -5,9 +5,15 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate_core::MemberId;
 use quorate_proto::v1::{MemberState, MembersRequest, StatusRequest, StatusResponse};
 use tokio::time::timeout;
+use tonic_health::pb::{
+    HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
+};
 
 use super::admin::connect;
-use crate::history::shards::{Member, Roster};
+use crate::{
+    history::shards::{Member, Roster},
+    net::{Port, endpoint, secured},
+};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -15,6 +21,16 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) async fn status(host: MemberId) -> Option<StatusResponse> {
     let call = async { connect(host).await.ok()?.status(StatusRequest {}).await.ok() };
     Some(timeout(RESPONSE_TIMEOUT, call).await.ok()??.into_inner())
+}
+
+/// Whether the copy on a host passes its readiness probe.
+pub(crate) async fn is_ready(host: MemberId) -> bool {
+    let call = async {
+        let channel = secured::connect(&endpoint(host, Port::Client)).await.ok()?;
+        HealthClient::new(channel).check(HealthCheckRequest::default()).await.ok()
+    };
+    let response = timeout(RESPONSE_TIMEOUT, call).await.ok().flatten();
+    response.is_some_and(|it| it.get_ref().status() == ServingStatus::Serving)
 }
 
 /// The membership, from the first of the hosts that reaches a quorum.

@@ -156,12 +156,13 @@ impl Fault {
         self.let_up()
     }
 
-    /// Waits until the cluster has replaced every copy that was wiped before. False: the run ends first.
+    /// Waits until each copy has been ready, as a deploy would. False: the run ends first.
     async fn can_wipe(&self) -> bool {
-        let hosts = self.world.cluster.founders();
         let complete = async {
-            while !roster::read(hosts).await.is_some_and(|it| it.is_complete(hosts.len())) {
-                sleep(LOOK_EVERY).await;
+            for host in self.world.cluster.founders() {
+                while !roster::is_ready(*host).await {
+                    sleep(LOOK_EVERY).await;
+                }
             }
         };
         self.span.halt.run_until_cancelled(complete).await.is_some()

@@ -12,17 +12,14 @@ use std::{
 
 use anyhow::Context;
 use quorate_core::MemberId;
-use tokio::{
-    net::TcpStream,
-    time::{Instant, sleep, sleep_until, timeout},
-};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::members::Roll;
 use crate::{
-    cluster::{Cluster, monitor::Monitor, node::Node},
+    cluster::{Cluster, monitor::Monitor, node::Node, roster},
     history::{CrashEvent, FaultId, What, record::Recorder},
-    net::{Port, endpoint, nft::Firewall},
+    net::nft::Firewall,
     workload::probe::Probes,
 };
 
@@ -114,11 +111,10 @@ impl World {
         None
     }
 
-    /// Waits until a coordinator serves clients, or for so long.
+    /// Waits at most this long until a coordinator is ready.
     pub(super) async fn serves(&self, node: &Node, within: Duration) {
-        let address = endpoint(node.host, Port::Client);
         let reached = async {
-            while TcpStream::connect(&address).await.is_err() {
+            while !roster::is_ready(node.host).await {
                 sleep(LOOK_EVERY).await;
             }
         };

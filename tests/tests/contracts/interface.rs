@@ -104,8 +104,10 @@ async fn status_and_members_agree_on_every_coordinator() {
         .collect();
     assert_eq!(leaders.len(), 1);
     assert!(statuses.iter().all(|status| status.leader_id == leaders[0]));
-    let hashes: Vec<_> = statuses.iter().map(|status| status.state_hash).collect();
-    assert_eq!(hashes, [hashes[0]; 3]);
+    // Members report their memory and disks meanwhile.
+    for other in statuses.iter().filter(|it| it.applied_index == statuses[0].applied_index) {
+        assert_eq!(other.state_hash, statuses[0].state_hash);
+    }
 
     let absent = v1::TransferLeaderRequest { target_id: 9 };
     let refused = clients[0].cluster.clone().transfer_leader(absent).await.unwrap_err();

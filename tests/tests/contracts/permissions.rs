@@ -78,6 +78,8 @@ fn of_people(all: &mut Requests) {
         // Empty on the wire, like those of QuotaService.
         "Quota/List": ListSessionsRequest {};
         "Quota/Set": StatusRequest {};
+        "Roster/ListStopped": MembersRequest {};
+        "Roster/Shrink": StatusRequest {};
         // The same on the wire as the requests of SenderService.
         "Sender/Authorize": GetNetworkRequest { name: n() };
         "Sender/Check": StatusRequest {};

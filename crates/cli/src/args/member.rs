@@ -53,6 +53,13 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         force: bool,
     },
+    /// Remove members from a cluster with seeds, and keep them from joining again
+    #[command(after_help = SHRINK_EXAMPLES)]
+    Shrink {
+        /// Ids of the members to remove
+        #[arg(value_name = "ID", required = true, value_parser = member_id())]
+        ids: Vec<u64>,
+    },
     /// Replace a member with a coordinator on another machine
     #[command(
         after_help = REPLACE_EXAMPLES,
@@ -141,11 +148,22 @@ Examples:
 
 const REMOVE_EXAMPLES: &str = "\
 If the member is the leader, it transfers leadership first. The removed coordinator stops
-automatically.
+automatically. With cluster.seeds, its next start joins as a new member; `quorate member shrink`
+prevents that.
 
 Examples:
   quorate member remove 4
   quorate member remove 4 --force";
+
+const SHRINK_EXAMPLES: &str = "\
+The members may be running or stopped. They are removed one at a time, and a removal that would
+leave no quorum is refused. The other members need no restart. A removed coordinator stops; if it
+is started again, it waits and is never ready. To let it join again, empty its data directory.
+
+If the command is interrupted, run it again.
+
+Examples:
+  quorate member shrink 4 5";
 
 const REPLACE_EXAMPLES: &str = "\
 Adds the new member, prints how to start it, waits until it has caught up (at most for

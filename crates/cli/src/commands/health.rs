@@ -12,6 +12,7 @@ use anyhow::Result;
 use quorate_client::{ClientConfig, Member, MemberContact, MemberState};
 use quorate_core::{Alert, AlertId, Name, Severity};
 use quorate_json::values::AlertRow;
+use quorate_node::internal::Redundancy;
 use tokio::time::{Instant, sleep};
 
 use super::{Context, status::Survey};
@@ -29,9 +30,7 @@ pub(super) async fn run(context: &Context) -> Result<ExitCode> {
     let found = listed.map_err(|error| context.explain(&error))?.value;
     let mut found: Vec<(AlertId, Alert)> =
         found.into_iter().map(|found| (found.id, found.alert.as_ref().clone())).collect();
-    let survey =
-        Survey::take(&context.client_config(), &context.security, context.global.timeout()).await;
-    let survey = survey.map_err(|error| context.explain(&error))?;
+    let survey = Survey::of(context).await.map_err(|error| context.explain(&error))?;
     let known = |id: u64| {
         found
             .iter()
@@ -39,7 +38,10 @@ pub(super) async fn run(context: &Context) -> Result<ExitCode> {
     };
     let silent = silent(&survey).into_iter().filter(|member| !known(member.id.get())).collect();
     let stopped = stopped(context, &survey, silent).await;
-    found.extend(stopped.iter().map(unheard));
+    found.extend(stopped.iter().map(|member| unheard(member, &survey)));
+    let is_known = found.iter().any(|(id, _)| id.check.as_str() == Redundancy::CHECK);
+    let weakness = survey.redundancy().and_then(|it| it.warning()).filter(|_| !is_known);
+    found.extend(weakness.map(|text| alert(Redundancy::CHECK, "cluster", Severity::Warning, text)));
     found.sort_by_key(|(_, alert)| std::cmp::Reverse(alert.severity));
     let critical = found.iter().any(|(_, alert)| alert.severity == Severity::Critical);
     if found.is_empty() && !context.output.is_json() {
@@ -48,23 +50,26 @@ pub(super) async fn run(context: &Context) -> Result<ExitCode> {
         let rows = found.iter().map(|(id, alert)| AlertRow::new(id, alert));
         context.output.rows(&rows.collect::<Vec<_>>())?;
     }
+    survey.note_tolerance(context);
     Ok(if critical { ExitCode::from(1) } else { ExitCode::SUCCESS })
 }
 
-/// Members that take part and do not answer this command.
+/// Members that should run, but do not respond or have no leader.
 fn silent(survey: &Survey) -> Vec<Member> {
-    let takes_part =
-        |member: &&Member| matches!(member.state, MemberState::Voter | MemberState::Learner);
-    let is_silent = |member: &&Member| {
-        let mut rows = survey.rows.iter().filter(|row| row.member_id == Some(member.id.get()));
-        rows.all(|row| row.error.is_some())
+    let should_run = |member: &&Member| match member.state {
+        MemberState::Learner => !survey.stopped.contains(&member.id),
+        state => state == MemberState::Voter,
     };
-    survey.members.iter().filter(takes_part).filter(is_silent).cloned().collect()
+    survey.members.iter().filter(should_run).filter(|it| !survey.serves(it.id)).cloned().collect()
 }
 
 /// Those of them that the leader does not hear any more either.
 async fn stopped(context: &Context, survey: &Survey, mut silent: Vec<Member>) -> Vec<Member> {
     let Some(leader) = survey.leader().filter(|_| !silent.is_empty()) else { return Vec::new() };
+    if leader.term.is_none() {
+        // The leader is unreachable from here. The coordinator that reported it cannot reach them either.
+        return silent;
+    }
     let endpoints = vec![leader.endpoint.clone()];
     let config = ClientConfig { endpoints, ..context.client_config() };
     let Ok(probe) = Probe::new(config, context.security.clone()) else { return Vec::new() };
@@ -93,17 +98,24 @@ fn was_heard(contact: &MemberContact, since: Duration) -> bool {
 }
 
 /// The alert that the leader raises when it lasts.
-fn unheard(member: &Member) -> (AlertId, Alert) {
-    let check = Name::new(UNHEARD).expect("the text is a valid name");
+fn unheard(member: &Member, survey: &Survey) -> (AlertId, Alert) {
     let (severity, what) = match member.state {
         MemberState::Voter => (Severity::Critical, "voter"),
         _ => (Severity::Warning, "learner"),
     };
     let has_client = !member.client_address.is_empty();
     let address = if has_client { &member.client_address } else { &member.peer_address };
-    let message = format!("{what} {} at {address} is unreachable", member.id);
+    let problem = match survey.runs(member.id) {
+        true => "runs, but does not respond to the leader: check its disk, its network and its log",
+        false => "is unreachable",
+    };
+    let message = format!("{what} {} at {address} {problem}", member.id);
+    alert(UNHEARD, &member.id.to_string(), severity, message)
+}
+
+fn alert(check: &str, subject: &str, severity: Severity, message: String) -> (AlertId, Alert) {
+    let (check, subject) = (Name::new(check).expect("checks have valid names"), subject.to_owned());
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let since_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-    let subject = member.id.to_string();
     (AlertId { check, subject }, Alert { severity, message, since_ms, value: 0 })
 }

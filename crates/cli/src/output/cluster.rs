@@ -43,10 +43,12 @@ pub(crate) struct StatusRow {
     pub(crate) level: Option<u8>,
     /// The level that it knows: the lowest of all holds the cluster back.
     pub(crate) level_known: Option<u8>,
+    /// How many more voters of the cluster may fail. None: there is no quorum.
+    pub(crate) failures_tolerated: Option<usize>,
     /// What it waits for before there is a cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) waits_for: Option<String>,
-    /// Why it did not answer.
+    /// Why it did not answer. The other fields may have been reported by another coordinator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
 }
@@ -56,6 +58,11 @@ impl StatusRow {
     pub(crate) const UNREACHABLE: &'static str = "unreachable";
     /// The role of a coordinator that is not part of a cluster yet.
     pub(crate) const FORMING: &'static str = "forming";
+
+    /// Whether it responds, to this command or to another coordinator.
+    pub(crate) fn runs(&self) -> bool {
+        self.role != Self::UNREACHABLE
+    }
 
     /// The row of a coordinator that did not answer.
     pub(crate) fn unreachable(endpoint: &str, error: String) -> Self {

@@ -5,6 +5,7 @@
 mod certificate;
 mod cluster;
 mod definition;
+mod deploys;
 mod dev;
 mod escapes;
 mod etcd;

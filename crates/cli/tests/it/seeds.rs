@@ -14,23 +14,29 @@ use tokio::{net::TcpListener, runtime::Runtime, sync::watch, task::JoinHandle};
 use crate::harness::{NOWHERE, PATIENCE, Ran, Running, command, eventually, run};
 
 /// Four machines with one configuration file. The first three are the seeds.
-struct Site {
+pub(crate) struct Site {
     dir: tempfile::TempDir,
-    peers: [ReservedPort; 4],
-    clients: [ReservedPort; 4],
+    pub(crate) peers: [ReservedPort; 4],
+    pub(crate) clients: [ReservedPort; 4],
+    pub(crate) http: [ReservedPort; 4],
 }
 
 impl Site {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let ports = || [(); 4].map(|()| ReservedPort::new().unwrap());
-        let site = Self { dir: tempfile::tempdir().unwrap(), peers: ports(), clients: ports() };
+        let site = Self {
+            dir: tempfile::tempdir().unwrap(),
+            peers: ports(),
+            clients: ports(),
+            http: ports(),
+        };
         let (listen, seeds) = ("[listen]\nmetrics = '127.0.0.1:0'", site.seeds());
         fs::write(site.path("all.toml"), format!("{listen}\n[cluster]\nseeds = {seeds:?}"))
             .unwrap();
         site
     }
 
-    fn seeds(&self) -> Vec<String> {
+    pub(crate) fn seeds(&self) -> Vec<String> {
         self.peers[..3].iter().map(|port| format!("localhost:{}", port.address().port())).collect()
     }
 
@@ -38,33 +44,39 @@ impl Site {
         self.dir.path().join(name).display().to_string()
     }
 
-    fn data(&self, machine: usize) -> PathBuf {
+    pub(crate) fn data(&self, machine: usize) -> PathBuf {
         self.dir.path().join(format!("data{machine}"))
     }
 
-    fn serve(&self, machine: usize) -> Running {
+    pub(crate) fn serve(&self, machine: usize) -> Running {
+        self.serve_with(machine, &[])
+    }
+
+    pub(crate) fn serve_with(&self, machine: usize, variables: &[(&str, &str)]) -> Running {
         Running::start(
             command()
+                .envs(variables.iter().copied())
                 .args(["serve", "--config", &self.path("all.toml"), "--log", "warn"])
                 .env("QUORATE_DATA_DIR", self.data(machine))
+                .env("QUORATE_LISTEN_METRICS", self.http[machine].address().to_string())
                 .env("QUORATE_LISTEN_PEER", self.peers[machine].address().to_string())
                 .env("QUORATE_LISTEN_CLIENT", self.clients[machine].address().to_string()),
         )
     }
 
     /// Runs a command against one machine.
-    fn run(&self, machine: usize, args: &[&str]) -> Ran {
+    pub(crate) fn run(&self, machine: usize, args: &[&str]) -> Ran {
         run(&self.clients[machine].address().to_string(), args, b"")
     }
 
-    fn json(&self, machine: usize, args: &[&str]) -> Option<Vec<Value>> {
+    pub(crate) fn json(&self, machine: usize, args: &[&str]) -> Option<Vec<Value>> {
         let ran = self.run(machine, &[&["--output", "json"], args].concat());
         (ran.code == Some(0)).then(|| ran.json())
     }
 
     /// Waits until machine 0 lists this many voters and learners, the highest with this id.
     #[track_caller]
-    fn await_members(&self, voters: usize, learners: usize, highest: u64) -> Vec<Value> {
+    pub(crate) fn await_members(&self, voters: usize, learners: usize, highest: u64) -> Vec<Value> {
         eventually("the members", || {
             let rows = self.json(0, &["member", "list"])?;
             let count = |state: &str| rows.iter().filter(|row| row["state"] == state).count();
@@ -74,7 +86,7 @@ impl Site {
     }
 
     #[track_caller]
-    fn await_value(&self, machine: usize, key: &str, value: &str) {
+    pub(crate) fn await_value(&self, machine: usize, key: &str, value: &str) {
         eventually("the value", || {
             let ran = self.run(machine, &["kv", "get", key]);
             (ran.code == Some(0)).then(|| assert_eq!(ran.text(0).trim(), value))

@@ -235,7 +235,12 @@ impl QuotaId {
     fn area(&self) -> Area {
         match self {
             Self::Store | Self::Prefix(_) | Self::Floor => Area::Settings,
-            Self::Memory(_) | Self::Disk(_) | Self::Backup | Self::Refusal(_) => Area::Members,
+            Self::Memory(_)
+            | Self::Disk(_)
+            | Self::Backup
+            | Self::Refusal(_)
+            | Self::Presence(_)
+            | Self::Excluded(_) => Area::Members,
         }
     }
 }

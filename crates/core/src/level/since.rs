@@ -4,7 +4,7 @@
 
 use super::{
     Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_DISKS,
-    WITH_ETCD, WITH_EVICTIONS, WITH_QUOTAS, WITH_THROUGHPUT,
+    WITH_ETCD, WITH_EVICTIONS, WITH_PRESENCE, WITH_QUOTAS, WITH_THROUGHPUT,
 };
 use crate::{
     alert::{AlertContent, Severity},
@@ -144,6 +144,7 @@ impl QuotaId {
         match self {
             Self::Store | Self::Prefix(_) | Self::Memory(_) | Self::Floor => WITH_QUOTAS,
             Self::Disk(_) | Self::Backup | Self::Refusal(_) => WITH_DISKS,
+            Self::Presence(_) | Self::Excluded(_) => WITH_PRESENCE,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Quotas: bounds on the bytes of the whole store and of the entries below a prefix.
 //!
 //! ```text
-//! each member reports its memory --> the smallest --> default store quota, default size of the history
+//! each voter reports its memory  --> the smallest --> default store quota, default size of the history
 //! each voter reports its disk    --> the majority's --> a limit of store and history, whatever is set
 //! an administrator sets a quota  -------------------> store quota, prefix quotas
 //! ```
@@ -13,6 +13,7 @@
 
 pub(crate) mod disk;
 mod enforce;
+pub(crate) mod roster;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -70,6 +71,10 @@ pub enum QuotaId {
     Backup,
     /// Never stored: stands in for a write of this size that this member's disk cannot take.
     Refusal(MemberId),
+    /// A member's encoded [`roster::Presence`].
+    Presence(MemberId),
+    /// Exists for a member that was removed for good.
+    Excluded(MemberId),
 }
 
 /// A limit in bytes.
@@ -172,7 +177,7 @@ impl SetQuota {
             return Err(Rejection::invalid("bytes_max", format!("from 1 to {LIMIT_BYTES_MAX}")));
         }
         match &self.id {
-            QuotaId::Store | QuotaId::Backup => Ok(()),
+            QuotaId::Store | QuotaId::Backup | QuotaId::Excluded(_) => Ok(()),
             QuotaId::Refusal(member) => {
                 let unknown = DiskBudget { member: *member, bytes: DiskBudget::EXHAUSTED };
                 let disk = state.quotas.disk.unwrap_or(unknown);
@@ -193,7 +198,7 @@ impl SetQuota {
                 }
                 Ok(())
             }
-            QuotaId::Memory(id) | QuotaId::Disk(id) => {
+            QuotaId::Memory(id) | QuotaId::Disk(id) | QuotaId::Presence(id) => {
                 match state.value::<Member>(&Key::member(*id)) {
                     Some(member) if member.state == MemberState::Removed => {
                         Err(Rejection::invalid("id", "must not be a removed member"))
@@ -241,15 +246,19 @@ impl State {
 
     /// Forgets all that members have reported: a restored cluster has other ones, and no backup yet.
     pub(crate) fn forget_reports(&mut self) {
-        let Quotas { memory, disks, .. } = self.quotas.clone();
-        memory.keys().chain(disks.keys()).for_each(|member| self.forget_member(*member));
-        self.write_quota(&QuotaId::Backup, None);
+        let ids = self.quotas.records.keys().filter_map(Key::id::<QuotaLimit>);
+        let is_limit = |id: &_| matches!(id, QuotaId::Store | QuotaId::Prefix(_) | QuotaId::Floor);
+        let reports: Vec<QuotaId> = ids.filter(|id| !is_limit(id)).collect();
+        for id in reports {
+            self.write_quota(&id, None);
+        }
     }
 
-    /// Forgets the memory and the disk of a member.
+    /// Forgets what a member has reported.
     pub(crate) fn forget_member(&mut self, member: MemberId) {
         self.write_quota(&QuotaId::Memory(member), None);
         self.write_quota(&QuotaId::Disk(member), None);
+        self.write_quota(&QuotaId::Presence(member), None);
     }
 
     fn write_quota(&mut self, id: &QuotaId, record: Option<Arc<Versioned<Record>>>) {
@@ -266,6 +275,7 @@ impl State {
             (QuotaId::Disk(member), None) => _ = self.quotas.disks.remove(member),
             (QuotaId::Backup, _) => self.quotas.backup_ms = bytes,
             (QuotaId::Refusal(_), _) => return,
+            (QuotaId::Presence(_) | QuotaId::Excluded(_), _) => {}
             (QuotaId::Prefix(prefix), Some(bytes_max)) => {
                 let prefix = Bytes::from(prefix.clone());
                 let known = self.quotas.prefixes.get(&prefix).map(|quota| quota.usage);
@@ -393,6 +403,8 @@ impl RecordId for QuotaId {
             ("prefix", prefix) if !prefix.is_empty() => Some(Self::Prefix(prefix.to_owned())),
             ("memory", member) => MemberId::parse(member).map(Self::Memory),
             ("disk", member) => MemberId::parse(member).map(Self::Disk),
+            ("presence", member) => MemberId::parse(member).map(Self::Presence),
+            ("excluded", member) => MemberId::parse(member).map(Self::Excluded),
             ("backup", "") => Some(Self::Backup),
             _ => None,
         }
@@ -405,6 +417,8 @@ impl RecordId for QuotaId {
             Self::Prefix(prefix) => format!("prefix:{prefix}").into(),
             Self::Memory(member) => format!("memory:{member}").into(),
             Self::Disk(member) => format!("disk:{member}").into(),
+            Self::Presence(member) => format!("presence:{member}").into(),
+            Self::Excluded(member) => format!("excluded:{member}").into(),
             Self::Backup => "backup:".into(),
             Self::Refusal(member) => format!("refusal:{member}").into(),
         }

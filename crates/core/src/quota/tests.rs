@@ -131,6 +131,35 @@ fn locks_sessions_and_replies_are_bounded_and_do_not_starve_each_other() {
 }
 
 #[test]
+fn an_exclusion_outlasts_its_member_but_not_a_restore() {
+    use roster::{Presence, exclude, is_excluded, presence, report_presence};
+    let (mut state, id) = (state_with(QuotaId::Store, MIB), MemberId(2));
+    let running = |seeds, is_seed| Presence::Running { seeds, is_seed };
+    for report in [running(0, false), running(0, true), running(9, true), Presence::Stopped] {
+        accept(&mut state, &report_presence(id, Some(report)));
+        assert_eq!(presence(&reloaded(&state), id), Some(report));
+    }
+    accept(&mut state, &exclude(id, true));
+    assert_eq!(state.revision().0, 0, "clients do not see reports");
+    let identity = Identity { restore_epoch: RestoreEpoch(2), ..state.identity() };
+    let restored = state.clone().restored(identity);
+    assert_eq!((presence(&restored, id), is_excluded(&restored, id)), (None, false));
+    accept(&mut state, &Command::RetireMember { id });
+    assert_eq!((presence(&state, id), is_excluded(&reloaded(&state), id)), (None, true));
+}
+
+#[test]
+fn only_a_member_that_is_too_small_for_the_data_and_smaller_than_the_voters_is_refused() {
+    let mut state = state_with(QuotaId::Memory(MemberId(1)), 96 * MIB);
+    let fits = |state: &State| [32, 64, 90].map(|it| roster::check_memory(state, it * MIB).is_ok());
+    assert_eq!(fits(&state), [true; 3]);
+    fill(&mut state, |at| write(at, 50_000, None));
+    assert_eq!(fits(&state), [false, false, true]);
+    accept(&mut state, &set_quota(QuotaId::Store, Some(4 * MIB)));
+    assert_eq!(fits(&state), [true; 3]);
+}
+
+#[test]
 fn the_default_follows_the_smallest_member() {
     let mut state = state_with(QuotaId::Memory(MemberId(1)), 1_056 * MIB);
     let quota = |state: &State| (store_quota(state).bytes_max, store_quota(state).derived_from);

@@ -15,7 +15,7 @@ const BUCKETS: [f64; 14] =
 
 /// The methods that are counted by name; any other is counted as `other`, so that callers cannot
 /// make up labels.
-const METHODS: [&str; 71] = [
+const METHODS: [&str; 73] = [
     "/quorate.v1.StoreService/Range",
     "/quorate.v1.StoreService/Put",
     "/quorate.v1.StoreService/Delete",
@@ -84,6 +84,8 @@ const METHODS: [&str; 71] = [
     "/quorate.v1.EvictionService/Worker",
     "/quorate.v1.QuotaService/Set",
     "/quorate.v1.QuotaService/List",
+    "/quorate.v1.RosterService/Shrink",
+    "/quorate.v1.RosterService/ListStopped",
     "/quorate.v1.SenderService/Authorize",
     "/quorate.v1.SenderService/IssueTicket",
     "/quorate.v1.SenderService/Check",

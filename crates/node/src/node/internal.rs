@@ -8,9 +8,9 @@ use tonic::service::Routes;
 use super::Node;
 use crate::{
     config::{Listeners, ServerConfig},
-    replica::StartError,
+    replica::{Replica, StartError},
 };
-pub use crate::{replica::seeded::Applicant, transport::seed::Seed};
+pub use crate::{redundancy::Redundancy, replica::seeded::Applicant, transport::seed::Seed};
 
 /// The bound sockets of a coordinator. Only the peer socket is required.
 #[derive(Debug)]
@@ -70,4 +70,15 @@ pub fn open_certificates(
 #[must_use]
 pub fn routes(node: &Node) -> Routes {
     node.routes.clone()
+}
+
+/// What the node waits for before it is ready: text that completes "waiting for". None: it is ready.
+#[must_use]
+pub fn pending(node: &Node) -> watch::Receiver<Option<&'static str>> {
+    node.coordinator.pending().subscribe()
+}
+
+/// The first part of a graceful stop: passes on the member's vote and leadership.
+pub async fn leave(replica: &Replica) {
+    replica.leave().await;
 }

@@ -13,9 +13,9 @@ use super::{Addresses, SOON, Sockets, blocking, disk_of, serve_peers};
 use crate::{
     bootstrap::BootstrapError,
     config::{Seeds, ServerConfig},
+    memory,
     replica::{Environment, Replica, StartError, seeded::Applicant},
     security::Security,
-    seeds::FOUNDING_FILE,
     servers::{Servers, duplicate, metrics_error, security_error},
     tasks::Tasks,
     transport::{seed, server},
@@ -57,9 +57,11 @@ impl Start<'_> {
     async fn open(&self, seeds: Seeds, environment: Environment) -> Result<Applicant, StartError> {
         let (config, addresses) = (self.server.config.clone(), Addresses::of(self.sockets)?);
         let bound = (addresses.peer, self.sockets.client.as_ref().map(|_| addresses.client));
+        let configured = self.server.memory_bytes;
         blocking(move || {
             archive(&config.node.data_dir)?;
-            Applicant::open(config, seeds, bound, environment)
+            let applicant = Applicant::open(config, seeds, bound, environment)?;
+            Ok(applicant.with_memory(memory::limit(configured).bytes))
         })
         .await
     }
@@ -95,9 +97,9 @@ impl Start<'_> {
 }
 
 fn archive(dir: &Path) -> Result<(), StartError> {
-    if let Some(archive) = finish_archive(dir, &[FOUNDING_FILE])? {
+    if let Some(archive) = finish_archive(dir, &[])? {
         let archive = archive.display();
-        tracing::warn!(%archive, "archived the removed member's data; joining as a new member");
+        tracing::warn!(%archive, "archived the removed member's data");
     }
     Ok(())
 }

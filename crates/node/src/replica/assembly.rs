@@ -30,7 +30,7 @@ use crate::{
         takeover::{Leaderless, Takeover},
         ticker::Ticker,
     },
-    coordinator::Parts,
+    coordinator::{CATCHING_UP, Parts},
     planner::Planner,
     session::{self, Sessions},
 };
@@ -69,7 +69,7 @@ impl Replica {
             Members::new(self.members(&raft, cluster, (&proposer, &reads), &contact, published));
         self.bound_log(&members, checkpoints.clone());
         self.send_heartbeats(&members);
-        tasks.spawn(LevelKeeper::new(members.clone()).run(stop.clone()));
+        tasks.spawn(LevelKeeper::new(members.clone(), self.seeded.is_some()).run(stop.clone()));
         let keeper = ClockKeeper::new(members.clone(), self.clock.clone());
         tasks.spawn_lasting("clock", keeper.run(stop.clone()));
         self.keep_addresses(&members);
@@ -106,6 +106,7 @@ impl Replica {
             contact_max: self.config.raft.contact_max(),
             leader_wait_max: self.config.raft.leader_wait_max(),
             reads_asked: AtomicU64::new(0),
+            pending: watch::Sender::new(Some(CATCHING_UP)),
         };
         (parts, serving)
     }

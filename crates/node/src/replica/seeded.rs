@@ -56,6 +56,13 @@ impl Applicant {
         Ok(Self { config, environment, storage, discovery })
     }
 
+    /// With the memory that it may use, so that a leader can refuse it if the data does not fit.
+    #[must_use]
+    pub fn with_memory(mut self, bytes: u64) -> Self {
+        self.discovery.memory_bytes = bytes;
+        self
+    }
+
     /// What other coordinators with seeds call, before and after it is a member.
     #[must_use]
     pub fn service(&self) -> Arc<dyn Seed> {
@@ -150,5 +157,8 @@ pub(super) fn stop_reason(error: &BootstrapError) -> String {
         }
         _ => return error.to_string(),
     };
-    format!("{reason}. Restart it: it then archives its data and joins as a new member")
+    format!(
+        "{reason}. Restart it: it then archives its data and joins as a new member, unless it was \
+         removed with `quorate member shrink`"
+    )
 }

@@ -3,10 +3,7 @@
 //! This tells wiped seeds that the cluster exists, so they join it instead of founding another. The
 //! member learns which seed it is, and whether it was removed.
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering},
-    time::Duration,
-};
+use std::time::Duration;
 
 use super::Context;
 use crate::consensus::contact::Contact;
@@ -18,28 +15,23 @@ const SEED_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Returns when this member was removed: who says so.
 pub(crate) async fn announce(context: &Context, contact: &Contact) -> String {
-    let (seeds, is_seed) = (context.seeds.distinct(), AtomicBool::new(false));
+    let seeds = context.seeds.distinct();
     if seeds.is_empty() {
         return std::future::pending().await;
     }
     // One loop for each seed, so that an unreachable one does not delay the others.
-    let loops = seeds.iter().map(|seed| Box::pin(announce_to(seed, context, contact, &is_seed)));
+    let loops = seeds.iter().map(|seed| Box::pin(announce_to(seed, context, contact)));
     futures::future::select_all(loops).await.0
 }
 
-async fn announce_to(
-    seed: &str,
-    context: &Context,
-    contact: &Contact,
-    is_seed: &AtomicBool,
-) -> String {
+async fn announce_to(seed: &str, context: &Context, contact: &Contact) -> String {
     let (me, mut foreign) = (context.state.get(), 0);
     loop {
         if let Ok(there) = context.client.probe(seed, &context.state.request()).await {
             if there.removed_sender {
                 return format!("member {} reported it", there.member_id);
             }
-            if there.process == me.process && !is_seed.swap(true, Ordering::Relaxed) {
+            if there.process == me.process && !context.is_seed() {
                 context.locate(Some(seed));
             }
             if ![0, me.cluster_id, foreign].contains(&there.cluster_id) {
@@ -54,7 +46,7 @@ async fn announce_to(
             }
         }
         tokio::time::sleep(ANNOUNCE_INTERVAL).await;
-        if is_seed.load(Ordering::Relaxed) {
+        if context.is_seed() {
             // Either outcome leads to the next probe.
             let _ = tokio::time::timeout(SEED_INTERVAL, contact.lost()).await;
         }

@@ -163,6 +163,14 @@ impl Round<'_> {
     }
 
     fn propose(&self) -> Result<FoundingPlan, String> {
+        let former = self.me.founding.as_ref().map_or(0, |record| record.former_cluster_id);
+        if former != 0 && self.seeds.len() <= 1 {
+            return Err(format!(
+                "a member of cluster {}, from which it was removed. List one among its seeds, or \
+                 empty its data directory to bootstrap a new cluster",
+                ClusterId(former)
+            ));
+        }
         if self.seeds.is_empty() {
             return Ok(plan::of(vec![self.me]));
         }

@@ -40,6 +40,8 @@ pub(crate) struct Discovery {
     /// How long all seeds must be empty before founding. A surviving member contacts them within that time, even if
     /// its last probe was lost and had to time out.
     quiet_period: Duration,
+    /// The memory that this coordinator may use. 0: unknown.
+    pub(crate) memory_bytes: u64,
 }
 
 impl Discovery {
@@ -73,10 +75,11 @@ impl Discovery {
         let client = Arc::new(SeedClient::new(transport, config.raft.call_max()));
         let state = Arc::new(SeedState::new(state, client.clone()));
         let own = watch::Sender::new(config.own_address());
-        let context = Arc::new(Context { seeds, state, client, own, endpoints });
+        let context =
+            Arc::new(Context { seeds, state, client, own, endpoints, is_seed: false.into() });
         context.locate(None);
         let quiet_period = config.raft.call_max() + 2 * ANNOUNCE_INTERVAL;
-        let discovery = Self { context, storage, disk, draw, quiet_period };
+        let discovery = Self { context, storage, disk, draw, quiet_period, memory_bytes: 0 };
         if needs_token {
             discovery.store(draw(), None)?;
         }
@@ -90,7 +93,7 @@ impl Discovery {
     ) -> Result<SeededMember, BootstrapError> {
         match (self.storage.identity(), self.storage.removal()) {
             (Some(identity), Some(message)) => {
-                return Err(BootstrapError::recorded(identity.member_id, message));
+                return Err(self.removed(&identity, message));
             }
             (Some(identity), None) if self.storage.has_data() => {
                 return self.restart(identity).await;
@@ -144,9 +147,19 @@ impl Discovery {
         let responses = self.probe_seeds().await;
         if let Some(other) = responses.values().flatten().find(|it| it.removed_sender) {
             let message = format!("member {} reported it", other.member_id);
-            return Err(BootstrapError::Removed { me: identity.member_id, message });
+            return Err(self.removed(&identity, message));
         }
         Ok(SeededMember { identity, founders: None, context: self.context.clone() })
+    }
+
+    /// Starts the founding record anew. It outlasts the data, so a leader can tell who asks to join again.
+    fn removed(&self, identity: &NodeIdentity, message: String) -> BootstrapError {
+        let stored = self.update_record(|record| {
+            (record.token, record.plan) = ((self.draw)(), None);
+            record.former_cluster_id = identity.cluster_id.get();
+            record.former_member_id = identity.member_id.get();
+        });
+        stored.map_or_else(Into::into, |()| BootstrapError::recorded(identity.member_id, message))
     }
 
     async fn next_step(&self) -> Step {
@@ -205,6 +218,9 @@ impl Discovery {
         let (me, mut request) = (self.context.state.get(), v1::EnrollRequest::default());
         (request.cluster_id, request.process) = (cluster.get(), me.process);
         (request.peer_address, request.client_address) = (me.peer_address, me.client_address);
+        let record = me.founding.filter(|record| record.former_cluster_id == cluster.get());
+        request.former_member_id = record.map_or(0, |record| record.former_member_id);
+        request.memory_bytes = self.memory_bytes;
         request.level = self.storage.level().get().into();
         let response = self.context.client.enroll(leader, request).await?;
         tracing::info!(%cluster, member = response.member_id, "joining the cluster as a learner");
@@ -242,8 +258,12 @@ impl Discovery {
     }
 
     fn store(&self, token: u64, plan: Option<FoundingPlan>) -> std::io::Result<()> {
-        let mut record = FoundingRecord::default();
-        (record.token, record.plan) = (token, plan);
+        self.update_record(|record| (record.token, record.plan) = (token, plan))
+    }
+
+    fn update_record(&self, change: impl FnOnce(&mut FoundingRecord)) -> std::io::Result<()> {
+        let mut record = self.context.state.get().founding.unwrap_or_default();
+        change(&mut record);
         self.disk.write_file(FOUNDING_FILE, &record.encode_to_vec())?;
         self.context.state.update(|state| state.founding = Some(record));
         Ok(())

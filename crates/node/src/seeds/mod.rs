@@ -27,7 +27,13 @@ mod discovery;
 mod plan;
 mod service;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use quorate_storage::NodeIdentity;
 use tokio::sync::watch;
@@ -57,11 +63,18 @@ pub(crate) struct Context {
     pub(crate) client: Arc<SeedClient>,
     pub(crate) own: watch::Sender<OwnAddress>,
     endpoints: Endpoints,
+    is_seed: AtomicBool,
 }
 
 impl Context {
+    /// Whether this coordinator has reached itself at one of its seeds.
+    pub(crate) fn is_seed(&self) -> bool {
+        self.is_seed.load(Ordering::Relaxed)
+    }
+
     /// Updates this coordinator's addresses. `seed`: the one at which it found itself.
     fn locate(&self, seed: Option<&str>) {
+        self.is_seed.store(seed.is_some(), Ordering::Relaxed);
         let own = self.endpoints.addresses(seed, self.seeds.addresses.is_empty());
         self.state.update(|state| {
             state.peer_address = own.peer.clone().unwrap_or_default();

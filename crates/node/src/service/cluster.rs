@@ -25,7 +25,8 @@ use crate::{
 /// How often watchers are told how the members are doing.
 const VITALS_EVERY: Duration = Duration::from_secs(1);
 
-/// `ClusterService`.
+/// `ClusterService` and `RosterService`.
+#[derive(Clone)]
 pub(super) struct Cluster {
     pub(super) reader: Reader,
     pub(super) cluster_name: String,
@@ -178,7 +179,7 @@ impl ClusterService for Cluster {
 }
 
 impl Cluster {
-    async fn change(
+    pub(super) async fn change(
         &self,
         change: &MemberChange,
         context: Option<v1::WriteContext>,
@@ -205,7 +206,7 @@ fn sees_members() -> Need {
 }
 
 /// What somebody needs who changes which coordinators there are, and who leads.
-fn administers() -> Need {
+pub(super) fn administers() -> Need {
     Need::new(Right::Admin, KeyRange::all(Kind::Member))
 }
 

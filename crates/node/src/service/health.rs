@@ -1,16 +1,15 @@
 //! The standard health service: `SERVING` only while this coordinator can answer.
 
-use quorate_core::LogIndex;
 use tokio_util::sync::CancellationToken;
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::coordinator::Coordinator;
 
-/// Whether a coordinator can answer: it is in contact with a quorum and has applied something, if
-/// only the cluster's membership.
+/// Whether a coordinator is ready: it is in contact with a quorum, and is not stopping. After its start it must also
+/// have caught up, and have received its vote if one is due.
 #[must_use]
 pub fn is_serving(coordinator: &Coordinator) -> bool {
-    *coordinator.in_contact().borrow() && coordinator.view().index > LogIndex(0)
+    *coordinator.in_contact().borrow() && coordinator.pending().borrow().is_none()
 }
 
 /// Keeps the health of every service up to date until `shutdown`, when all stop serving.
@@ -21,22 +20,21 @@ pub(super) async fn report(
     shutdown: CancellationToken,
 ) {
     let mut contact = coordinator.in_contact();
-    let mut applied = coordinator.applied();
+    let mut pending = coordinator.pending().subscribe();
     let mut told = None;
     loop {
         contact.mark_unchanged();
-        applied.mark_unchanged();
+        pending.mark_unchanged();
         let serving = is_serving(&coordinator);
         // Those who watch are told of changes only.
         if told.replace(serving) != Some(serving) {
             set(&reporter, services, serving).await;
         }
-        let waits_for_first = coordinator.view().index == LogIndex(0);
         let changed = tokio::select! {
             biased;
             () = shutdown.cancelled() => false,
             changed = contact.changed() => changed.is_ok(),
-            changed = applied.changed(), if waits_for_first => changed.is_ok(),
+            changed = pending.changed() => changed.is_ok(),
         };
         if !changed {
             if told != Some(false) {

@@ -33,6 +33,7 @@ mod placement;
 mod quotas;
 mod read;
 mod resources;
+mod roster;
 mod routes;
 mod scaling;
 mod scans;

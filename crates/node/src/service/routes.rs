@@ -14,6 +14,7 @@ use quorate_proto::{
         partition_service_server::{self, PartitionServiceServer},
         quota_service_server::{self, QuotaServiceServer},
         resource_service_server::{self, ResourceServiceServer},
+        roster_service_server::{self, RosterServiceServer},
         sender_service_server::{self, SenderServiceServer},
         session_service_server::{self, SessionServiceServer},
         snapshot_service_server::{self, SnapshotServiceServer},
@@ -42,7 +43,7 @@ use crate::{
 };
 
 /// The services whose health is told, each by its name; the empty name is the whole server.
-const SERVICES: [&str; 16] = [
+const SERVICES: [&str; 17] = [
     "",
     store_service_server::SERVICE_NAME,
     watch_service_server::SERVICE_NAME,
@@ -53,6 +54,7 @@ const SERVICES: [&str; 16] = [
     partition_service_server::SERVICE_NAME,
     connection_service_server::SERVICE_NAME,
     cluster_service_server::SERVICE_NAME,
+    roster_service_server::SERVICE_NAME,
     snapshot_service_server::SERVICE_NAME,
     worker_service_server::SERVICE_NAME,
     resource_service_server::SERVICE_NAME,
@@ -135,6 +137,7 @@ pub(crate) fn routes_with(
         .add_service(WorkerServiceServer::new(workers).max_decoding_message_size(bytes_max))
         .add_service(ConnectionServiceServer::new(connections).max_decoding_message_size(bytes_max))
         .add_service(ResourceServiceServer::new(pools).max_decoding_message_size(bytes_max))
+        .add_service(RosterServiceServer::new(cluster.clone()).max_decoding_message_size(bytes_max))
         .add_service(ClusterServiceServer::new(cluster).max_decoding_message_size(bytes_max))
         .add_service(AccessServiceServer::new(access).max_decoding_message_size(bytes_max))
         .add_service(QuotaServiceServer::new(quotas).max_decoding_message_size(bytes_max))

@@ -11,10 +11,7 @@ use quorate_node::{
 use tokio::{net::TcpListener, runtime::Handle, sync::watch, time::timeout};
 
 use super::{Node, Running, calls};
-use crate::{
-    Client, Error,
-    background::{LogLimit, Threads},
-};
+use crate::{Client, Error, background::Threads};
 
 const DEFAULT_LISTEN: &str = "127.0.0.1:7201";
 /// What errors call the coordinator when it has no client address.
@@ -124,7 +121,7 @@ impl NodeBuilder {
     }
 
     /// The part of the process's memory that this node may use, in bytes; at least 64 MiB. The default is all
-    /// of it. The store's default quota follows the smallest member's.
+    /// of it. The store's default quota follows the smallest voter's.
     pub fn memory_bytes(self, bytes: u64) -> Self {
         self.configure(move |server| server.memory_bytes = Some(bytes))
     }
@@ -142,8 +139,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Founds, joins or rejoins the cluster. Returns when a leader has a quorum, so the first call of
-    /// the client succeeds.
+    /// Founds, joins or rejoins the cluster. Returns when this member has caught up with a leader, and has its
+    /// vote if one is due. The first call of the client then succeeds, and a deploy may stop the next copy.
     ///
     /// # Errors
     /// [`Error::Start`], with the cause.
@@ -159,7 +156,7 @@ impl NodeBuilder {
             let serving = consensus.handle().spawn(serving);
             let (coordinator, security) = serving.await.map_err(failed)??;
             let node = assemble(coordinator, security, threads, consensus)?;
-            wait_for_quorum(&node, &waiting).await?;
+            wait_until_ready(&node, &waiting).await?;
             Ok(node)
         });
         started.await.unwrap_or_else(|_| {
@@ -227,22 +224,16 @@ fn assemble(
     Ok(Node { client, running: Some(Running { coordinator, routes, threads, consensus }) })
 }
 
-/// Waits until a linearizable read succeeds.
-async fn wait_for_quorum(node: &Node, waiting: &watch::Sender<String>) -> Result<(), Error> {
-    const QUORUM: &str = "a leader: a majority of the voters must run and reach each other";
-    waiting.send_replace(QUORUM.to_owned());
-    let mut log = LogLimit::default();
+/// Waits until the coordinator is ready, which logs a long wait itself.
+async fn wait_until_ready(node: &Node, waiting: &watch::Sender<String>) -> Result<(), Error> {
+    let mut pending = internal::pending(node.coordinator());
     loop {
-        let read = tokio::select! {
+        let Some(reason) = *pending.borrow_and_update() else { return Ok(()) };
+        waiting.send_replace(reason.to_owned());
+        tokio::select! {
             biased;
             failure = node.failed() => return Err(failure),
-            read = node.client.get("ready").into_future() => read,
-        };
-        match read {
-            Ok(_) => return Ok(()),
-            Err(error) if !error.is_retryable() => return Err(error.into()),
-            Err(error) if log.is_due() => tracing::warn!(%error, "waiting for {QUORUM}"),
-            Err(_) => {}
+            _ = pending.changed() => {}
         }
     }
 }

@@ -80,7 +80,7 @@ impl Node {
         Error::Failed(self.coordinator().failed().await.to_string())
     }
 
-    /// Stops gracefully: hands off shards and singletons, transfers Raft leadership, and closes the
+    /// Stops gracefully: hands off shards and singletons, passes on its vote and leadership, and closes the
     /// data directory. Keep reading [`Shards::next`](crate::Shards::next) meanwhile, if you read it.
     pub async fn shutdown(mut self) {
         self.client.background.close().await;

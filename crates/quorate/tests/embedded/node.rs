@@ -186,3 +186,19 @@ async fn seeds_that_have_exchanged_their_addresses_elect_a_leader() {
         assert_eq!(node.client().value("k").await.unwrap().unwrap(), "kept");
     }
 }
+
+#[tokio::test]
+async fn a_rolling_restart_on_empty_disks_keeps_the_quorum() {
+    let rig = Rig::new(3);
+    let mut nodes = std::collections::VecDeque::from(rig.start().await);
+    nodes[0].client().put("k", "1").await.unwrap();
+    for copy in 0..3 {
+        nodes.pop_front().unwrap().shutdown().await;
+        std::fs::remove_dir_all(rig.dir(copy)).unwrap();
+        let node = rig.builder(copy).start().await.unwrap();
+        let members = node.client().members().await.unwrap().value.members;
+        assert!(members.iter().any(|it| it.id == node.member_id() && it.voter), "{members:?}");
+        nodes.push_back(node);
+    }
+    assert!(nodes[2].client().get("k").await.unwrap().value.is_some());
+}

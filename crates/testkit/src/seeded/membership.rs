@@ -114,7 +114,7 @@ fn a_wiped_majority_waits_and_says_what_to_do() {
         for machine in [2, 3] {
             let reason = world.waits_for(machine);
             assert!(
-                reason.contains("member 1 at m1:7201") && reason.contains("backup"),
+                reason.contains("member 1 at m1:7201") && reason.contains("recover"),
                 "{reason}"
             );
         }
@@ -136,7 +136,7 @@ fn by_default_a_dead_voter_stays_and_a_dead_learner_goes() {
 }
 
 #[test]
-fn a_dead_voter_is_replaced_after_the_delay_and_returns_as_a_learner() {
+fn a_dead_voter_is_replaced_after_the_delay_and_returns_as_a_new_member() {
     for gone in SEEDS {
         scenario(gone, 3, async |world| {
             world.replace_voters_after(20_000);
@@ -159,7 +159,7 @@ fn a_dead_voter_is_replaced_after_the_delay_and_returns_as_a_learner() {
             world.settle(&voters, &[]).await;
             world.network.heal();
             world.start(&[gone]);
-            world.settle(&voters, &[gone]).await;
+            world.settle(&SEEDS, &[4]).await;
             assert_eq!(world.id(gone), 5);
         });
     }
@@ -172,7 +172,9 @@ fn no_voter_is_removed_without_a_successor_or_by_a_minority() {
         start(world, &[]).await;
         world.crash(&[3]);
         world.pass(20 * SECOND).await;
-        world.start(&[3, 4, 5]);
+        world.start(&[3]);
+        world.settle(&SEEDS, &[]).await;
+        world.start(&[4, 5]);
         world.until("member 3", |world| member_count(world, 1) == 5).await;
         world.settle(&SEEDS, &[4, 5]).await;
         world.crash(&[2, 3]);
@@ -200,7 +202,7 @@ fn empty_seeds_join_a_cluster_whose_voters_are_all_elsewhere() {
             world.settle(&voters, learners).await;
         }
         world.wipe(&SEEDS);
-        world.settle(&[4, 5, 6], &SEEDS).await;
+        world.settle(&SEEDS, &[4, 5, 6]).await;
         assert_eq!(world.clusters.len(), 1);
     });
 }
@@ -218,7 +220,7 @@ fn a_member_that_restarts_at_a_new_address_keeps_its_id() {
         world.until("the new address", has_moved).await;
         world.start(&[3]);
         world.pass(10 * SECOND).await;
-        world.settle(&[1, 2, 7], &[3]).await;
+        world.settle(&SEEDS, &[7]).await;
         assert_eq!([world.id(7), world.id(3)], [3, 4]);
     });
 }

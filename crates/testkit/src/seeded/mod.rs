@@ -2,6 +2,7 @@
 //!
 //! `world` runs machines and checks the invariants on every tick; the other modules are scenarios.
 
+mod deploys;
 mod founding;
 mod membership;
 mod transport;

@@ -2,7 +2,7 @@
 //!
 //! - running members with a leader all belong to one cluster;
 //! - a member id of a cluster is used by one disk only;
-//! - the number of voters in a member's view never falls.
+//! - the number of failures that a member's voters tolerate never falls, unless an operator removes voters.
 
 use std::{
     cell::RefCell,
@@ -18,7 +18,7 @@ use quorate_node::{
     coordinator::Freshness,
     core::{ClusterId, Key, MemberId, Name},
     health::Checks,
-    internal::Applicant,
+    internal::{self, Applicant},
     members::{self, Standing},
     plan::Strategies,
     proto::v1,
@@ -32,6 +32,7 @@ use super::transport::{MachineTransport, Services, address};
 use crate::{Conditions, SimClock, SimNetwork, disk::LifeDisk, put, simulate};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
+const MACHINES: u64 = 40;
 const TICK: Duration = Duration::from_millis(2);
 
 thread_local! {
@@ -43,7 +44,7 @@ pub(super) fn draw() -> u64 {
     RANDOM.with_borrow_mut(|random| random.random())
 }
 
-/// Runs a scenario on machines 1 to 7, of which the first `seeds` are the seeds. None is started.
+/// Runs a scenario on machines numbered from 1, of which the first `seeds` are the seeds. None is started.
 pub(super) fn scenario<T>(seed: u64, seeds: u64, run: impl AsyncFnOnce(&mut World) -> T) -> T {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
@@ -65,6 +66,21 @@ pub(super) struct World {
     /// Every cluster that has had a leader.
     pub(super) clusters: BTreeSet<ClusterId>,
     acknowledged: Vec<String>,
+    /// An operator has removed voters.
+    pub(super) has_shrunk: bool,
+    /// Faults and their ends, by the time at which they are due.
+    agenda: Vec<(Instant, Event)>,
+}
+
+/// What can be scheduled to happen during other steps.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Event {
+    /// The machine loses power for this long, if it runs.
+    Crash(u64, Duration),
+    Start(u64),
+    /// The machine is cut off for this long.
+    Isolate(u64, Duration),
+    Heal,
 }
 
 struct Machine {
@@ -78,10 +94,12 @@ struct Life {
     /// Returns whether the member was removed, so that its data must be set aside.
     task: JoinHandle<bool>,
     stop: CancellationToken,
+    /// Begins a graceful stop.
+    leave: CancellationToken,
     disk: LifeDisk,
     waits_for: watch::Receiver<String>,
     coordinator: Arc<OnceLock<Coordinator>>,
-    voters: usize,
+    tolerance: usize,
 }
 
 impl World {
@@ -98,10 +116,12 @@ impl World {
             network: SimNetwork::new(seed, Conditions::default()),
             seed,
             services: Services::default(),
-            machines: (1..=7).map(machine).collect(),
+            machines: (1..=MACHINES).map(machine).collect(),
             disks: BTreeMap::new(),
             clusters: BTreeSet::new(),
             acknowledged: Vec::new(),
+            has_shrunk: false,
+            agenda: Vec::new(),
         }
     }
 
@@ -129,6 +149,7 @@ impl World {
     /// Cuts their power.
     pub(super) fn crash(&mut self, machines: &[u64]) {
         for number in machines {
+            self.agenda.retain(|(_, event)| !matches!(event, Event::Start(it) if it == number));
             let machine = self.machines.get_mut(number).unwrap();
             let Some(life) = machine.life.take() else { continue };
             life.stop.cancel();
@@ -136,6 +157,46 @@ impl World {
             machine.disk.1.crash(draw());
             self.services.lock().remove(number);
             self.network.end_life(MemberId(*number));
+        }
+    }
+
+    /// Stops them gracefully, at the same time.
+    pub(super) async fn stop(&mut self, machines: &[u64]) {
+        let lives = machines.iter().filter_map(|number| self.machines[number].life.as_ref());
+        lives.for_each(|life| life.leave.cancel());
+        let is_leaving = |world: &Self, number| {
+            world.machines[number].life.as_ref().is_some_and(|life| life.leave.is_cancelled())
+        };
+        self.until("the stop", |world| !machines.iter().any(|it| is_leaving(world, it))).await;
+        self.crash(machines);
+    }
+
+    pub(super) fn schedule(&mut self, after: Duration, event: Event) {
+        self.agenda.push((Instant::now() + after, event));
+    }
+
+    /// Whether no scheduled fault is pending or lasts.
+    pub(super) fn is_calm(&self) -> bool {
+        self.agenda.is_empty()
+    }
+
+    fn run_agenda(&mut self) {
+        while let Some(at) = self.agenda.iter().position(|(due, _)| *due <= Instant::now()) {
+            let event = self.agenda.remove(at).1;
+            tracing::info!(?event, "fault");
+            match event {
+                Event::Crash(machine, duration) if self.machines[&machine].life.is_some() => {
+                    self.crash(&[machine]);
+                    self.schedule(duration, Event::Start(machine));
+                }
+                Event::Crash(..) => {}
+                Event::Start(machine) => self.start(&[machine]),
+                Event::Isolate(machine, duration) => {
+                    self.isolate(&[machine]);
+                    self.schedule(duration, Event::Heal);
+                }
+                Event::Heal => self.network.heal(),
+            }
         }
     }
 
@@ -148,7 +209,8 @@ impl World {
         self.start(machines);
     }
 
-    /// Restarts a founder from a copy of its disk that was taken before it started consensus.
+    /// Restarts a machine with nothing but its founding record: as a founder's disk was before it started
+    /// consensus, or a removed member's after archiving.
     pub(super) fn revert(&mut self, machine: u64) {
         self.crash(&[machine]);
         let disk = &mut self.machines.get_mut(&machine).unwrap().disk.1;
@@ -212,11 +274,16 @@ impl World {
     /// Waits for these members, then checks that writes succeed and that none was lost.
     pub(super) async fn settle(&mut self, voters: &[u64], learners: &[u64]) {
         self.until("the members", |world| world.has_members(voters, learners)).await;
+        self.check_data(&[voters, learners].concat()).await;
+    }
+
+    /// Checks that a write succeeds, and that these machines have every acknowledged one.
+    pub(super) async fn check_data(&mut self, machines: &[u64]) {
         let deadline = Instant::now() + 30 * SECOND;
-        while !self.write(voters[0]).await {
+        while !self.write(machines[0]).await {
             assert!(Instant::now() < deadline, "no write succeeds: {}", self.describe());
         }
-        for machine in voters.iter().chain(learners) {
+        for machine in machines {
             let coordinator = self.coordinator(*machine).unwrap();
             let view = loop {
                 match coordinator.read(Freshness::Linearizable, deadline).await {
@@ -263,14 +330,17 @@ impl World {
     async fn tick(&mut self) {
         tokio::time::sleep(TICK).await;
         let (seed, mut led) = (self.seed, BTreeSet::new());
-        for number in 1..=7 {
+        self.run_agenda();
+        for number in 1..=MACHINES {
             let machine = self.machines.get_mut(&number).unwrap();
             let Some(life) = &mut machine.life else { continue };
             if life.task.is_finished() {
-                if (&mut life.task).await.unwrap() {
-                    self.wipe(&[number]);
-                } else {
-                    self.crash(&[number]);
+                let (was_removed, has_left) =
+                    ((&mut life.task).await.unwrap(), life.leave.is_cancelled());
+                self.crash(&[number]);
+                if was_removed && !has_left {
+                    self.revert(number);
+                } else if !has_left {
                     self.start(&[number]);
                 }
                 continue;
@@ -283,14 +353,15 @@ impl World {
             let view = coordinator.view();
             let configs = view.membership.membership().get_joint_config().iter();
             let voters = configs.map(BTreeSet::len).min().unwrap_or(0);
-            assert!(voters >= life.voters, "seed {seed}: {member:?} has only {voters} voters");
-            life.voters = voters;
+            let before = std::mem::replace(&mut life.tolerance, voters.saturating_sub(1) / 2);
+            let holds = life.tolerance >= before || self.has_shrunk;
+            assert!(holds, "seed {seed}: {member:?} has only {voters} voters");
         }
         assert!(led.len() <= 1, "two clusters: {}", self.describe());
         self.clusters.extend(led);
     }
 
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let running = self.machines.iter().filter(|(_, machine)| machine.life.is_some());
         let lines = running.map(|(number, _)| match self.coordinator(*number) {
             Some(it) => {
@@ -327,8 +398,10 @@ impl Machine {
         let (stop, coordinator) = (CancellationToken::new(), Arc::new(OnceLock::new()));
         let (report, waits_for) = watch::channel(String::new());
         let (network, stopped, joined) = (network.clone(), stop.clone(), coordinator.clone());
+        let leave = stop.child_token();
+        let leaving = leave.clone();
         let task = tokio::spawn(async move {
-            let replica = match stopped.run_until_cancelled(applicant.discover(&report)).await {
+            let replica = match leaving.run_until_cancelled(applicant.discover(&report)).await {
                 Some(Ok(replica)) if !stopped.is_cancelled() => replica,
                 Some(Err(StartError::Bootstrap(BootstrapError::Removed { .. }))) => return true,
                 Some(Err(error)) if !stopped.is_cancelled() => panic!("m{number}: {error}"),
@@ -341,15 +414,16 @@ impl Machine {
                 let fatal = replica.fatal().wait_for(Option::is_some).await.unwrap().clone();
                 Err::<(), _>(fatal.unwrap().to_string())
             };
-            if let Some(Err(error)) = stopped.run_until_cancelled(running).await {
+            if let Some(Err(error)) = leaving.run_until_cancelled(running).await {
                 assert!(
                     stopped.is_cancelled() || error.contains("Restart it"),
                     "m{number}: {error}"
                 );
             }
+            stopped.run_until_cancelled(internal::leave(&replica)).await;
             replica.shutdown().await;
             false
         });
-        Life { task, stop, disk, waits_for, coordinator, voters: 0 }
+        Life { task, stop, leave, disk, waits_for, coordinator, tolerance: 0 }
     }
 }

@@ -85,6 +85,8 @@ fn of_cluster() -> Vec<Row> {
         Accounts "cluster/status" {}
         Operators "cluster/transfer-leader" {}
         Operators "cluster/vitals" {}
+        Operators "roster/list-stopped" {}
+        Operators "roster/shrink" { "ids": [9] }
         Operators "quota/list" {}
         Operators "quota/set" { "prefix": "payroll/", "bytes_max": 1 }
         Operators "snapshot/save" {}

@@ -6,17 +6,22 @@ mod replace;
 mod wait;
 
 use anyhow::Result;
-use quorate_client::{Member, MemberState, Removal};
+use quorate_client::{Member, MemberState, Removal, roster};
 use quorate_core::MemberId;
 use serde::Serialize;
 
-use super::Context;
+use super::{Context, status::Survey};
 use crate::args::{Follow, MemberCommand};
 
 #[derive(Serialize)]
 struct TransferRow {
     leader_id: u64,
     term: u64,
+}
+
+#[derive(Serialize)]
+struct ShrunkRow {
+    removed: Vec<u64>,
 }
 
 /// A member that was changed.
@@ -74,6 +79,7 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<()>
             let member = call.await.map_err(|error| context.explain(&error))?.value;
             context.output.one(&format!("member {id} removed"), &ChangedRow::from(member))
         }
+        MemberCommand::Shrink { ids } => shrink(context, ids).await,
         MemberCommand::Replace(args) => replace::run(context, args).await,
         MemberCommand::Rejoin(args) => rejoin::run(context, args).await,
     }
@@ -81,6 +87,17 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<()>
 
 fn removal(force: bool) -> Removal {
     if force { Removal::Forced } else { Removal::KeepingQuorum }
+}
+
+async fn shrink(context: &Context, removed: Vec<u64>) -> Result<()> {
+    let call = roster::shrink(&context.client()?, removed.iter().copied().map(MemberId).collect());
+    call.await.map_err(|error| context.explain(&error))?;
+    let ids: Vec<String> = removed.iter().map(ToString::to_string).collect();
+    context.output.one(&format!("removed for good: {}", ids.join(", ")), &ShrunkRow { removed })?;
+    if let Ok(survey) = Survey::of(context).await {
+        survey.note_tolerance(context);
+    }
+    Ok(())
 }
 
 async fn transfer(context: &Context, target: Option<MemberId>) -> Result<()> {

@@ -91,9 +91,9 @@ pub(super) async fn run(context: &Context, args: SnapshotRestore) -> Result<()> 
     let row = RestoredRow::new(&restored.map_err(|error| explain(&error))?, numbering);
     if !row.missing.is_empty() {
         output::note(&format!(
-            "warning: {} not restored yet. Before you start the cluster, restore what is missing from \
-             the same backup, with --cluster-id {} --restore-epoch {}{}\n\
-             or empty the data directory and restore with --alone: the others then join",
+            "warning: {} not restored yet. Before you start the cluster, empty the data directory and \
+             restore with --alone, so that the others join; or restore what is missing from the same \
+             backup, with --cluster-id {} --restore-epoch {}{}",
             named(&row.missing),
             row.cluster_id,
             row.restore_epoch,

@@ -13,7 +13,7 @@ use super::Context;
 use crate::{
     args::Status,
     failure::{Exit, Failure},
-    output::cluster::StatusRow,
+    output::{cluster::StatusRow, note},
 };
 
 /// How often a command that waits looks again.
@@ -21,17 +21,22 @@ const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
 /// Shows a row for each coordinator. Fails without a leader that has a majority.
 pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
-    let (config, timeout) = (context.client_config(), context.global.timeout());
     let deadline = Instant::now() + args.wait.unwrap_or_default();
     let survey = loop {
-        let survey = Survey::take(&config, &context.security, timeout).await;
-        let survey = survey.map_err(|error| context.explain(&error))?;
+        let survey = Survey::of(context).await.map_err(|error| context.explain(&error))?;
         if survey.leader().is_some() || Instant::now() + LOOK_AGAIN >= deadline {
             break survey;
         }
         sleep(LOOK_AGAIN).await;
     };
     context.output.rows(&survey.rows)?;
+    let reported = survey.rows.iter().filter(|row| row.runs() && row.error.is_some());
+    let reported: Vec<&str> = reported.map(|row| row.endpoint.as_str()).collect();
+    if !reported.is_empty() && !context.output.is_json() {
+        let endpoints = reported.join(", ");
+        note(&format!("unreachable from here, but not from another coordinator: {endpoints}"));
+    }
+    survey.note_tolerance(context);
     match survey.leader() {
         Some(_) => Ok(()),
         None => Err(no_leader(&survey, &context.global.endpoints).into()),
@@ -62,11 +67,9 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
             .hint(hint);
     }
     let voters = survey.members.iter().filter(|member| member.state == MemberState::Voter);
-    let voters: Vec<u64> = voters.map(|member| member.id.get()).collect();
-    let answers = |id: &&u64| {
-        survey.rows.iter().any(|row| row.member_id == Some(**id) && row.error.is_none())
-    };
-    let (answering, needed) = (voters.iter().filter(answers).count(), voters.len() / 2 + 1);
+    let voters: Vec<_> = voters.map(|member| member.id).collect();
+    let answering = voters.iter().filter(|id| survey.runs(**id)).count();
+    let needed = voters.len() / 2 + 1;
     if answering < needed {
         return failure(format!(
             "no leader has a quorum: {answering} of {} voters are reachable, and {needed} are \
@@ -82,7 +85,7 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
 
 /// `member 2 at 127.0.0.1:7102, member 3 at 127.0.0.1:7103`.
 fn silent(rows: &[StatusRow]) -> String {
-    let silent = rows.iter().filter(|row| row.error.is_some());
+    let silent = rows.iter().filter(|row| !row.runs());
     let named = silent.filter_map(|row| match row.endpoint.as_str() {
         "" => Some(format!("member {}", row.member_id?)),
         endpoint => Some(format!("member {} at {endpoint}", row.member_id?)),

@@ -4,13 +4,17 @@
 //! endpoints --status--> the one that is furthest --members--> members that are not among the endpoints --status--> rows
 //! ```
 //!
-//! What a coordinator knows without a majority is enough, so a cluster that does not work can be looked at.
+//! Members that this machine cannot reach are shown as that coordinator reports them. What a coordinator knows without a majority is enough, so a cluster that does not work can be looked at.
 
-use std::time::Duration;
+use quorate_client::{ClientConfig, Error, Member, MemberState};
+use quorate_core::MemberId;
+use quorate_node::internal::Redundancy;
 
-use quorate_client::{ClientConfig, Error, Member, MemberState, security::Security};
-
-use crate::{output::cluster::StatusRow, probe::Probe};
+use crate::{
+    commands::Context,
+    output::{cluster::StatusRow, note},
+    probe::Probe,
+};
 
 /// How the coordinators are.
 #[derive(Debug, Default)]
@@ -19,30 +23,31 @@ pub(crate) struct Survey {
     pub(crate) rows: Vec<StatusRow>,
     /// The members; none when nobody could tell.
     pub(crate) members: Vec<Member>,
+    /// Those that were stopped gracefully.
+    pub(crate) stopped: Vec<MemberId>,
 }
 
 impl Survey {
-    /// Asks the endpoints of a configuration, and the members that they know of.
+    /// Asks the command's endpoints, and the members that they know of.
     ///
     /// # Errors
     /// When the endpoints make no sense.
-    pub(crate) async fn take(
-        config: &ClientConfig,
-        security: &Security,
-        timeout: Duration,
-    ) -> Result<Self, Error> {
+    pub(crate) async fn of(context: &Context) -> Result<Self, Error> {
+        let (config, timeout) = (context.client_config(), context.global.timeout());
+        let security = &context.security;
         let probe = Probe::new(config.clone(), security.clone())?;
         let mut rows = probe.ask_all(timeout).await;
         let source = furthest(&rows).unwrap_or_default().to_owned();
         let members = probe.members(&source, timeout).await.unwrap_or_default();
         let (portless, others): (Vec<_>, Vec<_>) =
             name(&mut rows, &members).into_iter().partition(|(_, address)| address.is_empty());
-        let portless: Vec<u64> = portless.into_iter().map(|(id, _)| id).collect();
-        rows.extend(probe.ask_through(&source, &portless, timeout).await);
+        let role = StatusRow::UNREACHABLE;
+        let row = |(id, _)| StatusRow { member_id: Some(id), role, ..StatusRow::default() };
+        rows.extend(portless.into_iter().map(row));
         if !others.is_empty() {
             let endpoints = others.iter().map(|(_, address)| address.as_str());
             let endpoints = endpoints.map(str::to_owned).collect();
-            let config = ClientConfig { endpoints, ..config.clone() };
+            let config = ClientConfig { endpoints, ..config };
             let asked = Probe::new(config, security.clone());
             if let Ok(probe) = asked {
                 for ((id, _), row) in others.iter().zip(probe.ask_all(timeout).await) {
@@ -59,7 +64,43 @@ impl Survey {
             }
         }
         rows.sort_by_key(|row| (row.member_id.is_none(), row.member_id));
-        Ok(Self { rows, members })
+        let ((), stopped) = tokio::join!(
+            probe.ask_through(&source, &mut rows, timeout),
+            probe.stopped(&source, timeout)
+        );
+        let mut survey = Self { rows, members, stopped: stopped.unwrap_or_default() };
+        let tolerated = survey.redundancy().map(|it| it.failures_tolerated());
+        survey.rows.iter_mut().for_each(|row| row.failures_tolerated = tolerated);
+        Ok(survey)
+    }
+
+    /// Whether a member responds, to this command or to another coordinator.
+    pub(crate) fn runs(&self, id: MemberId) -> bool {
+        self.rows_of(id).any(|row| row.runs() && row.waits_for.is_none())
+    }
+
+    /// Whether a member runs and does not say that it has no leader.
+    pub(crate) fn serves(&self, id: MemberId) -> bool {
+        self.runs(id) && self.rows_of(id).all(|row| row.term.is_none() || row.leader_id.is_some())
+    }
+
+    fn rows_of(&self, id: MemberId) -> impl Iterator<Item = &StatusRow> {
+        self.rows.iter().filter(move |row| row.member_id == Some(id.get()))
+    }
+
+    /// None: there is no leader, or the members are unknown.
+    pub(crate) fn redundancy(&self) -> Option<Redundancy> {
+        self.leader().filter(|_| !self.members.is_empty())?;
+        let members = self.members.iter().filter(|it| it.state != MemberState::Joining);
+        Some(Redundancy::of(members.map(|it| (it.id.get(), it.voter, self.serves(it.id)))))
+    }
+
+    /// Tells people how many failures the cluster tolerates.
+    pub(crate) fn note_tolerance(&self, context: &Context) {
+        if let Some(redundancy) = self.redundancy().filter(|_| !context.output.is_json()) {
+            let warning = redundancy.warning().map(|text| format!("warning: {text}"));
+            note(&warning.unwrap_or_else(|| redundancy.summary()));
+        }
     }
 
     /// The leader. It has a majority: without one, a coordinator does not say that it leads.
@@ -95,8 +136,6 @@ fn name(rows: &mut [StatusRow], members: &[Member]) -> Vec<(u64, String)> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::MemberId;
-
     use super::*;
 
     fn member(id: u64) -> Member {

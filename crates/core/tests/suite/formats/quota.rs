@@ -3,7 +3,7 @@
 use quorate_core::{
     Key, Kind, MemberId,
     fixtures::{accept, every_kind},
-    internal::{QuotaId, set_quota, store_quota},
+    internal::{Presence, QuotaId, exclude, report_presence, set_quota, store_quota},
 };
 
 use super::Golden;
@@ -19,4 +19,7 @@ pub(super) fn add(golden: &mut Golden) {
     golden.add_text("quota.used_bytes", &store_quota(&state).used_bytes.to_string());
     let reports = [QuotaId::Disk(MemberId(9)), QuotaId::Backup, QuotaId::Refusal(MemberId(9))];
     golden.add("quota.disk_commands", &reports.map(|id| set_quota(id, Some(1 << 30))));
+    let running = Presence::Running { seeds: 3, is_seed: true };
+    let roster = [running, Presence::Stopped].map(|it| report_presence(MemberId(9), Some(it)));
+    golden.add("quota.roster_commands", &(roster, exclude(MemberId(9), true)));
 }

@@ -8,11 +8,14 @@
 use std::collections::BTreeMap;
 
 use openraft::ChangeMembers;
-use quorate_core::Level;
+use quorate_core::{
+    Level, MemberId, State,
+    internal::{check_memory, is_excluded},
+};
 use quorate_proto::v1;
 use quorate_storage::MemberAddress;
 
-use super::Members;
+use super::{Members, steps::FormerVoters};
 use crate::{consensus::leader_of, members, outcome::Unanswered};
 
 impl Members {
@@ -31,19 +34,16 @@ impl Members {
         let _turn = self.turn.acquire().await.map_err(busy)?;
         loop {
             let Some(now) = self.look().await? else { continue };
-            let (known, in_force) = (Level::told(Some(request.level)), now.view.state.level());
-            if known < in_force {
-                return Err(self.unavailable(&format!(
-                    "the cluster is at feature level {in_force}, but this release supports only \
-                     {known}: upgrade it"
-                )));
-            }
+            check(&now.view.state, &request).map_err(|reason| self.unavailable(&reason))?;
             let used = members::all(now.members.membership(), &now.view.state);
             let id = used.last().map_or(0, |member| member.id.get()).checked_add(1);
             let id = id.ok_or_else(|| self.unavailable("no member id is left"))?;
             let (peer, client) = (request.peer_address.clone(), request.client_address.clone());
             let nodes = BTreeMap::from([(id, MemberAddress { peer, client })]);
-            if self.try_submit(ChangeMembers::AddNodes(nodes), &now.members).await? {
+            if self
+                .try_submit(ChangeMembers::AddNodes(nodes), FormerVoters::Leave, &now.members)
+                .await?
+            {
                 tracing::info!(member = id, peer = request.peer_address, "a learner joins");
                 let mut response = v1::EnrollResponse::default();
                 response.member_id = id;
@@ -52,4 +52,23 @@ impl Members {
             }
         }
     }
+}
+
+/// Why a coordinator must not join.
+fn check(state: &State, request: &v1::EnrollRequest) -> Result<(), String> {
+    let (known, in_force) = (Level::told(Some(request.level)), state.level());
+    if known < in_force {
+        return Err(format!(
+            "the cluster is at feature level {in_force}, but this release supports only {known}: \
+             upgrade it"
+        ));
+    }
+    let former = MemberId(request.former_member_id);
+    if is_excluded(state, former) {
+        return Err(format!(
+            "it was member {former}, which `quorate member shrink` has removed for good. Stop it, \
+             or empty its data directory to join again"
+        ));
+    }
+    if request.memory_bytes == 0 { Ok(()) } else { check_memory(state, request.memory_bytes) }
 }

@@ -25,6 +25,8 @@ use crate::{
 
 /// How often the leader asks.
 const ASK_EVERY: Duration = Duration::from_secs(1);
+/// The same with seeds, where members are not ready while the level is about to rise.
+const ASK_SEEDED_EVERY: Duration = Duration::from_millis(100);
 
 /// Members with the level that each knows; None: it did not answer.
 type Known = BTreeMap<MemberId, Option<Level>>;
@@ -32,6 +34,7 @@ type Known = BTreeMap<MemberId, Option<Level>>;
 /// Raises the level.
 pub(crate) struct LevelKeeper {
     members: Members,
+    interval: Duration,
     /// Handles to members, by id and address.
     peers: BTreeMap<(MemberId, String), Arc<dyn Peer>>,
     /// Who held it back when that was logged last.
@@ -39,15 +42,16 @@ pub(crate) struct LevelKeeper {
 }
 
 impl LevelKeeper {
-    pub(crate) fn new(members: Members) -> Self {
-        Self { members, peers: BTreeMap::new(), held_back: String::new() }
+    pub(crate) fn new(members: Members, has_seeds: bool) -> Self {
+        let interval = if has_seeds { ASK_SEEDED_EVERY } else { ASK_EVERY };
+        Self { members, interval, peers: BTreeMap::new(), held_back: String::new() }
     }
 
     /// Runs until everything that this coordinator knows is in force, or `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let raised = async {
             while self.members.published.load().state.level() < self.members.level_known {
-                tokio::time::sleep(ASK_EVERY).await;
+                tokio::time::sleep(self.interval).await;
                 if leading_term(&self.members.raft).is_some() {
                     self.look().await;
                 }

@@ -41,6 +41,14 @@ pub(super) enum Step {
     Again,
 }
 
+/// What becomes of members that lose their vote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FormerVoters {
+    /// As learners.
+    Stay,
+    Leave,
+}
+
 /// What a step is decided on: committed, and no change under way.
 pub(super) struct Now {
     pub(super) view: Arc<View>,
@@ -105,12 +113,15 @@ impl Members {
             tokio::time::sleep(LOOK_AGAIN).await;
             return Ok(None);
         }
-        if members.membership().get_joint_config().len() > 1 {
-            // A former leader did not get to the second half.
-            self.submit(ChangeMembers::AddVoterIds(BTreeSet::new()), &members).await?;
+        let view = self.published.load();
+        if let [old, new] = members.membership().get_joint_config().as_slice() {
+            // A former leader did not get to the second half. A removal begins by retiring the id.
+            let is_removal = old.difference(new).all(|id| retired(&view.state, MemberId(*id)));
+            let former = if is_removal { FormerVoters::Leave } else { FormerVoters::Stay };
+            self.try_submit(ChangeMembers::AddVoterIds(BTreeSet::new()), former, &members).await?;
             return Ok(None);
         }
-        Ok(Some(Now { view: self.published.load(), members }))
+        Ok(Some(Now { view, members }))
     }
 
     async fn promote(
@@ -217,17 +228,19 @@ impl Members {
         change: ChangeMembers<u64, MemberAddress>,
         at: &StoredMembership,
     ) -> Result<(), Unanswered> {
-        self.try_submit(change, at).await.map(drop)
+        self.try_submit(change, FormerVoters::Leave, at).await.map(drop)
     }
 
     /// As [`Members::submit`]. Returns whether this call made the change.
     pub(super) async fn try_submit(
         &self,
         change: ChangeMembers<u64, MemberAddress>,
+        former: FormerVoters,
         at: &StoredMembership,
     ) -> Result<bool, Unanswered> {
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *at.log_id() };
-        match self.raft.change_membership_if(change, false, [unchanged]).await {
+        let retain = former == FormerVoters::Stay;
+        match self.raft.change_membership_if(change, retain, [unchanged]).await {
             Ok(_) => Ok(true),
             Err(RaftError::Fatal(_)) => Err(Unanswered::Stopped { fate: Fate::Unknown }),
             Err(RaftError::APIError(

@@ -1,4 +1,4 @@
-//! Coordinators: those that the leader does not hear, those that do not advance, and the own disk.
+//! Coordinators: those that do not advance, and the own disk.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -6,31 +6,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use quorate_core::{LogIndex, MemberId, Name, Severity};
 
-use super::age::Ages;
-use crate::{
-    health::check::{Finding, Findings, HealthCheck, HealthContext, Scope},
-    members::Standing,
-};
-
-/// Members that do not answer.
-pub(super) fn unheard(context: &HealthContext, _: &mut Ages) -> Findings {
-    let there = |standing| matches!(standing, Standing::Voter | Standing::Learner);
-    let silent = context
-        .members()
-        .iter()
-        .filter(|member| there(member.standing) && context.unheard().contains(&member.id));
-    silent
-        .map(|member| {
-            let (severity, what) = match member.standing {
-                Standing::Voter => (Severity::Critical, "voter"),
-                _ => (Severity::Warning, "learner"),
-            };
-            let message =
-                format!("{what} {} at {} is unreachable from the leader", member.id, member.peer);
-            (member.id.to_string(), Finding::new(severity, message))
-        })
-        .collect()
-}
+use crate::health::check::{Finding, Findings, HealthCheck, HealthContext, Scope};
 
 /// Voters that answer the leader and confirm nothing more, though there is more: writes that need them are
 /// not as safe as they look.

@@ -3,6 +3,7 @@
 //! | check | scope | finds |
 //! | --- | --- | --- |
 //! | `member_unheard` | cluster | a member that does not answer the leader |
+//! | `fault_tolerance` | cluster | two voters, or running members that could tolerate more failures |
 //! | `member_stands_still` | cluster | a voter that answers and confirms nothing new |
 //! | `security` | member | a certificate that ends soon or is not valid; connections that nobody chose to leave open |
 //! | `disk_space` | member | a data directory with little space left |
@@ -24,6 +25,7 @@ mod age;
 mod connection;
 mod history;
 mod machine;
+mod members;
 mod partition;
 mod pipeline;
 mod pool;
@@ -43,11 +45,13 @@ use quorate_core::Name;
 use self::age::Ages;
 pub(super) use self::{history::HistoryShort, security::ConnectionSecurity};
 use super::check::{Findings, HealthCheck, HealthContext};
+use crate::redundancy::Redundancy;
 
 /// All of them.
 pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
     let mut all: Vec<Arc<dyn HealthCheck>> = vec![
-        Arc::new(OfState::new("member_unheard", machine::unheard)),
+        Arc::new(OfState::new("member_unheard", members::unheard)),
+        Arc::new(OfState::new(Redundancy::CHECK, members::fault_tolerance)),
         Arc::new(machine::StandsStill::default()),
         Arc::new(machine::DiskSpace { data_dir: data_dir.to_owned() }),
         Arc::new(OfState::new("worker_down", worker::down)),

@@ -221,7 +221,7 @@ fn members_are_missed_while_they_are_members() {
     ];
     let unheard = [2, 3, 4, 5].map(MemberId).to_vec();
     let context = HealthContext { members, unheard, ..seen(&empty_state(), 0) };
-    let missed = machine::unheard(&context, &mut Ages::default());
+    let missed = super::members::unheard(&context, &mut Ages::default());
     assert_eq!(found(&missed), [("2", Severity::Critical), ("3", Severity::Warning)]);
 }
 

@@ -1,27 +1,33 @@
-//! The leader of a cluster with seeds replaces lost voters and removes dead learners.
+//! The leader of a cluster with seeds moves votes to members that run, and removes dead learners.
 //!
-//! Invariants: the number of voters never falls, since a voter leaves only in the change that
-//! promotes a caught-up learner; members that an operator added are never changed; silence counts
-//! only from the start of this leader's term.
+//! Invariants: no change lowers the number of failures that the voters tolerate; members that an operator added are
+//! never changed; silence counts only from the start of this leader's term.
 
-mod policy;
+pub(crate) mod policy;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use openraft::{ChangeMembers, async_runtime::watch::WatchReceiver};
-use quorate_core::{Command, Key, MemberId, Origin, Record, State, Term};
+use quorate_core::{Command, MemberId, Origin, Term};
 use quorate_proto::v1;
 use quorate_storage::StoredMembership;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::policy::{Action, Observed, Policy};
+use self::policy::{Action, Liveness, Observed, Policy, SILENCE_MIN};
 use super::{
     Members, conditions, in_contact,
-    steps::{Step, retired},
+    steps::{FormerVoters, Step},
 };
 use crate::{
-    config::Seeds, consensus::leading_term, outcome::Unanswered, transport::seed::SeedClient,
+    config::Seeds,
+    consensus::{leading_term, transfer},
+    outcome::Unanswered,
+    transport::seed::SeedClient,
 };
 
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
@@ -69,13 +75,18 @@ impl Autopilot {
             return Ok(());
         }
         let membership = self.members.raft.metrics().borrow_watched().membership_config.clone();
+        let is_joint = membership.membership().get_joint_config().len() > 1;
+        if !is_joint && !membership.voter_ids().any(|voter| voter == self.members.me.get()) {
+            // openraft lets a leader that has given up its vote go on leading.
+            let deadline = Instant::now() + self.members.contact_max;
+            return transfer::hand_over(&self.members.raft, None, deadline).await.map(drop);
+        }
         let mut observed = self.observe(&membership);
         let occupants = observed.iter().map(|member| self.occupant(member, &membership));
         let occupants = futures::future::join_all(occupants).await;
         for (member, occupant) in observed.iter_mut().zip(&occupants) {
-            member.occupant = *occupant;
+            member.occupant = member.occupant.or(*occupant);
         }
-        let is_joint = membership.membership().get_joint_config().len() > 1;
         if !is_joint && self.policy.next(&observed).is_none() {
             return Ok(());
         }
@@ -90,7 +101,8 @@ impl Autopilot {
         // Probes and the turn take time, in which a member may have failed or returned.
         let mut observed = self.observe(&now.members);
         for (member, occupant) in observed.iter_mut().zip(occupants) {
-            member.occupant = occupant.filter(|_| member.silence.is_some());
+            member.occupant =
+                member.occupant.or(occupant.filter(|_| member.is_silent_for(SILENCE_MIN)));
         }
         match self.policy.next(&observed) {
             Some(action) => self.execute(action, &now.members).await,
@@ -102,26 +114,22 @@ impl Autopilot {
         let (view, limit) = (self.members.published.load(), self.members.contact_max);
         let metrics = self.members.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let ids: Vec<_> = membership.nodes().map(|(id, _)| MemberId(*id)).collect();
-        let silent = ids.iter().filter(|id| !in_contact(&metrics, id.get(), limit));
-        let since = |id| self.silent_since.get(id).copied().unwrap_or_else(Instant::now);
-        self.silent_since = silent.map(|id| (*id, since(id))).collect();
-        let observe = |id: MemberId| Observed {
-            id,
-            is_voter: membership.voter_ids().any(|voter| voter == id.get()),
-            is_managed: !was_added_by_operator(&view.state, id),
-            is_retired: retired(&view.state, id),
+        let ids = membership.nodes().map(|(id, _)| MemberId(*id));
+        let silent = ids.filter(|id| !in_contact(&metrics, id.get(), limit));
+        let since = |id| self.silent_since.get(&id).copied().unwrap_or_else(Instant::now);
+        self.silent_since = silent.map(|id| (id, since(id))).collect();
+        policy::observe(&view.state, membership, |id| Liveness {
             is_caught_up: conditions::promotable(&metrics, id, limit).is_ok()
                 && conditions::has_membership_entry(&metrics, id),
             silence: self.silent_since.get(&id).map(Instant::elapsed),
-            occupant: None,
-        };
-        ids.into_iter().map(observe).collect()
+        })
     }
 
     /// The other member of this cluster that responds at a silent member's address.
     async fn occupant(&self, member: &Observed, membership: &StoredMembership) -> Option<MemberId> {
-        member.silence.filter(|silence| member.is_managed && *silence >= RECONCILE_INTERVAL)?;
+        if !member.is_managed || !member.is_silent_for(SILENCE_MIN) {
+            return None;
+        }
         let address = &membership.get_node(&member.id.get())?.peer;
         let mut request = v1::ProbeRequest::default();
         request.cluster_name.clone_from(&self.members.cluster_name);
@@ -133,12 +141,21 @@ impl Autopilot {
     }
 
     async fn execute(&self, action: Action, at: &StoredMembership) -> Result<(), Unanswered> {
+        let exchange = |voter: MemberId, successor: Option<MemberId>| {
+            let others = at.voter_ids().filter(|id| *id != voter.get());
+            let voters: BTreeSet<u64> = others.chain(successor.map(MemberId::get)).collect();
+            ChangeMembers::ReplaceAllVoters(voters)
+        };
         let change = match action {
             Action::Replace { voter, learner } => {
                 tracing::warn!(%voter, %learner, "replacing an unreachable voter with a learner");
                 self.retire(voter, &format!("replaced by member {learner}")).await?;
-                let others = at.voter_ids().filter(|id| *id != voter.get());
-                ChangeMembers::ReplaceAllVoters(others.chain([learner.get()]).collect())
+                exchange(voter, Some(learner))
+            }
+            Action::Demote { voter, successor } => {
+                tracing::info!(%voter, successor = successor.map(MemberId::get), "a voter becomes a learner");
+                let change = exchange(voter, successor);
+                return self.members.try_submit(change, FormerVoters::Stay, at).await.map(drop);
             }
             Action::Promote(learners) => {
                 tracing::info!(?learners, "promoting learners: there are fewer voters than seeds");
@@ -161,11 +178,4 @@ impl Autopilot {
             _ => Ok(()),
         }
     }
-}
-
-/// Only `member add` records addresses. The record of a member that was merely retired has none.
-fn was_added_by_operator(state: &State, id: MemberId) -> bool {
-    state.get(&Key::member(id)).is_some_and(
-        |record| matches!(&record.value, Record::Member(member) if !member.peer.is_empty()),
-    )
 }

@@ -1,86 +1,187 @@
 //! Chooses the autopilot's next change of the membership. No IO.
+//!
+//! The leader carries the change out. A member that starts or stops asks the same policy whether to wait for one.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use quorate_core::MemberId;
+use quorate_core::{
+    Key, MemberId, Record, State,
+    internal::{Presence, has_presences, presence},
+};
+use quorate_storage::StoredMembership;
+
+use crate::consensus::membership::steps::retired;
 
 /// How long a learner may be unreachable before it is removed. Until then it holds back the
 /// feature level.
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(600);
+/// A shorter silence means nothing: a new leader has heard nobody yet.
+pub(crate) const SILENCE_MIN: Duration = Duration::from_millis(500);
 
-/// A voter or learner, as the leader sees it.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Observed {
-    pub(super) id: MemberId,
-    pub(super) is_voter: bool,
-    /// False for a member that an operator added.
-    pub(super) is_managed: bool,
-    /// Its removal was begun.
-    pub(super) is_retired: bool,
+/// What is known of a member apart from the replicated state.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Liveness {
     /// It responds, and its log is nearly complete.
-    pub(super) is_caught_up: bool,
-    /// For how long it has not responded to this leader. None: it responds.
-    pub(super) silence: Option<Duration>,
+    pub(crate) is_caught_up: bool,
+    /// For how long it has not responded. None: it responds.
+    pub(crate) silence: Option<Duration>,
+}
+
+/// A voter or learner.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Observed {
+    pub(crate) id: MemberId,
+    pub(crate) is_voter: bool,
+    /// False for a member that an operator added.
+    pub(crate) is_managed: bool,
+    /// Its removal was begun.
+    pub(crate) is_retired: bool,
+    /// It has not finished its first start.
+    pub(crate) is_new: bool,
+    pub(crate) presence: Option<Presence>,
+    pub(crate) liveness: Liveness,
     /// The other member that responds at its address.
-    pub(super) occupant: Option<MemberId>,
+    pub(crate) occupant: Option<MemberId>,
 }
 
 /// One change of the membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Action {
-    /// A learner takes a voter's place, in one joint consensus.
+pub(crate) enum Action {
+    /// A learner takes a voter's place, in one joint consensus. The voter is removed.
     Replace {
         voter: MemberId,
         learner: MemberId,
+    },
+    /// A voter becomes a learner. In the same joint consensus, its successor becomes a voter.
+    Demote {
+        voter: MemberId,
+        successor: Option<MemberId>,
     },
     Promote(BTreeSet<MemberId>),
     RemoveLearner(MemberId),
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Policy {
-    /// The number of seeds.
-    pub(super) voters_min: usize,
-    pub(super) replace_voters_after: Option<Duration>,
+pub(crate) struct Policy {
+    /// The number of the leader's seeds.
+    pub(crate) voters_min: usize,
+    pub(crate) replace_voters_after: Option<Duration>,
+}
+
+/// Every voter and learner, by id.
+pub(crate) fn observe(
+    state: &State,
+    membership: &StoredMembership,
+    liveness: impl Fn(MemberId) -> Liveness,
+) -> Vec<Observed> {
+    let observe = |id: MemberId, address: &str| {
+        let mut member = Observed {
+            id,
+            is_voter: membership.voter_ids().any(|voter| voter == id.get()),
+            is_managed: !was_added_by_operator(state, id),
+            is_retired: retired(state, id),
+            is_new: has_presences(state) && presence(state, id).is_none(),
+            presence: presence(state, id),
+            liveness: liveness(id),
+            occupant: None,
+        };
+        if member.is_stopped() || member.is_silent_for(SILENCE_MIN) {
+            let later = membership.nodes().filter(|(it, at)| **it > id.get() && at.peer == address);
+            member.occupant =
+                later.map(|(it, _)| MemberId(*it)).find(|it| liveness(*it).silence.is_none());
+        }
+        member
+    };
+    membership.nodes().map(|(id, address)| observe(MemberId(*id), &address.peer)).collect()
+}
+
+/// Only `member add` records addresses. The record of a member that was merely retired has none.
+fn was_added_by_operator(state: &State, id: MemberId) -> bool {
+    state.get(&Key::member(id)).is_some_and(
+        |record| matches!(&record.value, Record::Member(member) if !member.peer.is_empty()),
+    )
+}
+
+impl Observed {
+    pub(super) fn is_silent_for(&self, limit: Duration) -> bool {
+        self.liveness.silence.is_some_and(|silence| silence >= limit)
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.presence == Some(Presence::Stopped)
+    }
+
+    /// None: it is stopped, or has not said.
+    fn is_seed(&self) -> Option<bool> {
+        match self.presence? {
+            Presence::Running { is_seed, .. } => Some(is_seed),
+            Presence::Stopped => None,
+        }
+    }
+
+    fn can_vote(&self) -> bool {
+        self.liveness.is_caught_up && !self.is_retired && !self.is_stopped()
+    }
 }
 
 impl Policy {
-    pub(super) fn next(self, members: &[Observed]) -> Option<Action> {
-        let managed = || members.iter().filter(|member| member.is_managed);
-        let learners = || managed().filter(|member| !member.is_voter);
-        let voters = || managed().filter(|member| member.is_voter);
-        let ready = learners().filter(|learner| learner.is_caught_up && !learner.is_retired);
-        let mut ready: Vec<MemberId> = ready.map(|learner| learner.id).collect();
-        let silent_for = |member: &Observed, limit| member.silence.is_some_and(|it| it >= limit);
+    pub(crate) fn next(self, members: &[Observed]) -> Option<Action> {
+        let count = members.iter().filter(|member| member.is_voter).count();
+        let managed = members.iter().filter(|member| member.is_managed);
+        let (voters, learners): (Vec<_>, Vec<_>) = managed.partition(|member| member.is_voter);
+        let mut ready: Vec<_> = learners.iter().copied().filter(|it| it.can_vote()).collect();
+        ready.sort_by_key(|learner| learner.is_seed() != Some(true));
+        let is_dead = |learner: &&&Observed| {
+            learner.is_retired
+                || learner.occupant.is_some()
+                || learner.is_silent_for(LEARNER_TIMEOUT)
+        };
+        self.replace(&voters, &ready)
+            .or_else(|| self.promote(count, &ready))
+            .or_else(|| demote(count, &voters, &ready))
+            .or_else(|| learners.iter().find(is_dead).map(|it| Action::RemoveLearner(it.id)))
+    }
 
-        for voter in voters() {
-            if let Some(learner) = voter.occupant.filter(|occupant| ready.contains(occupant)) {
-                return Some(Action::Replace { voter: voter.id, learner });
+    /// Replaces a voter that will not come back.
+    fn replace(self, voters: &[&Observed], ready: &[&Observed]) -> Option<Action> {
+        for voter in voters {
+            if let Some(learner) = ready.iter().find(|it| Some(it.id) == voter.occupant) {
+                return Some(Action::Replace { voter: voter.id, learner: learner.id });
             }
         }
-        let is_gone = |voter: &&Observed| {
-            voter.silence.is_some() && voter.is_retired
-                || self.replace_voters_after.is_some_and(|limit| silent_for(voter, limit))
+        let is_gone = |voter: &&&Observed| {
+            voter.is_retired && voter.is_silent_for(Duration::ZERO)
+                || self.replace_voters_after.is_some_and(|limit| voter.is_silent_for(limit))
         };
-        if let (Some(voter), Some(learner)) = (voters().find(is_gone), ready.first()) {
-            return Some(Action::Replace { voter: voter.id, learner: *learner });
-        }
-
-        let count = members.iter().filter(|member| member.is_voter).count();
-        ready.truncate(self.voters_min.saturating_sub(count));
-        // An even number of voters needs a larger quorum and tolerates no more failures.
-        if count + ready.len() < self.voters_min && (count + ready.len()).is_multiple_of(2) {
-            ready.pop();
-        }
-        if !ready.is_empty() {
-            return Some(Action::Promote(ready.into_iter().collect()));
-        }
-
-        let is_dead = |learner: &&Observed| {
-            learner.is_retired || learner.occupant.is_some() || silent_for(learner, LEARNER_TIMEOUT)
-        };
-        learners().find(is_dead).map(|learner| Action::RemoveLearner(learner.id))
+        Some(Action::Replace { voter: voters.iter().find(is_gone)?.id, learner: ready.first()?.id })
     }
+
+    fn promote(self, count: usize, ready: &[&Observed]) -> Option<Action> {
+        let mut total = self.voters_min.min(count + ready.len());
+        // An even number of voters needs a larger quorum and tolerates no more failures.
+        if total < self.voters_min && total.is_multiple_of(2) {
+            total = total.saturating_sub(1);
+        }
+        let promoted = ready.iter().take(total.saturating_sub(count)).map(|it| it.id);
+        (total > count).then(|| Action::Promote(promoted.collect()))
+    }
+}
+
+/// Moves a vote to a member that makes better use of it.
+fn demote(count: usize, voters: &[&Observed], ready: &[&Observed]) -> Option<Action> {
+    let pair = |gives: fn(&Observed) -> bool, takes: fn(&Observed) -> bool| {
+        let voter = voters.iter().find(|voter| gives(voter))?.id;
+        let successor = Some(ready.iter().find(|learner| takes(learner))?.id);
+        Some(Action::Demote { voter, successor })
+    };
+    // Every majority of an even number of voters contains a majority of one voter fewer.
+    let spare = voters.iter().find(|voter| voter.is_stopped() && count.is_multiple_of(2));
+    pair(Observed::is_stopped, |_| true)
+        .or_else(|| {
+            pair(|it| it.is_silent_for(SILENCE_MIN), |it| it.is_new || it.is_seed() == Some(true))
+        })
+        .or_else(|| spare.map(|voter| Action::Demote { voter: voter.id, successor: None }))
+        .or_else(|| pair(|it| it.is_seed() == Some(false), |it| it.is_seed() == Some(true)))
 }
 
 #[cfg(test)]
@@ -97,14 +198,14 @@ mod tests {
             id: MemberId(id),
             is_voter: id <= voters,
             is_managed: true,
-            is_caught_up: true,
+            liveness: Liveness { is_caught_up: true, silence: None },
             ..Observed::default()
         };
         (1..=voters + learners).map(member).collect()
     }
 
     fn silence(member: &mut Observed, silence: Duration) {
-        (member.silence, member.is_caught_up) = (Some(silence), false);
+        member.liveness = Liveness { is_caught_up: false, silence: Some(silence) };
     }
 
     fn replace(voter: u64, learner: u64) -> Option<Action> {
@@ -121,7 +222,7 @@ mod tests {
         assert_eq!(REPLACING.next(&members), replace(3, 4));
         members[2].occupant = Some(MemberId(5));
         assert_eq!(DEFAULT.next(&members), replace(3, 5));
-        (members[3].is_caught_up, members[4].is_caught_up) = (false, false);
+        members[3..].iter_mut().for_each(|learner| learner.liveness.is_caught_up = false);
         assert_eq!(REPLACING.next(&members), None);
     }
 
@@ -148,6 +249,40 @@ mod tests {
         assert_eq!([promoted(3, 3, 1), promoted(3, 2, 2), promoted(3, 1, 1)], [0, 1, 0]);
         assert_eq!([promoted(3, 1, 3), promoted(5, 1, 3), promoted(2, 1, 1)], [2, 2, 1]);
         assert_eq!([promoted(5, 4, 0), promoted(1, 3, 1)], [0, 0]);
+    }
+
+    #[test]
+    fn a_vote_moves_from_a_stopped_voter_and_back_to_a_seed() {
+        let running = |is_seed| Some(Presence::Running { seeds: 3, is_seed });
+        let demote = |voter, successor: Option<u64>| {
+            Some(Action::Demote { voter: MemberId(voter), successor: successor.map(MemberId) })
+        };
+        for (voters, learners, action) in [
+            (3, 0, None),
+            (1, 0, None),
+            (3, 1, demote(1, Some(4))),
+            (1, 1, demote(1, Some(2))),
+            (2, 0, demote(1, None)),
+            (4, 0, demote(1, None)),
+        ] {
+            let mut members = members(voters, learners);
+            members[0].presence = Some(Presence::Stopped);
+            assert_eq!(DEFAULT.next(&members), action, "{voters} voters, {learners} learners");
+            members.last_mut().unwrap().presence = Some(Presence::Stopped);
+            assert!(learners == 0 || DEFAULT.next(&members).is_none());
+        }
+
+        let mut members = members(3, 2);
+        (members[1].presence, members[3].presence) = (running(false), running(false));
+        assert_eq!(DEFAULT.next(&members), None);
+        members[4].presence = running(true);
+        assert_eq!(DEFAULT.next(&members), demote(2, Some(5)));
+        silence(&mut members[2], MINUTE);
+        assert_eq!(DEFAULT.next(&members), demote(3, Some(5)));
+        members[4].presence = running(false);
+        assert_eq!(DEFAULT.next(&members), None);
+        (members[4].presence, members[4].is_new) = (None, true);
+        assert_eq!(DEFAULT.next(&members), demote(3, Some(5)));
     }
 
     #[test]

@@ -1,0 +1,96 @@
+//! What the cluster records about its members besides their addresses: who runs, and who must stay out.
+//!
+//! These are internal records like the limits, so a restart takes no revision and appears in no watch.
+
+use super::{QuotaId, QuotaLimit, default_quota, set_quota};
+use crate::{
+    command::Command, id::MemberId, key::Key, level::WITH_PRESENCE, record::Record, state::State,
+};
+
+/// A member's last report about itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Presence {
+    /// It has stopped gracefully, or is about to.
+    Stopped,
+    /// It has started with seeds and caught up. It may have crashed since.
+    Running {
+        /// How many seeds it lists.
+        seeds: u8,
+        /// Whether it is one of them.
+        is_seed: bool,
+    },
+}
+
+impl Presence {
+    /// 1 is `Stopped`. Above that, the lowest bit is `is_seed`.
+    fn encode(self) -> u64 {
+        match self {
+            Self::Stopped => 1,
+            Self::Running { seeds, is_seed } => 2 + 2 * u64::from(seeds) + u64::from(is_seed),
+        }
+    }
+
+    fn decode(value: u64) -> Self {
+        let Some(rest) = value.checked_sub(2) else { return Self::Stopped };
+        Self::Running { seeds: u8::try_from(rest / 2).unwrap_or(u8::MAX), is_seed: rest % 2 == 1 }
+    }
+}
+
+/// Whether the feature level in force allows the records of this module.
+#[must_use]
+pub fn has_presences(state: &State) -> bool {
+    state.level() >= WITH_PRESENCE
+}
+
+/// None: the member has not reported.
+#[must_use]
+pub fn presence(state: &State, member: MemberId) -> Option<Presence> {
+    value(state, &QuotaId::Presence(member)).map(Presence::decode)
+}
+
+/// The command that sets a member's report, or removes it.
+#[must_use]
+pub fn report_presence(member: MemberId, presence: Option<Presence>) -> Command {
+    set_quota(QuotaId::Presence(member), presence.map(Presence::encode))
+}
+
+/// Whether a removed member's data directory may not join again.
+#[must_use]
+pub fn is_excluded(state: &State, member: MemberId) -> bool {
+    value(state, &QuotaId::Excluded(member)).is_some()
+}
+
+/// The command that decides [`is_excluded`].
+#[must_use]
+pub fn exclude(member: MemberId, is_excluded: bool) -> Command {
+    set_quota(QuotaId::Excluded(member), is_excluded.then_some(1))
+}
+
+/// Checks that a member with this much memory can hold the data. One that is about as large as the smallest voter
+/// always passes, so a full cluster can replace its machines.
+///
+/// # Errors
+/// The reason, for people.
+pub fn check_memory(state: &State, memory: u64) -> Result<(), String> {
+    let Some((smallest, _)) = state.quotas.smallest else { return Ok(()) };
+    // An administrator who sets the quota has chosen a smaller margin.
+    let capacity = state.quotas.store_bytes_max.map_or(default_quota(memory), |_| memory / 2);
+    let used = state.store_usage().total();
+    if used <= capacity || memory >= smallest - smallest / 8 {
+        return Ok(());
+    }
+    let [memory, capacity, smallest] = [memory, capacity, smallest].map(|bytes| bytes >> 20);
+    Err(format!(
+        "its {memory} MiB of memory hold {capacity} MiB of data, but the store has {} MiB: give it \
+         more memory (node.memory_bytes, or its container's limit); the smallest voter has \
+         {smallest} MiB",
+        used.div_ceil(1 << 20)
+    ))
+}
+
+fn value(state: &State, id: &QuotaId) -> Option<u64> {
+    match state.quotas.records.get(&Key::of::<QuotaLimit>(id))?.value {
+        Record::Quota(limit) => Some(limit.0),
+        _ => None,
+    }
+}

@@ -1,0 +1,102 @@
+//! The calls of a [`Coordinator`] that change who leads and who the members are.
+
+use std::time::Duration;
+
+use quorate_core::{MemberId, Rejection};
+use quorate_platform::backoff::Backoff;
+use tokio::time::Instant;
+
+use super::{Coordinator, Fate, Unanswered};
+use crate::{
+    consensus::transfer,
+    members::{MemberChange, MemberInfo},
+};
+
+/// How often a leadership transfer is repeated after its target has lost the election.
+const TRANSFER_RETRIES: usize = 2;
+
+impl Coordinator {
+    /// Hands leadership to `target` (None: the most up-to-date voter) and waits until it leads.
+    ///
+    /// # Errors
+    /// [`Unanswered`] when it does not lead by the deadline.
+    pub async fn transfer_leader(
+        &self,
+        target: Option<MemberId>,
+        deadline: Instant,
+    ) -> Result<MemberId, Unanswered> {
+        let mut result = self.try_transfer(target, deadline).await;
+        // Another voter can win the election. Once a term has ended, no error may say that nothing was changed.
+        for _ in 0..TRANSFER_RETRIES {
+            let is_lost = matches!(
+                result,
+                Err(Unanswered::Unavailable { fate: Fate::Unknown, leader: Some(_), .. })
+            );
+            if !is_lost || target.is_none() || Instant::now() >= deadline {
+                break;
+            }
+            result = self.try_transfer(target, deadline).await.or(result);
+        }
+        result
+    }
+
+    async fn try_transfer(
+        &self,
+        target: Option<MemberId>,
+        deadline: Instant,
+    ) -> Result<MemberId, Unanswered> {
+        let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
+        loop {
+            self.wait_for_leader(patience).await?;
+            let refused = match transfer::transfer(&self.parts.members, target, deadline).await {
+                Err(error) if error.is_worth_another_try() => error,
+                answer => return answer,
+            };
+            // Leadership was just changing, perhaps as asked.
+            if target.is_some_and(|target| !self.is_voter(target)) || Instant::now() >= patience {
+                return Err(refused);
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Changes who the members are, and waits until it is done. The same change twice is the same
+    /// as once. `origin` is kept with the revisions that it makes.
+    ///
+    /// # Errors
+    /// [`Unanswered`] when it was not done by the deadline, or nobody leads; a change that must not
+    /// be made is a [`Rejection`] and changes nothing.
+    pub async fn change_members(
+        &self,
+        change: &MemberChange,
+        origin: &quorate_core::Origin,
+        deadline: Instant,
+    ) -> Result<Result<MemberInfo, Rejection>, Unanswered> {
+        let mut begun = false;
+        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
+        loop {
+            let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
+            let waited = self.wait_for_leader(patience).await;
+            let given_up = waited.is_err() || Instant::now() + backoff.peek() >= deadline;
+            let answer = match waited {
+                Ok(()) => self.parts.members.change(change, origin, deadline).await,
+                Err(error) => Err(error),
+            };
+            let (fate, leader, message) = match answer {
+                Err(Unanswered::Unavailable { fate, leader, message }) => (fate, leader, message),
+                answer => return answer,
+            };
+            begun |= fate == Fate::Unknown;
+            // Leadership was just changing, perhaps so that the member that led can be removed.
+            if given_up {
+                let fate = if begun { Fate::Unknown } else { Fate::NotApplied };
+                return Err(Unanswered::Unavailable { fate, leader, message });
+            }
+            backoff.wait().await;
+        }
+    }
+
+    fn is_voter(&self, member: MemberId) -> bool {
+        self.parts.raft.voter_ids().any(|voter| voter == member.get())
+    }
+}

@@ -1,0 +1,240 @@
+//! The start and the graceful stop of a member, as its cluster sees them.
+//!
+//! ```text
+//! start: catches up --> reports that it runs --> waits for votes that are due --> ready
+//! stop:  not ready --> reports that it stops --> waits for votes that are due --> transfers leadership
+//! ```
+//!
+//! The reports are replicated state, from which any leader's autopilot derives who should vote. A member evaluates the
+//! same policy to know whether a change is due. So whoever stops one member at a time, and waits until the next is
+//! ready, keeps the quorum.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::FutureExt as _;
+use quorate_core::{
+    Level, MemberId, Origin, Request,
+    internal::{Presence, has_presences, presence, report_presence},
+};
+use quorate_storage::View;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    consensus::membership::policy::{self, Action, Liveness, Policy, SILENCE_MIN},
+    coordinator::{Coordinator, Freshness, Role},
+    members::{self, Standing},
+    other_members::OtherMembers,
+    seeds::Context,
+};
+
+/// What a member waits for. Each text completes "waiting for".
+const LEVEL: &str = "the leader to raise the feature level";
+const VOTE: &str = "the leader to reassign a vote";
+const STOPPING: &str = "its shutdown";
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+const CALL_MAX: Duration = Duration::from_secs(5);
+/// How long a member that stops tries to pass on its vote. If a quorum remains, the leader can finish that later.
+const VOTE_HANDOFF_MAX: Duration = Duration::from_secs(4);
+/// How long a leader that stops tries to transfer leadership.
+const TRANSFER_MAX: Duration = Duration::from_millis(1_500);
+
+/// See the module. A clone is another handle.
+#[derive(Clone)]
+pub(crate) struct Lifecycle {
+    coordinator: Coordinator,
+    others: OtherMembers,
+    /// None: its configuration names its id.
+    seeds: Option<Arc<Context>>,
+    /// Ends [`Lifecycle::run`].
+    leaving: CancellationToken,
+}
+
+impl Lifecycle {
+    pub(crate) fn new(
+        coordinator: &Coordinator,
+        seeds: Option<Arc<Context>>,
+        stop: &CancellationToken,
+    ) -> Self {
+        let (others, leaving) = (OtherMembers::new(coordinator), stop.child_token());
+        Self { coordinator: coordinator.clone(), others, seeds, leaving }
+    }
+
+    /// Makes this member ready, and keeps its report current until it stops.
+    pub(crate) async fn run(self) {
+        let running = async {
+            let mut starting = std::pin::pin!(self.start());
+            while timeout(LOG_INTERVAL, &mut starting).await.is_err() {
+                let pending = self.coordinator.pending().borrow().unwrap_or_default();
+                tracing::warn!("not ready yet; waiting for {pending}");
+            }
+            self.set_pending(None);
+            loop {
+                self.report(self.running()).await;
+                self.coordinator.tick(CHECK_INTERVAL).await;
+            }
+        };
+        self.leaving.run_until_cancelled(running).await;
+    }
+
+    /// Passes on this member's vote and leadership, as far as that is possible in a few seconds. One that has failed
+    /// does not report a graceful stop.
+    pub(crate) async fn leave(&self, has_failed: bool) {
+        self.leaving.cancel();
+        self.coordinator.pending().send_replace(Some(STOPPING));
+        let mut contact = self.coordinator.in_contact();
+        tokio::select! {
+            biased;
+            () = contact.wait_for(|is_there| has_failed || !is_there).map(drop) => {}
+            () = self.announce_stop() => {}
+            () = sleep(VOTE_HANDOFF_MAX) => tracing::warn!(
+                "the leader did not complete this member's handoff in time; check `quorate health` \
+                 before you stop another"
+            ),
+        }
+        if self.coordinator.status().role == Role::Leader
+            && let Err(error) =
+                self.coordinator.transfer_leader(None, Instant::now() + TRANSFER_MAX).await
+        {
+            tracing::debug!(%error, "leadership was not transferred");
+        }
+    }
+
+    async fn start(&self) {
+        let read = || self.coordinator.read(Freshness::Linearizable, Instant::now() + CALL_MAX);
+        while read().await.is_err() {
+            sleep(RETRY_INTERVAL).await;
+        }
+        let Some(seeds) = &self.seeds else { return };
+        self.set_pending(Some(LEVEL));
+        while self.is_level_due().await {
+            sleep(RETRY_INTERVAL).await;
+        }
+        self.set_pending(Some(VOTE));
+        // Until its first report, a learner counts as the replacement of an unreachable voter.
+        let is_new = presence(&self.coordinator.view().state, self.me()).is_none();
+        if seeds.is_seed() || !is_new {
+            self.report(self.running()).await;
+        }
+        while self.is_change_due(Standing::Learner).await {
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn announce_stop(&self) {
+        let view = self.coordinator.view();
+        let is_stopped = |id| presence(&view.state, MemberId(id)) == Some(Presence::Stopped);
+        let voters: Vec<u64> = view.membership.voter_ids().collect();
+        let has_quorum = 2 * voters.iter().filter(|id| !is_stopped(**id)).count() > voters.len();
+        let is_fixed_voter = self.seeds.is_none() && voters.contains(&self.me().get());
+        if !has_quorum || is_fixed_voter || !has_presences(&view.state) {
+            return;
+        }
+        self.report(Some(Presence::Stopped)).await;
+        while self.is_change_due(Standing::Voter).await {
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    fn running(&self) -> Option<Presence> {
+        let context = self.seeds.as_ref()?;
+        let seeds = u8::try_from(context.seeds.distinct().len()).unwrap_or(u8::MAX);
+        Some(Presence::Running { seeds, is_seed: context.is_seed() })
+    }
+
+    /// Returns when this member's state shows the report, or the cluster does not take it.
+    async fn report(&self, wanted: Option<Presence>) {
+        loop {
+            let view = self.coordinator.view();
+            if !has_presences(&view.state) || presence(&view.state, self.me()) == wanted {
+                return;
+            }
+            drop(view);
+            let (origin, deadline) =
+                (Origin::new("member", "its presence"), Instant::now() + CALL_MAX);
+            let request = Request { origin, ..report_presence(self.me(), wanted).into() };
+            match self.coordinator.propose(request, deadline).await.map(|it| it.outcome.result) {
+                Ok(Ok(_)) => drop(self.coordinator.read(Freshness::Linearizable, deadline).await),
+                Ok(Err(rejection)) => return tracing::debug!(%rejection, "the report was rejected"),
+                Err(_) => sleep(RETRY_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Whether the leader is about to raise the level, which reports need.
+    async fn is_level_due(&self) -> bool {
+        let view = self.coordinator.view();
+        if has_presences(&view.state) {
+            return false;
+        }
+        let (in_force, count) = (view.state.level(), view.membership.nodes().count());
+        drop(view);
+        let levels = self.responding().await;
+        levels.len() == count && levels.values().all(|level| *level > in_force)
+    }
+
+    /// Whether this member has the given standing, and the leader is going to change the voters.
+    async fn is_change_due(&self, standing: Standing) -> bool {
+        let (view, me) = (self.coordinator.view(), self.me());
+        let is_joint = view.membership.membership().get_joint_config().len() > 1;
+        if is_joint || members::standing(&view, me) != Some(standing) {
+            return is_joint;
+        }
+        // Without learners only a spare vote can move, and nobody needs to be asked.
+        let has_learners = view.membership.membership().learner_ids().next().is_some();
+        let responding = if has_learners { Some(self.responding().await) } else { None };
+        let Some(leader) = self.coordinator.status().leader else { return true };
+        let responds = |id| responding.as_ref().is_none_or(|all| all.contains_key(&id));
+        self.coordinator.view().membership.log_id() != view.membership.log_id()
+            || changes_voters(&self.coordinator.view(), (me, leader), responds)
+    }
+
+    /// The members that respond, with the level that each supports.
+    async fn responding(&self) -> BTreeMap<MemberId, Level> {
+        let members = {
+            let (view, me) = (self.coordinator.view(), self.me());
+            let mut members = members::list(&view);
+            members.retain(|it| {
+                it.id != me && presence(&view.state, it.id) != Some(Presence::Stopped)
+            });
+            members
+        };
+        let responses = self.others.ask(&members, false, self.coordinator.contact_max()).await;
+        let levels = responses.into_iter().map(|(id, it)| (id, Level::told(it.level)));
+        levels.chain([(self.me(), self.coordinator.level_known())]).collect()
+    }
+
+    fn set_pending(&self, pending: Option<&'static str>) {
+        // `leave` may run on another thread, and has the last word.
+        self.coordinator.pending().send_if_modified(|now| {
+            *now != Some(STOPPING) && std::mem::replace(now, pending) != pending
+        });
+    }
+
+    fn me(&self) -> MemberId {
+        self.coordinator.member_id()
+    }
+}
+
+/// Whether the leader's policy changes the voters, once it sees what `me` sees.
+fn changes_voters(
+    view: &View,
+    (me, leader): (MemberId, MemberId),
+    responds: impl Fn(MemberId) -> bool,
+) -> bool {
+    let liveness = |id| Liveness {
+        // A member reports only after it has caught up.
+        is_caught_up: responds(id) && (id == me || presence(&view.state, id).is_some()),
+        silence: (!responds(id)).then_some(SILENCE_MIN),
+    };
+    let voters_min = match presence(&view.state, leader) {
+        Some(Presence::Running { seeds, .. }) => seeds.into(),
+        _ => 0,
+    };
+    let policy = Policy { voters_min, replace_voters_after: None };
+    let next = policy.next(&policy::observe(&view.state, &view.membership, liveness));
+    !matches!(next, None | Some(Action::RemoveLearner(_)))
+}
