@@ -80,16 +80,25 @@ impl Takeover {
     async fn lasting_gain(&self) -> Option<Vec<MemberId>> {
         let limit = self.members.contact_max;
         let leader = self.members.contact.leader().filter(|it| *it != self.members.me)?;
-        // A false alarm ends with the next heartbeat.
-        sleep(limit / 2).await;
-        let start = Instant::now();
-        let (reached, ()) = tokio::join!(reachable(&self.members, |_| true), sleep(limit * 3 / 2));
+        // A false alarm ends with the next heartbeat. A voter without a leader asks in each of two windows.
+        sleep(limit / 4).await;
+        if self.next_window().await.is_empty() {
+            return None;
+        }
+        let (reached, cut_off) =
+            tokio::join!(reachable(&self.members, |_| true), self.next_window());
         let voters: Vec<u64> = self.members.raft.voter_ids().collect();
-        let mut cut_off = self.leaderless.since(start);
-        cut_off.retain(|id| voters.contains(&id.get()));
-        let reached = voters.iter().filter(|id| reached.contains(id)).count();
-        let is_better = reached > voters.len() - cut_off.len();
+        let is_better = reached.len() + cut_off.len() > voters.len();
         let may_lead = voters.contains(&self.members.me.get());
         (is_better && may_lead && self.members.contact.leader() == Some(leader)).then_some(cut_off)
+    }
+
+    /// The voters that ask for a pre-vote in a period that is longer than their election timeout.
+    async fn next_window(&self) -> Vec<MemberId> {
+        let start = Instant::now();
+        sleep(self.members.contact_max * 3 / 2).await;
+        let mut asking = self.leaderless.since(start);
+        asking.retain(|id| self.members.raft.voter_ids().any(|voter| voter == id.get()));
+        asking
     }
 }

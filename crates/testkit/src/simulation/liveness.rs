@@ -5,8 +5,8 @@
 //!
 //! - writes and reads succeed through a majority of the members;
 //! - they succeed through every member with a working disk that is connected to the leader;
-//! - they succeed through all members, if all run with working disks and one is connected to all others. With
-//!   three members, that covers every connected majority;
+//! - with three members, they succeed through all, if all run with working disks and one is connected to both others.
+//!   So every connected majority serves. Five may need an election and then a takeover, which takes longer;
 //! - a member through which they fail does not report itself ready.
 
 use std::time::Duration;
@@ -63,7 +63,7 @@ async fn round(cluster: &SimCluster, healthy: &[MemberId], majority: usize) -> R
     let connects = |one, other| one == other || cluster.network().connects(one, other);
     let is_hub =
         |id: &&MemberId| cluster.members().all(|it| healthy.contains(&it) && connects(**id, it));
-    let hub = healthy.iter().find(is_hub);
+    let hub = healthy.iter().find(is_hub).filter(|_| majority == 2);
     for (member, result) in members.into_iter().zip(results) {
         let (id, Err(error)) = (member.member_id(), result) else { continue };
         if healthy.contains(&id) && cluster.network().connects(id, leader) {

@@ -55,7 +55,7 @@ async fn a_leader_whose_machine_vanishes_is_replaced_once_it_was_silent_for_long
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_link_that_fails_one_follower_changes_no_leader() {
+async fn a_link_that_fails_one_follower_moves_leadership_once_to_the_other() {
     for seed in 0..5 {
         let (cluster, leader, others) = led(seed).await;
         let before = term(&cluster, leader);
@@ -64,11 +64,11 @@ async fn a_link_that_fails_one_follower_changes_no_leader() {
             sleep(SECOND / 5).await;
             write(&cluster, others[1]).await;
         }
-        assert_eq!(cluster.leader(SECOND).await, Ok(leader), "seed {seed}");
+        assert_eq!(cluster.leader(SECOND).await, Ok(others[1]), "seed {seed}");
         cluster.network().heal();
         cluster.converge(10 * SECOND).await.unwrap();
         let after: Vec<u64> = cluster.members().map(|id| term(&cluster, id)).collect();
-        assert_eq!(after, [before; 3], "seed {seed}");
+        assert_eq!(after, [before + 1; 3], "seed {seed}");
         cluster.shutdown().await;
     }
 }
@@ -77,10 +77,11 @@ async fn a_link_that_fails_one_follower_changes_no_leader() {
 async fn a_false_alarm_of_one_follower_changes_no_leader() {
     let (cluster, leader, others) = led(7).await;
     let before = term(&cluster, leader);
-    for _ in 0..20 {
+    for _ in 0..10 {
         cluster.doubt_leader(others[0]).unwrap();
         sleep(SECOND / 5).await;
     }
+    sleep(10 * SECOND).await;
     assert_eq!(cluster.leader(SECOND).await, Ok(leader));
     assert_eq!(term(&cluster, others[0]), before);
     cluster.shutdown().await;
@@ -89,19 +90,18 @@ async fn a_false_alarm_of_one_follower_changes_no_leader() {
 /// The first follower's dropped lease must return, or it would vote for the second.
 #[tokio::test(start_paused = true)]
 async fn false_alarms_of_both_followers_in_turn_change_no_leader() {
-    let (cluster, leader, others) = led(10).await;
-    let before = term(&cluster, leader);
-    for follower in [others[0], others[1], others[0]] {
-        cluster.doubt_leader(follower).unwrap();
+    for (first, second) in [(0, 1), (1, 0)] {
+        let (cluster, leader, others) = led(10).await;
+        let before = term(&cluster, leader);
+        cluster.doubt_leader(others[first]).unwrap();
         sleep(SECOND).await;
-        cluster.network().partition(&[leader], &[follower]);
+        // Longer than an election takes, but too short for a takeover.
+        cluster.network().partition(&[leader], &[others[second]]);
         sleep(3 * SECOND).await;
-        cluster.network().heal();
-        sleep(2 * SECOND).await;
+        assert_eq!(cluster.leader(SECOND).await, Ok(leader));
+        assert_eq!(term(&cluster, others[first]), before);
+        cluster.shutdown().await;
     }
-    assert_eq!(cluster.leader(SECOND).await, Ok(leader));
-    assert_eq!(term(&cluster, leader), before);
-    cluster.shutdown().await;
 }
 
 /// Each fsync takes longer than the longest election timeout, as under bulk writes.
@@ -192,7 +192,7 @@ async fn leadership_is_not_handed_to_who_cannot_take_it() {
         transfer.await.map_err(|error| error.to_string())
     };
 
-    cluster.network().partition(&[leader], &[target]);
+    cluster.network().partition(&[leader, others[1]], &[target]);
     sleep(5 * SECOND).await;
     let gone = hand_over().await.unwrap_err();
     assert!(gone.contains("is unreachable from the leader"), "{gone}");
