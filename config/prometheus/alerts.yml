@@ -132,7 +132,7 @@
           },
           "annotations": {
             "summary": "The cluster has no backup from the last 26 hours",
-            "description": "Check the job that runs `quorate snapshot save`."
+            "description": "Check the job that runs `quorate snapshot save FILE`."
           }
         },
         {

@@ -207,11 +207,14 @@ async fn the_reserve_outlasts_another_program_that_fills_every_disk() -> Result<
         rig.put("more", number).await?;
     }
     rig.volumes.iter().try_for_each(|volume| volume.fill().map(drop))?;
-    rig.crash_and_restart().await?;
+    // A member that lags at the crash may have no space for the checkpoint that it needs, until data is deleted.
+    rig.cluster.kill_all()?;
+    rig.spawn_all()?;
     rig.ensure_kept(count).await?;
     rig.run("lock job -- true")?;
     rig.run("kv delete --prefix k/")?;
     rig.until_checkpoints_are_small().await?;
+    rig.cluster.wait_healthy().await?;
     foreign.iter().try_for_each(fs::remove_file)?;
     rig.until_writes_resume().await
 }

@@ -220,4 +220,4 @@ tests:
           - exp_labels: { severity: warning, job: east }
             exp_annotations:
               summary: The cluster has no backup from the last 26 hours
-              description: "Check the job that runs `quorate snapshot save`."
+              description: "Check the job that runs `quorate snapshot save FILE`."

@@ -7,6 +7,7 @@ use std::{
     process::Command,
     sync::Mutex,
     thread,
+    time::Duration,
 };
 
 use futures::{StreamExt as _, future::poll_fn, stream};
@@ -175,6 +176,13 @@ fn unread_lists_stay_within_memory_and_give_way_to_a_client_that_reads() {
         KvClient::new(member.channel(member.client)).max_decoding_message_size(32 * MIB);
     thread::scope(|scope| {
         scope.spawn(|| member.assert_outlasts_stalled_readers());
+        // A reader is disconnected only for another that waits, and the first ones may have timed out.
+        let mut later = Vec::new();
+        eventually("a stalled list gives way", || {
+            later.push(stall(1, member.http, "/v1/store/range?selector.prefix=fill/", ""));
+            thread::sleep(Duration::from_millis(500));
+            (member.metric("quorate_slow_readers_disconnected_total") > 0).then_some(())
+        });
         let list =
             eventually("a list", || member.runtime.block_on(client.range(etcd_range())).ok());
         assert_eq!(list.into_inner().kvs.len(), 96);
