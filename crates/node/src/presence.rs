@@ -21,7 +21,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    consensus::membership::policy::{self, Action, Liveness, Policy, SILENCE_MIN},
+    consensus::membership::{
+        policy::{self, Action, Liveness, Policy, SILENCE_MIN},
+        spares,
+    },
     coordinator::{Coordinator, Freshness, Role},
     members::{self, Standing},
     other_members::OtherMembers,
@@ -188,8 +191,10 @@ impl Lifecycle {
         let responding = if has_learners { Some(self.responding().await) } else { None };
         let Some(leader) = self.coordinator.status().leader else { return true };
         let responds = |id| responding.as_ref().is_none_or(|all| all.contains_key(&id));
-        self.coordinator.view().membership.log_id() != view.membership.log_id()
-            || changes_voters(&self.coordinator.view(), (me, leader), responds)
+        let (asked, view) = (view, self.coordinator.view());
+        let Some(seeds) = &self.seeds else { return false };
+        view.membership.log_id() != asked.membership.log_id()
+            || changes_voters(&view, seeds, (me, leader), responds).await
     }
 
     /// The members that respond, with the level that each supports.
@@ -220,8 +225,9 @@ impl Lifecycle {
 }
 
 /// Whether the leader's policy changes the voters, once it sees what `me` sees.
-fn changes_voters(
+async fn changes_voters(
     view: &View,
+    seeds: &Context,
     (me, leader): (MemberId, MemberId),
     responds: impl Fn(MemberId) -> bool,
 ) -> bool {
@@ -235,6 +241,8 @@ fn changes_voters(
         _ => 0,
     };
     let policy = Policy { voters_min, replace_voters_after: None };
-    let next = policy.next(&policy::observe(&view.state, &view.membership, liveness));
+    let (observed, name) =
+        (policy::observe(&view.state, &view.membership, liveness), seeds.cluster_name());
+    let next = spares::next_action(policy, observed, view, (&seeds.client, &name)).await;
     !matches!(next, None | Some(Action::RemoveLearner(_)))
 }

@@ -64,7 +64,7 @@ impl Redundancy {
             format!("promote learners (`quorate member promote {learner}`) or list more seeds")
         });
         let remove = (self.running_voters < self.voters)
-            .then(|| "remove voters that will not return (`quorate member remove`)".to_owned());
+            .then(|| "remove voters that will not return (`quorate member remove ID`)".to_owned());
         promote.into_iter().chain(remove).collect::<Vec<_>>().join(", and ")
     }
 }

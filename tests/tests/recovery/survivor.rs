@@ -53,6 +53,20 @@ fn entries_that_are_not_known_to_be_committed_survive() {
 }
 
 #[test]
+fn a_member_that_joins_later_keeps_former_members_out_too() {
+    let site = Site::with_seeds(3);
+    drop(site.form());
+    site.succeed("quorate recover --config 1.toml --yes");
+    site.wipe(2);
+    let (recovered, _joined) = (site.serve(1), site.serve(2));
+    site.succeed(&format!("quorate status --wait 30s --endpoints {}", site.client(1)));
+    site.succeed(&format!("quorate kv put new 1 --endpoints {}", site.client(1)));
+    assert_eq!(site.get(2, "new"), "1");
+    drop(recovered);
+    site.serve(3).fails(1, REPLACED);
+}
+
+#[test]
 fn former_members_stay_out_until_they_are_wiped() {
     let site = Site::with_seeds(3);
     drop(site.form());

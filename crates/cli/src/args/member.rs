@@ -148,7 +148,7 @@ Examples:
 
 const REMOVE_EXAMPLES: &str = "\
 If the member is the leader, it transfers leadership first. The removed coordinator stops
-automatically. With cluster.seeds, its next start joins as a new member; `quorate member shrink`
+automatically. With cluster.seeds, its next start joins as a new member; `member shrink`
 prevents that.
 
 Examples:

@@ -109,10 +109,15 @@ fn members_that_were_shrunk_away_stay_out_until_they_are_emptied() {
 #[test]
 fn a_small_learner_lowers_no_quota_and_leaves_when_the_data_outgrows_it() {
     let site = Site::new();
-    let _running = form(&site, &[]);
+    let mut running = form(&site, &[]);
     // Its share would be a quota of 2 MiB.
     let small = [("QUORATE_NODE_MEMORY_BYTES", "67108864")];
     let mut learner = start(&site, 3, &small);
+    let has_reported = || site.json(0, &["quota", "list"])?[0]["bytes_max"].as_u64();
+    eventually("the default quota", has_reported);
+    assert!(running[2].stop().success());
+    assert_eq!(site.json(0, &["member", "list"]).unwrap()[3]["state"], "learner");
+    running[2] = start(&site, 2, &[]);
     let (endpoint, value) = (site.clients[0].address().to_string(), vec![b'x'; 500_000]);
     for key in 0..6 {
         run(&endpoint, &["kv", "put", &format!("large/{key}"), "-"], &value).text(0);

@@ -160,9 +160,11 @@ fn one_file_founds_joins_and_rejoins() {
     drop(third);
     fs::remove_dir_all(site.data(2)).unwrap();
     let _third = site.serve(2);
-    let members = site.await_members(3, 1, 5);
-    assert_eq!(members[3]["peer_address"], site.seeds()[2]);
-    assert_eq!(members[3]["state"], "voter");
+    // The fourth may hold the vote meanwhile, if it was still starting.
+    let seed = eventually("the seed's vote", || {
+        site.await_members(3, 1, 5).pop().filter(|member| member["state"] == "voter")
+    });
+    assert_eq!(seed["peer_address"], site.seeds()[2]);
     site.await_value(2, "orders", "7");
 
     site.run(0, &["member", "remove", "4"]).text(0);

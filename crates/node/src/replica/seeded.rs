@@ -58,8 +58,8 @@ impl Applicant {
 
     /// With the memory that it may use, so that a leader can refuse it if the data does not fit.
     #[must_use]
-    pub fn with_memory(mut self, bytes: u64) -> Self {
-        self.discovery.memory_bytes = bytes;
+    pub fn with_memory(self, bytes: u64) -> Self {
+        self.discovery.set_memory(bytes);
         self
     }
 
@@ -159,6 +159,6 @@ pub(super) fn stop_reason(error: &BootstrapError) -> String {
     };
     format!(
         "{reason}. Restart it: it then archives its data and joins as a new member, unless it was \
-         removed with `quorate member shrink`"
+         removed with `member shrink`"
     )
 }

@@ -18,7 +18,7 @@ use super::{
     plan,
 };
 use crate::{
-    bootstrap::BootstrapError,
+    bootstrap::{BootstrapError, former_clusters},
     config::{Config, Seeds},
     transport::{Transport, seed::SeedClient},
 };
@@ -40,8 +40,6 @@ pub(crate) struct Discovery {
     /// How long all seeds must be empty before founding. A surviving member contacts them within that time, even if
     /// its last probe was lost and had to time out.
     quiet_period: Duration,
-    /// The memory that this coordinator may use. 0: unknown.
-    pub(crate) memory_bytes: u64,
 }
 
 impl Discovery {
@@ -74,16 +72,22 @@ impl Discovery {
 
         let client = Arc::new(SeedClient::new(transport, config.raft.call_max()));
         let state = Arc::new(SeedState::new(state, client.clone()));
+        *state.former_clusters.lock() = former_clusters::read(disk.as_ref());
         let own = watch::Sender::new(config.own_address());
         let context =
             Arc::new(Context { seeds, state, client, own, endpoints, is_seed: false.into() });
         context.locate(None);
         let quiet_period = config.raft.call_max() + 2 * ANNOUNCE_INTERVAL;
-        let discovery = Self { context, storage, disk, draw, quiet_period, memory_bytes: 0 };
+        let discovery = Self { context, storage, disk, draw, quiet_period };
         if needs_token {
             discovery.store(draw(), None)?;
         }
         Ok(discovery)
+    }
+
+    /// Sets the memory that this coordinator tells others.
+    pub(crate) fn set_memory(&self, bytes: u64) {
+        self.context.state.update(|state| state.memory_bytes = bytes);
     }
 
     /// Returns when this coordinator is a member. `waits_for` receives the reason of each delay.
@@ -220,9 +224,15 @@ impl Discovery {
         (request.peer_address, request.client_address) = (me.peer_address, me.client_address);
         let record = me.founding.filter(|record| record.former_cluster_id == cluster.get());
         request.former_member_id = record.map_or(0, |record| record.former_member_id);
-        request.memory_bytes = self.memory_bytes;
+        request.memory_bytes = me.memory_bytes;
         request.level = self.storage.level().get().into();
         let response = self.context.client.enroll(leader, request).await?;
+        let former: Vec<_> = response.former_cluster_ids.iter().copied().map(ClusterId).collect();
+        if former != *self.context.state.former_clusters.lock() {
+            let written = former_clusters::write(self.disk.as_ref(), &former);
+            written.map_err(|error| format!("cannot write to the data directory: {error}"))?;
+            *self.context.state.former_clusters.lock() = former;
+        }
         tracing::info!(%cluster, member = response.member_id, "joining the cluster as a learner");
         Ok((MemberId(response.member_id), RestoreEpoch(response.restore_epoch)))
     }

@@ -67,6 +67,10 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    pub(crate) fn cluster_name(&self) -> String {
+        self.state.get().cluster_name
+    }
+
     /// Whether this coordinator has reached itself at one of its seeds.
     pub(crate) fn is_seed(&self) -> bool {
         self.is_seed.load(Ordering::Relaxed)

@@ -9,7 +9,7 @@ use std::{
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use quorate_core::MemberId;
+use quorate_core::{ClusterId, MemberId};
 use quorate_proto::v1::{self, ProbeResponse};
 
 use crate::{
@@ -30,6 +30,8 @@ pub(crate) struct SeedState {
     state: Mutex<ProbeResponse>,
     /// Peer addresses of members that probed this coordinator before it was a member.
     known_members: Mutex<BTreeSet<String>>,
+    /// Passed on to every new member, so that it outlasts the disk that was recovered.
+    pub(super) former_clusters: Mutex<Vec<ClusterId>>,
     members: OnceLock<Members>,
     client: Arc<SeedClient>,
 }
@@ -37,7 +39,13 @@ pub(crate) struct SeedState {
 impl SeedState {
     pub(super) fn new(state: ProbeResponse, client: Arc<SeedClient>) -> Self {
         let (known_members, members) = (Mutex::default(), OnceLock::new());
-        Self { state: Mutex::new(state), known_members, members, client }
+        Self {
+            state: Mutex::new(state),
+            known_members,
+            former_clusters: Mutex::default(),
+            members,
+            client,
+        }
     }
 
     /// From now on it reports the leader and removals, and enrolls others while it leads.
@@ -111,7 +119,12 @@ impl Seed for SeedState {
             return Err(refused(format!("it cannot reach this coordinator at {peer}: {problem}")));
         }
         match tokio::time::timeout(ENROLL_TIMEOUT, members.enroll(request)).await {
-            Ok(enrolled) => enrolled.map_err(|error| refused(error.to_string())),
+            Ok(Ok(mut response)) => {
+                response.former_cluster_ids =
+                    self.former_clusters.lock().iter().map(|id| id.get()).collect();
+                Ok(response)
+            }
+            Ok(Err(error)) => Err(refused(error.to_string())),
             Err(_) => Err(refused("no quorum responded in time".into())),
         }
     }

@@ -11,7 +11,7 @@ use super::{
 use crate::{Conditions, network::Hold};
 
 const SEEDS: [u64; 3] = [1, 2, 3];
-const RECOVERY: &str = "quorate recover";
+const RECOVERY: &str = "stop a surviving member";
 
 /// Whether a machine has reached a step of founding.
 type Reached = fn(&World, u64) -> bool;

@@ -23,6 +23,8 @@ async fn start(world: &mut World, learners: &[u64]) {
     world.start(&SEEDS);
     world.start(learners);
     world.settle(&SEEDS, learners).await;
+    // A learner that is still starting would replace any voter that fails.
+    world.pass(SECOND).await;
 }
 
 fn member_count(world: &World, machine: u64) -> usize {

@@ -2,7 +2,7 @@
 
 mod survey;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Result;
 use quorate_client::MemberState;
@@ -36,6 +36,12 @@ pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
         let endpoints = reported.join(", ");
         note(&format!("unreachable from here, but not from another coordinator: {endpoints}"));
     }
+    let clusters: BTreeSet<_> =
+        survey.rows.iter().filter_map(|row| row.cluster_id.as_deref()).collect();
+    if clusters.len() > 1 {
+        let ids = Vec::from_iter(clusters).join(", ");
+        note(&format!("warning: these coordinators belong to different clusters: {ids}"));
+    }
     survey.note_tolerance(context);
     match survey.leader() {
         Some(_) => Ok(()),
@@ -49,7 +55,12 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
     let forming = survey.rows.iter().find_map(|row| Some((row, row.waits_for.as_ref()?)));
     if let Some((row, waits_for)) = forming {
         let who = row.member_id.map_or_else(|| row.endpoint.clone(), |id| format!("member {id}"));
-        return failure(format!("the cluster is being formed: {who} waits for {waits_for}")).hint(
+        let failure = failure(format!("the cluster is being formed: {who} waits for {waits_for}"));
+        // A leader that refuses it has named the remedy.
+        if waits_for.starts_with("the leader at") {
+            return failure;
+        }
+        return failure.hint(
             "start the members that are missing; `quorate status --wait` waits for the cluster",
         );
     }

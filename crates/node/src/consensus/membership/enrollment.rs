@@ -66,7 +66,7 @@ fn check(state: &State, request: &v1::EnrollRequest) -> Result<(), String> {
     let former = MemberId(request.former_member_id);
     if is_excluded(state, former) {
         return Err(format!(
-            "it was member {former}, which `quorate member shrink` has removed for good. Stop it, \
+            "it was member {former}, which `member shrink` has removed for good. Stop it, \
              or empty its data directory to join again"
         ));
     }

@@ -40,7 +40,7 @@ use tokio::{
 };
 
 pub(crate) use addresses::{AddressKeeper, AddressParts, Announced};
-pub(crate) use autopilot::{Autopilot, policy};
+pub(crate) use autopilot::{Autopilot, policy, spares};
 pub(crate) use conditions::{in_contact, never_heard};
 pub(crate) use level::LevelKeeper;
 

@@ -4,6 +4,7 @@
 //! never changed; silence counts only from the start of this leader's term.
 
 pub(crate) mod policy;
+pub(crate) mod spares;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -104,7 +105,8 @@ impl Autopilot {
             member.occupant =
                 member.occupant.or(occupant.filter(|_| member.is_silent_for(SILENCE_MIN)));
         }
-        match self.policy.next(&observed) {
+        let client = (self.client.as_ref(), members.cluster_name.as_str());
+        match spares::next_action(self.policy, observed, &now.view, client).await {
             Some(action) => self.execute(action, &now.members).await,
             None => Ok(()),
         }
