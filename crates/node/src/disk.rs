@@ -59,7 +59,7 @@ pub(crate) async fn report(coordinator: Coordinator, space: Arc<Space>) {
 impl Reporter {
     /// Returns whether the report is current, and no disk of the cluster is nearly full.
     async fn reconcile(&mut self, bytes: u64) -> bool {
-        let own = DiskBudget { member: self.coordinator.member_id(), bytes };
+        let own = DiskBudget::new(self.coordinator.member_id(), bytes);
         let previous = self.previous.replace(bytes);
         let (reported, is_voter, majority, used) = {
             let view = self.coordinator.view();
@@ -77,7 +77,7 @@ impl Reporter {
         self.space.set_dispensable(is_dispensable);
         let is_current = !is_voter || reported.is_some_and(|it| is_similar(it, bytes));
         if is_voter && let Some(bytes) = next_report(reported, previous, bytes) {
-            self.send(DiskBudget { bytes, ..own }).await;
+            self.send(DiskBudget::new(own.member, bytes)).await;
         }
         if self.coordinator.leads().is_some() {
             self.withdraw_absent().await;

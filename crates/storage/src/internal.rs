@@ -16,6 +16,7 @@ use crate::{
 
 /// Everything that a stopped member has.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Contents {
     /// Who it is.
     pub identity: NodeIdentity,

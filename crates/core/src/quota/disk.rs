@@ -40,6 +40,7 @@ const RULE: &str = "disk of member";
 
 /// A member's disk budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct DiskBudget {
     /// Who reported it.
     pub member: MemberId,
@@ -50,6 +51,12 @@ pub struct DiskBudget {
 impl DiskBudget {
     /// The report of a member that has no space for its next checkpoint.
     pub const EXHAUSTED: u64 = 1;
+
+    /// See the fields.
+    #[must_use]
+    pub fn new(member: MemberId, bytes: u64) -> Self {
+        Self { member, bytes }
+    }
 
     /// The largest store that it holds.
     #[must_use]

@@ -74,6 +74,7 @@ struct Reserve {
 
 /// The result of [`Space::maintain`].
 #[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
 pub struct Measurement {
     /// The size of storage's files plus the free space.
     pub budget_bytes: u64,
