@@ -76,7 +76,7 @@ impl Lifecycle {
             }
             self.set_pending(None);
             loop {
-                self.report(self.running()).await;
+                self.report(self.running(false)).await;
                 self.coordinator.tick(CHECK_INTERVAL).await;
             }
         };
@@ -111,17 +111,17 @@ impl Lifecycle {
         while read().await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
-        let Some(seeds) = &self.seeds else { return };
+        if self.seeds.is_none() {
+            return;
+        }
         self.set_pending(Some(LEVEL));
         while self.is_level_due().await {
             sleep(RETRY_INTERVAL).await;
         }
         self.set_pending(Some(VOTE));
-        // Until its first report, a learner counts as the replacement of an unreachable voter.
-        let is_new = presence(&self.coordinator.view().state, self.me()).is_none();
-        if seeds.is_seed() || !is_new {
-            self.report(self.running()).await;
-        }
+        let before = presence(&self.coordinator.view().state, self.me());
+        let is_new = matches!(before, None | Some(Presence::Running { is_new: true, .. }));
+        self.report(self.running(is_new)).await;
         while self.is_change_due(Standing::Learner).await {
             sleep(RETRY_INTERVAL).await;
         }
@@ -142,10 +142,10 @@ impl Lifecycle {
         }
     }
 
-    fn running(&self) -> Option<Presence> {
+    fn running(&self, is_new: bool) -> Option<Presence> {
         let context = self.seeds.as_ref()?;
         let seeds = u8::try_from(context.seeds.distinct().len()).unwrap_or(u8::MAX);
-        Some(Presence::Running { seeds, is_seed: context.is_seed() })
+        Some(Presence::Running { seeds, is_seed: context.is_seed(), is_new })
     }
 
     /// Returns when this member's state shows the report, or the cluster does not take it.

@@ -18,21 +18,22 @@ pub enum Presence {
         seeds: u8,
         /// Whether it is one of them.
         is_seed: bool,
+        /// It has not finished its first start.
+        is_new: bool,
     },
 }
 
 impl Presence {
-    /// 1 is `Stopped`. Above that, the lowest bit is `is_seed`.
+    /// 1 is `Stopped`. Above that, bit 0 is `is_seed`, the next eight are `seeds`, and bit 9 is `is_new`.
     fn encode(self) -> u64 {
-        match self {
-            Self::Stopped => 1,
-            Self::Running { seeds, is_seed } => 2 + 2 * u64::from(seeds) + u64::from(is_seed),
-        }
+        let Self::Running { seeds, is_seed, is_new } = self else { return 1 };
+        2 + (u64::from(is_seed) | u64::from(seeds) << 1 | u64::from(is_new) << 9)
     }
 
     fn decode(value: u64) -> Self {
-        let Some(rest) = value.checked_sub(2) else { return Self::Stopped };
-        Self::Running { seeds: u8::try_from(rest / 2).unwrap_or(u8::MAX), is_seed: rest % 2 == 1 }
+        let Some(bits) = value.checked_sub(2) else { return Self::Stopped };
+        let [seeds, is_new, ..] = (bits >> 1).to_le_bytes();
+        Self::Running { seeds, is_seed: bits & 1 == 1, is_new: is_new & 1 == 1 }
     }
 }
 

@@ -134,8 +134,9 @@ fn locks_sessions_and_replies_are_bounded_and_do_not_starve_each_other() {
 fn an_exclusion_outlasts_its_member_but_not_a_restore() {
     use roster::{Presence, exclude, is_excluded, presence, report_presence};
     let (mut state, id) = (state_with(QuotaId::Store, MIB), MemberId(2));
-    let running = |seeds, is_seed| Presence::Running { seeds, is_seed };
-    for report in [running(0, false), running(0, true), running(9, true), Presence::Stopped] {
+    let running = |seeds, is_seed, is_new| Presence::Running { seeds, is_seed, is_new };
+    let running = [running(0, false, true), running(0, true, false), running(255, true, true)];
+    for report in running.into_iter().chain([Presence::Stopped]) {
         accept(&mut state, &report_presence(id, Some(report)));
         assert_eq!(presence(&reloaded(&state), id), Some(report));
     }

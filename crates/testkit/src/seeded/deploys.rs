@@ -5,7 +5,10 @@
 //!
 //! - every copy that is started becomes ready, and no acknowledged write is lost;
 //! - while one copy is stopped and nothing else is wrong, writes succeed;
-//! - after each deploy, the cluster has as many voters as seeds, and all of them run.
+//! - in the end, the cluster has as many voters as seeds, and all of them run.
+//!
+//! One deploy follows the other at once. The exception is a copy that was killed with no start after it: that is a
+//! failure, and the operator waits until the cluster tolerates the next.
 //!
 //! `QUORATE_SEEDS=FROM..TO` selects the seeds.
 
@@ -54,6 +57,8 @@ struct Operator<'a> {
     seeds: usize,
     last_machine: u64,
     has_faults: bool,
+    /// A copy was killed, and none has become ready since.
+    has_killed: bool,
 }
 
 fn pick<T: Copy>(choices: &[T]) -> T {
@@ -89,7 +94,9 @@ impl Operator<'_> {
             Deploy::ScaleIn => self.shrink().await,
             Deploy::AllStopped => self.stop_all(&order).await,
         }
-        self.check().await;
+        if self.has_killed {
+            self.check().await;
+        }
     }
 
     async fn replace(&mut self, at: usize, deploy: Deploy) {
@@ -119,6 +126,7 @@ impl Operator<'_> {
         if self.seeds < 5 {
             return;
         }
+        self.check().await;
         (self.seeds, self.world.has_shrunk) = (self.seeds - 2, true);
         let (removed, origin) = (self.fleet.split_off(self.seeds), Origin::new("operator", ""));
         let through = self.world.coordinator(self.fleet[0]).unwrap().clone();
@@ -151,6 +159,9 @@ impl Operator<'_> {
             self.world.start(&[*machine]);
             self.world.pass(up_to(500)).await;
         }
+        for machine in machines {
+            self.await_ready(machine).await;
+        }
     }
 
     async fn stop(&mut self, machine: u64) {
@@ -159,6 +170,7 @@ impl Operator<'_> {
         tracing::info!(machine, "stop");
         if self.has_faults && draw().is_multiple_of(4) {
             self.world.crash(&[machine]);
+            self.has_killed = true;
         } else {
             self.world.stop(&[machine]).await;
         }
@@ -183,6 +195,7 @@ impl Operator<'_> {
         let is_ready = |world: &World| world.coordinator(machine).is_some_and(is_serving);
         self.world.until(&format!("m{machine} to be ready"), is_ready).await;
         tracing::info!(machine, "ready");
+        self.has_killed = false;
     }
 
     /// Gives a machine the present list of seeds.
@@ -238,10 +251,12 @@ fn run(seed: u64) {
         world.until("the cluster", |world| fleet.iter().all(|it| is_ready(world, it))).await;
         let (seeds, has_faults) =
             (usize::try_from(seeds).unwrap(), seeds >= 3 && !seed.is_multiple_of(5));
-        let mut operator = Operator { world, fleet, seeds, last_machine, has_faults };
+        let mut operator =
+            Operator { world, fleet, seeds, last_machine, has_faults, has_killed: false };
         operator.world.write(1).await;
         operator.deploy(DEPLOYS[usize::try_from(seed % 7).unwrap()]).await;
         operator.deploy(pick(&DEPLOYS)).await;
+        operator.check().await;
         assert_eq!(operator.world.clusters.len(), 1, "seed {seed}");
     });
 }
@@ -264,11 +279,13 @@ fn a_plain_restart_of_three_members_changes_no_membership() {
         world.settle(&[1, 2, 3], &[]).await;
         let changed_at = |world: &World| *world.coordinator(1).unwrap().view().membership.log_id();
         let before = changed_at(world);
-        let fleet = vec![1, 2, 3];
-        let mut operator = Operator { world, fleet, seeds: 3, last_machine: 3, has_faults: false };
+        let (fleet, has_faults, has_killed) = (vec![1, 2, 3], false, false);
+        let mut operator =
+            Operator { world, fleet, seeds: 3, last_machine: 3, has_faults, has_killed };
         for deploy in [Deploy::InPlace, Deploy::AllStopped, Deploy::AllStopped] {
             operator.deploy(deploy).await;
         }
+        operator.check().await;
         assert_eq!(changed_at(operator.world), before);
     });
 }

@@ -19,7 +19,7 @@ pub(super) fn add(golden: &mut Golden) {
     golden.add_text("quota.used_bytes", &store_quota(&state).used_bytes.to_string());
     let reports = [QuotaId::Disk(MemberId(9)), QuotaId::Backup, QuotaId::Refusal(MemberId(9))];
     golden.add("quota.disk_commands", &reports.map(|id| set_quota(id, Some(1 << 30))));
-    let running = Presence::Running { seeds: 3, is_seed: true };
+    let running = Presence::Running { seeds: 3, is_seed: true, is_new: false };
     let roster = [running, Presence::Stopped].map(|it| report_presence(MemberId(9), Some(it)));
     golden.add("quota.roster_commands", &(roster, exclude(MemberId(9), true)));
 }

@@ -36,8 +36,8 @@ pub(crate) struct Observed {
     pub(crate) is_managed: bool,
     /// Its removal was begun.
     pub(crate) is_retired: bool,
-    /// It has not finished its first start.
-    pub(crate) is_new: bool,
+    /// The cluster takes reports, and it has made none yet.
+    pub(crate) is_unannounced: bool,
     pub(crate) presence: Option<Presence>,
     pub(crate) liveness: Liveness,
     /// The other member that responds at its address.
@@ -80,7 +80,7 @@ pub(crate) fn observe(
             is_voter: membership.voter_ids().any(|voter| voter == id.get()),
             is_managed: !was_added_by_operator(state, id),
             is_retired: retired(state, id),
-            is_new: has_presences(state) && presence(state, id).is_none(),
+            is_unannounced: has_presences(state) && presence(state, id).is_none(),
             presence: presence(state, id),
             liveness: liveness(id),
             occupant: None,
@@ -119,8 +119,21 @@ impl Observed {
         }
     }
 
+    /// Whether its operator started it to vote, rather than as a spare.
+    pub(super) fn is_meant_to_vote(&self) -> bool {
+        matches!(self.presence, Some(Presence::Running { is_seed, is_new, .. }) if is_seed || is_new)
+    }
+
+    /// The length of its list, if it is a seed.
+    fn seed_count(&self) -> Option<usize> {
+        match self.presence? {
+            Presence::Running { seeds, is_seed: true, .. } => Some(seeds.into()),
+            _ => None,
+        }
+    }
+
     fn can_vote(&self) -> bool {
-        self.liveness.is_caught_up && !self.is_retired && !self.is_stopped()
+        self.liveness.is_caught_up && !self.is_retired && !self.is_stopped() && !self.is_unannounced
     }
 }
 
@@ -136,8 +149,11 @@ impl Policy {
                 || learner.occupant.is_some()
                 || learner.is_silent_for(LEARNER_TIMEOUT)
         };
+        // After a shrink, members keep their longer list until they restart. The youngest seed has the current one.
+        let listed = members.iter().rev().find_map(Observed::seed_count);
+        let wanted = self.voters_min.min(listed.unwrap_or(usize::MAX));
         self.replace(&voters, &ready)
-            .or_else(|| self.promote(count, &ready))
+            .or_else(|| promote(count, wanted, &ready))
             .or_else(|| demote(count, &voters, &ready))
             .or_else(|| learners.iter().find(is_dead).map(|it| Action::RemoveLearner(it.id)))
     }
@@ -155,16 +171,17 @@ impl Policy {
         };
         Some(Action::Replace { voter: voters.iter().find(is_gone)?.id, learner: ready.first()?.id })
     }
+}
 
-    fn promote(self, count: usize, ready: &[&Observed]) -> Option<Action> {
-        let mut total = self.voters_min.min(count + ready.len());
-        // An even number of voters needs a larger quorum and tolerates no more failures.
-        if total < self.voters_min && total.is_multiple_of(2) {
-            total = total.saturating_sub(1);
-        }
-        let promoted = ready.iter().take(total.saturating_sub(count)).map(|it| it.id);
-        (total > count).then(|| Action::Promote(promoted.collect()))
+/// Raises the number of voters from `count` towards `wanted`.
+fn promote(count: usize, wanted: usize, ready: &[&Observed]) -> Option<Action> {
+    let mut total = wanted.min(count + ready.len());
+    // An even number of voters needs a larger quorum and tolerates no more failures.
+    if total < wanted && total.is_multiple_of(2) {
+        total = total.saturating_sub(1);
     }
+    let promoted = ready.iter().take(total.saturating_sub(count)).map(|it| it.id);
+    (total > count).then(|| Action::Promote(promoted.collect()))
 }
 
 /// Moves a vote to a member that makes better use of it.
@@ -177,9 +194,7 @@ fn demote(count: usize, voters: &[&Observed], ready: &[&Observed]) -> Option<Act
     // Every majority of an even number of voters contains a majority of one voter fewer.
     let spare = voters.iter().find(|voter| voter.is_stopped() && count.is_multiple_of(2));
     pair(Observed::is_stopped, |_| true)
-        .or_else(|| {
-            pair(|it| it.is_silent_for(SILENCE_MIN), |it| it.is_new || it.is_seed() == Some(true))
-        })
+        .or_else(|| pair(|it| it.is_silent_for(SILENCE_MIN), Observed::is_meant_to_vote))
         .or_else(|| spare.map(|voter| Action::Demote { voter: voter.id, successor: None }))
         .or_else(|| pair(|it| it.is_seed() == Some(false), |it| it.is_seed() == Some(true)))
 }
@@ -253,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_vote_moves_from_a_stopped_voter_and_back_to_a_seed() {
-        let running = |is_seed| Some(Presence::Running { seeds: 3, is_seed });
+        let running = |is_seed| Some(Presence::Running { seeds: 3, is_seed, is_new: false });
         let demote = |voter, successor: Option<u64>| {
             Some(Action::Demote { voter: MemberId(voter), successor: successor.map(MemberId) })
         };
@@ -281,8 +296,21 @@ mod tests {
         assert_eq!(DEFAULT.next(&members), demote(3, Some(5)));
         members[4].presence = running(false);
         assert_eq!(DEFAULT.next(&members), None);
-        (members[4].presence, members[4].is_new) = (None, true);
+        members[4].presence = Some(Presence::Running { seeds: 3, is_seed: false, is_new: true });
         assert_eq!(DEFAULT.next(&members), demote(3, Some(5)));
+    }
+
+    #[test]
+    fn a_leader_with_the_list_from_before_a_shrink_does_not_undo_it() {
+        let seed = |seeds| Some(Presence::Running { seeds, is_seed: true, is_new: false });
+        let (stale, mut members) = (Policy { voters_min: 5, ..DEFAULT }, members(3, 2));
+        members[..4].iter_mut().for_each(|member| member.presence = seed(5));
+        members[4].is_unannounced = true;
+        assert_eq!(stale.next(&members), None);
+        (members[4].presence, members[4].is_unannounced) = (seed(3), false);
+        assert_eq!(stale.next(&members), None);
+        members[4].presence = seed(5);
+        assert_eq!(stale.next(&members), Some(Action::Promote([4, 5].map(MemberId).into())));
     }
 
     #[test]

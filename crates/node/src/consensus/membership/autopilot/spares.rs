@@ -1,7 +1,7 @@
 //! Keeps votes from spare learners whose memory would lower the store's default quota.
 
 use futures::future::join_all;
-use quorate_core::internal::{Presence, reported_memory, store_quota};
+use quorate_core::internal::{reported_memory, store_quota};
 use quorate_proto::v1;
 use quorate_storage::View;
 
@@ -24,10 +24,8 @@ pub(crate) async fn next_action(
     };
     let mut request = v1::ProbeRequest::default();
     cluster_name.clone_into(&mut request.cluster_name);
-    let is_spare = |it: &&mut Observed| {
-        let is_running = matches!(it.presence, Some(Presence::Running { is_seed: false, .. }));
-        is_running && !it.is_voter && it.liveness.is_caught_up
-    };
+    let is_spare =
+        |it: &&mut Observed| !it.is_meant_to_vote() && !it.is_voter && it.liveness.is_caught_up;
     let checks = members.iter_mut().filter(is_spare).map(|spare| async {
         let address = &view.membership.get_node(&spare.id.get())?.peer;
         let bytes = client.probe(address, &request).await.ok()?.memory_bytes;
