@@ -2,9 +2,10 @@
 
 import json
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
-from scenario import NETWORK, SOURCE, Node, Scenario
+from scenario import DETOUR, NETWORK, SOURCE, Node, Scenario
 
 Table = dict[str, Any]
 
@@ -24,6 +25,7 @@ def components(python: str, source: Table | None, sinks: Mapping[str, Table], ve
         "line": {"command": program(python, "lines", "forward")},
         "line-state": {"command": program(python, "lines", "state"), "state": True},
         "line-timer": {"command": program(python, "lines", "timer"), "state": True},
+        "line-keeper": {"command": program(python, "lines", "keeper"), "state": True},
         "lookup": {"command": program(python, "lines", "lookup")},
         "command-batch": {"command": program(python, "batch"), "batch": {"messages": 12, "wait_ms": 30, **keys}},
         **({"cli-source": source} if source else {}),
@@ -33,12 +35,15 @@ def components(python: str, source: Table | None, sinks: Mapping[str, Table], ve
 
 def network(scenario: Scenario) -> Table:
     nodes = {it.name: it for it in (*_source_nodes(scenario), *scenario.nodes)}
+    if after := nodes.get(scenario.detour):
+        component = "line" if after.runtime == "cli" else after.runtime
+        nodes |= {DETOUR: Node(DETOUR, component, after.inputs), after.name: replace(after, inputs=(DETOUR,))}
     processes = [
         {
             "id": process,
             "component": node.name if node.is_sink else node.component,
             "parallelism": node.instances,
-            "config": {"process": process, "assigns_keys": node.assigns_keys},
+            "config": {"process": process.removesuffix(node.suffix), "assigns_keys": node.assigns_keys, "rule": node.rule},
             **({"shards": node.shards} if node.shards > 1 else {"affinity": f"{node.runtime}{node.group + target % 2}"}),
             **({"state_ttl_ms": 3_600_000} if node.has_ttl else {}),
         }

@@ -9,7 +9,7 @@ from dataclasses import replace
 import observe
 from cluster import RunError, Worker
 from pipeline import LINGER_S, Pipeline
-from scenario import NETWORK, SOURCE, Event, shard_names
+from scenario import DRAINING, NETWORK, SOURCE, Event, shard_names
 
 
 def disturb(pipeline: Pipeline, event: Event) -> None:
@@ -30,8 +30,10 @@ def _begin(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
             _evict(pipeline, event, after_release)
         case "rescale":
             pipeline.apply(replace(pipeline.nodes[event.node], instances=event.value))
-        case "retarget":
-            pipeline.apply(replace(pipeline.nodes[event.node], targets=event.value))
+        case kind if kind in DRAINING:
+            _change(pipeline, event, after_release)
+        case "quota":
+            _reach_quota(pipeline, after_release)
         case "reshard":
             pipeline.apply(replace(pipeline.nodes[event.node], shards=event.value))
         case "suspend":
@@ -85,6 +87,57 @@ def _evict(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
     else:
         host.process.terminate()
         after_release.callback(pipeline.require, f"{host.name} to exit", lambda: host.process.poll() is not None)
+
+
+def _change(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
+    """Begins a change that must wait for the held message."""
+    node, background = pipeline.nodes[event.node], after_release.enter_context(ThreadPoolExecutor(1))
+    if event.kind == "old-code":
+        shutil.copy(pipeline.directory / f"{NETWORK}.toml", pipeline.directory / "old.toml")
+        _run_old_code(pipeline)
+        after_release.callback(_check_old_code, pipeline)
+    if event.follows_kill:
+        entry = pipeline.scenario.nodes[0].name if pipeline.scenario.source.name == "send" else SOURCE
+        _evict(pipeline, replace(event, kind="kill", node=entry), after_release)
+    if event.kind == "rename":
+        renamed = pipeline.nodes[node.name] = replace(node, suffix="-8" if node.suffix == "-9" else "-9")
+        done = background.submit(pipeline.cluster.call, "network", "rename", NETWORK, *node.processes, *renamed.processes)
+    elif event.kind == "retarget":
+        done = background.submit(pipeline.apply, replace(node, targets=event.value))
+    else:
+        pipeline.detour = "" if pipeline.detour == node.name else node.name
+        done = background.submit(pipeline.apply)
+    after_release.callback(done.result)
+
+
+def _run_old_code(pipeline: Pipeline) -> None:
+    cluster = pipeline.cluster
+    name = f"job{len(list(pipeline.directory.glob('job*.log')))}"
+    who = cluster.security.admin if cluster.security else {}
+    job = cluster.spawn(name, [cluster.programs.python, "-m", "programs.deploy", "old.toml"], who)
+    log = pipeline.directory / f"{name}.log"
+    pipeline.require("the job to apply its network", lambda: job.poll() is not None or "registered" in log.read_text())
+    job.terminate()
+    job.wait()
+
+
+def _check_old_code(pipeline: Pipeline) -> None:
+    def generation() -> object:
+        return pipeline.cluster.call("network", "get", NETWORK)[0]["generation"]
+
+    before = generation()
+    _run_old_code(pipeline)
+    if generation() != before or pipeline.cluster.call("kv", "list", f"networks/{NETWORK}/deploy/pending"):
+        raise RunError("reverted", "a restart of the job with the former network has applied it again")
+
+
+def _reach_quota(pipeline: Pipeline, after_release: ExitStack) -> None:
+    """Leaves no space for a while."""
+    cluster = pipeline.cluster
+    who = cluster.security.admin if cluster.security else {}
+    cluster.call("quota", "set", "1", "--network", NETWORK, who=who)
+    after_release.callback(cluster.call, "quota", "reset", "--network", NETWORK, who=who)
+    after_release.callback(time.sleep, 2)
 
 
 def _move(pipeline: Pipeline, host: Worker, spare: Worker) -> None:

@@ -5,13 +5,15 @@ from collections.abc import Callable
 from dataclasses import replace
 from random import Random
 
-from scenario import SOURCE, SOURCES, Event, Message, Node, Poison, Scenario, Source
+from scenario import DRAINING, SOURCE, SOURCES, Event, Message, Node, Poison, Scenario, Source
 
 # Any number with which `test_generate.py` passes.
-SALT = 50
+SALT = 263
 STATELESS = ("rust", "line", "python")
 STATEFUL = ("rust-state", "line-state", "python-state")
 TIMERS = ("rust-timer", "line-timer", "python-timer")
+KEEPERS = ("line-keeper", "python-keeper")
+RULES = ("stock", "unique", "join")
 SINKS = ("file-sink", "http-sink", "nats-sink")
 BATCHES = ("rust-batch", "command-batch", "python-batch")
 # Each node with its inputs.
@@ -32,6 +34,12 @@ EVENTS = {
     "suspend": 3,
     "kill-broker": 8,
     "retarget": 25,
+    "insert": 8,
+    "remove": 16,
+    "reroute": 16,
+    "rename": 6,
+    "old-code": 3,
+    "quota": 4,
     "outage": 5,
     "rename-input": 12,
     "truncate-input": 12,
@@ -67,19 +75,28 @@ def generate(seed: int) -> Scenario:
         _node(rng, name, tuple(inputs.split()), assigns_keys and inputs == SOURCE)
         for name, inputs in TOPOLOGIES[topology].items()
     )
-    nodes += tuple(_collector(rng, it) for it in nodes if it.has_timers)
+    # A keeper's result depends on the order of its messages, and on which of them arrive.
+    nodes = tuple(_keeper(rng, it) if has_keys and source.loses == "never" and _has_one_order(it, nodes) else it for it in nodes)
+    nodes += tuple(_collector(rng, it) for it in nodes if it.has_timers or it.rule)
+    detour = first_detour = rng.choice(_detours(source, nodes)) if rng.random() < 0.4 else ""
     count = rng.choice((0, 1, 1, 2, 2, 2, 3)) if source.is_live else 1
     wave_size = rng.randint(60, 100) // (count + 1)
     events: list[Event] = []
     for wave in range(count):
-        events.append(_event(rng, source, nodes, events, wave * wave_size + rng.randrange(2, wave_size - 2)))
+        event = _event(rng, (source, detour), nodes, events, wave * wave_size + rng.randrange(2, wave_size - 2))
+        if event.kind in ("insert", "remove", "reroute", "old-code"):
+            detour = "" if detour == event.node else event.node
+        events.append(event)
     messages = []
     for number in range(wave_size * (count + 1)):
         messages.append(_message(rng, number, rng.choice(KEYS) if has_keys else "", "plain", number // wave_size))
     _add_awkward(rng, source, nodes, events, messages)
     window, workers = rng.choice((8, 40, 1000)), rng.randint(1, 2)
     retries_failed = rng.random() < 0.6
-    return Scenario(source, topology, nodes, tuple(messages), tuple(events), window, workers, retries_failed, seed % 2 == 1)
+    has_tls = seed % 2 == 1
+    return Scenario(
+        source, topology, nodes, tuple(messages), tuple(events), window, workers, retries_failed, has_tls, first_detour
+    )
 
 
 def _node(rng: Random, name: str, inputs: tuple[str, ...], assigns_keys: bool) -> Node:
@@ -99,9 +116,24 @@ def _node(rng: Random, name: str, inputs: tuple[str, ...], assigns_keys: bool) -
     return replace(node, shards=rng.choice((1, 1, 2, 3)) if _is_divisible(node) else 1, has_ttl=has_ttl)
 
 
+def _has_one_order(node: Node, nodes: tuple[Node, ...]) -> bool:
+    """Whether it is one process that gets each message once, with its key."""
+    before = [it for it in nodes if it.name in node.inputs]
+    return not (node.is_sink or node.targets or node.assigns_keys) and len(before) <= 1
+
+
+def _keeper(rng: Random, node: Node) -> Node:
+    return replace(node, component=rng.choice(KEEPERS), rule=rng.choice(RULES)) if rng.random() < 0.4 else node
+
+
+def _detours(source: Source, nodes: tuple[Node, ...]) -> list[str]:
+    """The nodes before which a step can be inserted. `network send` names the first one."""
+    return [it.name for it in nodes if it.port == "out" and (source.name != "send" or SOURCE not in it.inputs)]
+
+
 def _collector(rng: Random, node: Node) -> Node:
-    """Counts what the timers of a node send."""
-    name, component = node.name.replace("stage", "fired"), node.component.replace("timer", "state")
+    """Counts what the timers of a node send, or what a keeper accepts."""
+    name, component = node.name.replace("stage", "fired"), node.component.split("-")[0] + "-state"
     return Node(name, component, (node.name,), group=rng.randrange(3), port="fired")
 
 
@@ -110,8 +142,12 @@ def _is_divisible(node: Node) -> bool:
     return not node.assigns_keys and node.component != "file-sink"
 
 
-def _event(rng: Random, source: Source, nodes: tuple[Node, ...], earlier: list[Event], held: int) -> Event:
+def _event(rng: Random, setting: tuple[Source, str], nodes: tuple[Node, ...], earlier: list[Event], held: int) -> Event:
+    source, detour = setting
     subjects = {kind: _subjects(kind, source, nodes) for kind in EVENTS}
+    others = [it for it in _detours(source, nodes) if it != detour]
+    subjects |= {"insert": others * (not detour), "remove": [detour] * bool(detour), "reroute": others * bool(detour)}
+    subjects["old-code"] = others
     [kind] = rng.choices(list(EVENTS), [weight if subjects[kind] else 0 for kind, weight in EVENTS.items()])
     name = rng.choice(subjects[kind])
     # Prefer a late gate: the stages before it have then handled messages that are not yet acknowledged.
@@ -125,7 +161,7 @@ def _event(rng: Random, source: Source, nodes: tuple[Node, ...], earlier: list[E
         value = rng.choice([it for it in (1, 2, 3, 4) if it != values[-1]])
     elif kind.endswith("outage"):
         gate, value = name, rng.choice((0, 401, 429, 503))
-    return Event(kind, name, gate, held, value)
+    return Event(kind, name, gate, held, value, kind in DRAINING and rng.random() < 0.4)
 
 
 def _subjects(kind: str, source: Source, nodes: tuple[Node, ...]) -> list[str]:
@@ -139,6 +175,8 @@ def _subjects(kind: str, source: Source, nodes: tuple[Node, ...]) -> list[str]:
             return [it.name for it in nodes if it.component == "file-sink"]
         case "outage" | "stall-outage":
             return [it.name for it in nodes if it.component == "http-sink"]
+        case "rename":
+            return [it.name for it in nodes if not it.targets and it.name in _detours(source, nodes)]
         case "retarget":
             return [it.name for it in nodes if it.targets]
         case "rescale":
@@ -176,7 +214,9 @@ def _add_awkward(rng: Random, source: Source, nodes: tuple[Node, ...], events: l
         old = free.pop()
         messages[old.number] = _message(rng, old.number, old.key, kind, old.wave)
     for old in free[: rng.choice((0, 0, 1, 4))]:
-        poison = Poison(rng.choice(_programmable(nodes)), rng.choice(("refuse", "crash")), rng.random() < 0.5)
+        # A retried message has no place in a keeper's serial run.
+        is_cured = rng.random() < 0.5 and not any(it.rule for it in nodes)
+        poison = Poison(rng.choice(_programmable(nodes)), rng.choice(("refuse", "crash")), is_cured)
         # An alert about dead letters must not pass for the alert about a stall.
         if not any(it.kind.startswith("stall") and it.node == poison.node for it in events):
             messages[old.number] = replace(old, poison=poison)

@@ -2,11 +2,13 @@
 
 For each message and node, the topology and the dead-letter queue give the least and the most copies that may pass
 (a diamond delivers two). Sinks and saved state are compared with those bounds. A node with timers sends one output
-for each copy when its timer fires, to a node with state: that count shows whether each timer took effect once.
+for each copy when its timer fires, to a node with state: that count shows whether each timer took effect once. A keeper's
+state and the messages that it accepts are compared with a serial run of each key.
 
     lost         an accepted message is at every sink, or listed as failed on the way there
     undercount   saved state contains every message that passed
     overcount    ... and contains it once
+    serial       a keeper has the state that handling each key's messages once and in order gives
     kept         once its timers have fired, a process has neither state nor timers in the store
     duplicate    a sink gets a message again only after a process was restarted, and a JetStream stream never does
     id-changed   a redelivered message keeps its Idempotency-Key
@@ -23,10 +25,11 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from programs.step import decide
 from scenario import SOURCE, Message, Node, Scenario
 
 # The rules that hold only once the pipeline has drained.
-EVENTUAL = ("lost", "undercount", "kept")
+EVENTUAL = ("lost", "undercount", "serial", "kept")
 
 
 @dataclass(frozen=True)
@@ -91,14 +94,17 @@ def check(scenario: Scenario, observed: Observed) -> list[Violation]:
     for name, deliveries in observed.deliveries.items():
         for delivery in deliveries:
             arrived[name, number_of(delivery.data)].append(delivery)
+    # By keeper and key. None: it is not known which messages have arrived.
+    states: dict[str, dict[str, str | None]] = {it.name: {} for it in scenario.nodes if it.rule}
     for message in scenario.messages:
-        for node, least, most in _bounds(scenario, observed, message):
+        for node, least, most in _bounds(scenario, observed, message, states):
             if node.is_sink:
                 found += _delivered(node, message, arrived[node.name, message.number], least, most, observed.has_restarts)
             elif node.has_state:
                 found += _counted(observed, node, message, least, most)
     for node in scenario.nodes:
         found += _contents(scenario, observed, node)
+        found += _serial(observed, node, states.get(node.name, {}))
         if _receives_keys(scenario, node):
             found += _keys(scenario, observed, node)
             # Timers fire in the order of their times.
@@ -107,32 +113,38 @@ def check(scenario: Scenario, observed: Observed) -> list[Violation]:
     return found
 
 
-def _bounds(scenario: Scenario, observed: Observed, message: Message) -> Iterator[tuple[Node, int, int]]:
-    """The least and the most distinct copies of a message that each node handles successfully."""
+def _bounds(
+    scenario: Scenario, observed: Observed, message: Message, states: dict[str, dict[str, str | None]]
+) -> Iterator[tuple[Node, int, int]]:
+    """The least and the most distinct copies of a message that each node handles successfully. Advances the keepers' `states`."""
     failed = [it.node for it in observed.failed if number_of(it.data) == message.number]
     retried = [it.node for it in observed.retried if number_of(it.data) == message.number]
-    rerouted, poison = _rerouted(scenario), message.poison
-    if poison and poison.is_cured and poison.node in retried and poison.node not in rerouted:
+    poison = message.poison
+    if poison and poison.is_cured and poison.node in retried:
         failed = [it for it in failed if it != poison.node]
     least, most = {SOURCE: int(message.number not in observed.uncertain and SOURCE not in failed)}, {SOURCE: 1}
+    # The same for what keepers send on the port `fired`.
+    accepted: dict[str, tuple[int, int]] = {}
     for node in scenario.nodes:
-        name = node.name
-        least[name] = max(0, sum(least[it] for it in node.inputs) - failed.count(name))
-        most[name] = sum(most[it] for it in node.inputs)
-        if node.targets and name in rerouted and observed.has_restarts:
-            # State and batch records belong to a process, so a redelivery to another target is new there.
-            targets = max(1, len({it for it, number in observed.traces.get(name, []) if number == message.number}))
-            yield node, least[name], most[name] * targets
-            most[name] *= targets if node.component.endswith("-batch") else 1
-            continue
+        name, inputs = node.name, [(least[it], most[it]) for it in node.inputs]
+        if node.port == "fired" and node.inputs[0] in accepted:
+            inputs = [accepted[node.inputs[0]]]
+        least[name], most[name] = max(0, sum(it[0] for it in inputs) - failed.count(name)), sum(it[1] for it in inputs)
+        if node.rule:
+            state = states[name].setdefault(message.key, "")
+            if state is None or message.number in observed.uncertain or message.kind == "long-key":
+                states[name][message.key], accepted[name] = None, (0, 1)
+            else:
+                states[name][message.key], count = decide(node.rule, message.number, state) if least[name] else (state, False)
+                accepted[name] = (count, count)
         yield node, least[name], most[name]
 
 
-def _rerouted(scenario: Scenario) -> set[str]:
-    """The nodes at either end of an edge that the scenario adds or removes."""
-    changed = {it.node for it in scenario.events if it.kind == "retarget"}
-    edges = [{sender, node.name} for node in scenario.nodes for sender in node.inputs]
-    return {name for edge in edges if edge & changed for name in edge}
+def _serial(observed: Observed, node: Node, states: dict[str, str | None]) -> Iterator[Violation]:
+    for key, state in states.items():
+        saved = [it.number for it in observed.saved.get(node.name, []) if it.key == key]
+        if state is not None and saved != [int(it) for it in state.split()]:
+            yield Violation("serial", f"{node.name} has {saved} for key {key!r}; the serial run has [{state}]")
 
 
 def _delivered(
@@ -165,7 +177,7 @@ def _dead_letters(scenario: Scenario, observed: Observed) -> Iterator[Violation]
             continue
         if not message or not _is_same(message.data, letter.data):
             yield Violation("payload", f"dead letter at {letter.node} was never sent: {letter.data[:60]!r} ({letter.why})")
-        elif letter.node not in _rerouted(scenario) and not (message.poison and message.poison.node == letter.node):
+        elif not (message.poison and message.poison.node == letter.node):
             yield Violation("collateral", f"message {message.number} ({message.kind}) failed at {letter.node}: {letter.why}")
 
 
@@ -205,7 +217,7 @@ def _receives_keys(scenario: Scenario, node: Node) -> bool:
 
 def _keys(scenario: Scenario, observed: Observed, node: Node) -> Iterator[Violation]:
     seen = [(_original(scenario, it.data), it.key) for it in observed.deliveries.get(node.name, [])]
-    seen += [(scenario.messages[it.number], it.key) for it in observed.saved.get(node.name, [])]
+    seen += [(scenario.messages[it.number], it.key) for it in observed.saved.get(node.name, []) if not node.rule]
     for message, key in seen:
         if message and key is not None and key != message.key:
             yield Violation("key", f"message {message.number} has key {key[:20]!r} at {node.name}, not {message.key[:20]!r}")

@@ -20,7 +20,7 @@ import oracle
 from broker import Broker
 from cluster import Cluster, RunError, Worker
 from oracle import DeadLetter, Observed
-from scenario import NETWORK, SOURCE, Node, Scenario, shard_names
+from scenario import DRAINING, NETWORK, SOURCE, Node, Scenario, shard_names
 from sinks import FileSink, HttpSink, NatsSink
 from sources import driver
 
@@ -48,6 +48,7 @@ class Pipeline:
         self.sinks: dict[str, FileSink | HttpSink | NatsSink] = {**self.files, **self.servers, **streams}
         # As last applied.
         self.nodes = {it.name: it for it in scenario.nodes}
+        self.detour = scenario.detour
         self.feeding: Future[None] = feeder.submit(lambda: None)
         self.fed: set[int] = set()
         self.at_risk: set[int] = set()
@@ -77,9 +78,11 @@ class Pipeline:
 
     def apply(self, *changed: Node) -> None:
         self.nodes.update({it.name: it for it in changed})
-        network = config.network(replace(self.scenario, nodes=tuple(self.nodes.values())))
-        (self.directory / f"{NETWORK}.toml").write_text(config.toml(network))
+        (self.directory / f"{NETWORK}.toml").write_text(config.toml(self.network()))
         self.cluster.call("network", "apply", f"{NETWORK}.toml")
+
+    def network(self) -> config.Table:
+        return config.network(replace(self.scenario, nodes=tuple(self.nodes.values()), detour=self.detour))
 
     def add_workers(self, *runtimes: str) -> list[Worker]:
         workers = [self.cluster.start_worker(it) for it in runtimes]
@@ -98,8 +101,12 @@ class Pipeline:
         saved = observe.saved(self.cluster)
         traces = {name: observe.trace(self.cluster, name) for name in self.nodes}
         failed = observe.dead_letters(self.cluster)
-        has_restarts = any(it.is_retired or it.lost_session() or "stopped" in dict(it.history()) for it in self.cluster.workers)
-        kept = {it.name: observe.kept(self.cluster, it.name) for it in self.nodes.values() if it.has_timers}
+        only_drains = all(it.kind in DRAINING for it in self.scenario.events)
+        has_restarts = any(
+            it.is_retired or it.lost_session() or (not only_drains and "stopped" in dict(it.history()))
+            for it in self.cluster.workers
+        )
+        kept = {it.name: observe.kept(self.cluster, it.processes[0]) for it in self.nodes.values() if it.has_timers}
         return Observed(deliveries, saved, traces, failed, self.retried, self.uncertain(), has_restarts, kept)
 
     def uncertain(self) -> set[int]:
@@ -127,15 +134,14 @@ class Pipeline:
         self.feeding.result()
 
     def await_running(self) -> None:
-        network = config.network(replace(self.scenario, nodes=tuple(self.nodes.values())))
-        shards = [name for it in network["processes"] for name in shard_names(it["id"], it.get("shards", 1))]
+        shards = [name for it in self.network()["processes"] for name in shard_names(it["id"], it.get("shards", 1))]
         self.require("all processes to run", lambda: all(map(self.host, shards)))
 
     def await_arrival(self, node: str, number: int) -> None:
         def has_arrived() -> bool:
             return number in self.uncertain() or any(it == number for _, it in observe.trace(self.cluster, node))
 
-        # A change of keyed targets may have sent it to the dead-letter queue instead. The oracle judges that.
+        # The oracle judges a message that has failed instead.
         self.note(f"waiting for message {number} at {node}")
         if not self.wait(has_arrived) and not self.has_failed(number):
             raise self.stalled(f"message {number} at {node}")

@@ -5,6 +5,7 @@ Besides the oracle's rules, the runner reports:
     stalled   the pipeline stopped although the scenario does not block it
     silent    the scenario blocks a process, and no alert names the network and the process
     crash     a worker or the coordinator exited unexpectedly
+    reverted  a job with old code has undone a change of the network
     command   a CLI call failed
 """
 
@@ -54,7 +55,7 @@ def _play(pipeline: Pipeline) -> list[Violation]:
     pipeline.note("retrying failed messages")
     failed = ("network", "failed", NETWORK)
     running = {it["process"].split("--shard-")[0] for it in pipeline.cluster.call("network", "top", NETWORK)}
-    # The letters of a removed keyed target go to the first target, which always stays.
+    # What a keyed target had refused before it was removed goes to the first target, which always stays.
     for removed in sorted({it["process"] for it in pipeline.cluster.call(*failed)} - running):
         pipeline.cluster.call(*failed, "--process", removed, "--retry", "--to", removed.split("-")[0] + "-0")
     pipeline.cluster.call(*failed, "--retry")

@@ -4,6 +4,10 @@ from dataclasses import dataclass
 
 NETWORK = "pipeline1"
 SOURCE = "source1"
+# A step that events insert, move and remove. It changes no message, so the oracle does not know it.
+DETOUR = "detour1"
+# The events that drain the network, and so repeat nothing.
+DRAINING = ("insert", "remove", "reroute", "rename", "retarget", "old-code")
 
 
 @dataclass(frozen=True)
@@ -55,6 +59,10 @@ class Node:
     port: str = "out"
     # A time to live that no scenario reaches, so nothing may expire.
     has_ttl: bool = False
+    # How a keeper decides.
+    rule: str = ""
+    # What a rename has appended to the id of its process.
+    suffix: str = ""
 
     @property
     def runtime(self) -> str:
@@ -75,7 +83,7 @@ class Node:
 
     @property
     def processes(self) -> list[str]:
-        return [f"{self.name}-{target}" for target in range(self.targets)] or [self.name]
+        return [f"{self.name}-{target}" for target in range(self.targets)] or [self.name + self.suffix]
 
 
 @dataclass(frozen=True)
@@ -107,6 +115,8 @@ class Event:
     held: int
     # The new number of instances, targets or shards, or the HTTP status of an outage (0: the connection is closed).
     value: int = 0
+    # Whether the worker of the source is killed just before a change of the network.
+    follows_kill: bool = False
 
 
 @dataclass(frozen=True)
@@ -123,6 +133,8 @@ class Scenario:
     retries_failed: bool = False
     # With least-privilege roles.
     has_tls: bool = False
+    # The node before which the detour is.
+    detour: str = ""
 
     @property
     def needs_broker(self) -> bool:
@@ -140,6 +152,7 @@ class Scenario:
         keys = len({it.key for it in self.messages} - {""})
         return [
             f"{len(self.messages)} messages, {keys} keys, window {self.window}, retry of failed: {self.retries_failed}",
+            f"detour before: {self.detour or 'nothing'}",
             *map(str, (self.source, *self.nodes, *self.events)),
             *(f"message {it.number}: {it.poison or it.kind}" for it in self.messages if it.poison or it.kind != "plain"),
         ]

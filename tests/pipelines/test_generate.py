@@ -2,8 +2,8 @@
 
 from itertools import product
 
-from generate import BATCHES, EVENTS, PAYLOADS, SINKS, STATEFUL, STATELESS, TIMERS, TOPOLOGIES, generate
-from scenario import SOURCES
+from generate import BATCHES, EVENTS, KEEPERS, PAYLOADS, RULES, SINKS, STATEFUL, STATELESS, TIMERS, TOPOLOGIES, generate
+from scenario import DRAINING, SOURCES
 
 
 def test_a_seed_determines_its_scenario() -> None:
@@ -21,19 +21,23 @@ def test_200_seeds_cover_every_dimension() -> None:
         seen.update((it.kind, scenario.has_tls) for it in scenario.events)
         seen.update(it.kind for it in scenario.events)
         seen.update(it.kind for it in scenario.messages)
+        seen.update((it.component, it.rule) for it in scenario.nodes)
+        seen.update((it.kind, "after a kill") for it in scenario.events if it.follows_kill)
     components = (*STATELESS, *STATEFUL, *BATCHES, *SINKS)
     pairs = {*product(SOURCES, (*TOPOLOGIES, *components)), *product((*SOURCES, *components), (False, True))}
     pairs |= {*product((*STATEFUL, *TIMERS, *BATCHES, "nats-sink"), ["shards"], (False, True))}
     pairs |= {*product(("reshard", "suspend", "kill-broker"), (False, True))}
+    pairs |= {*product(KEEPERS, RULES), *product(DRAINING, ["after a kill"])}
     assert not {*pairs, *EVENTS, *PAYLOADS} - seen
 
 
-def test_the_6_seeds_of_every_run_cover_shards_timers_and_jetstream() -> None:
+def test_the_6_seeds_of_every_run_cover_shards_timers_changes_and_jetstream() -> None:
     scenarios = [generate(seed) for seed in range(6)]
     nodes = [(node, it) for it in scenarios for node in it.nodes]
     assert any(node.has_timers and node.shards > 1 for node, _ in nodes)
     assert any(
         node.has_state for node, it in nodes for event in it.events if (event.kind, event.node) == ("reshard", node.name)
     )
-    assert {"kill", "suspend"} <= {event.kind for it in scenarios for event in it.events}
+    assert any(node.rule and event.follows_kill for node, it in nodes for event in it.events)
+    assert "kill" in {event.kind for it in scenarios for event in it.events}
     assert {"jetstream", "nats-sink"} <= {name for node, it in nodes for name in (it.source.name, node.component)}

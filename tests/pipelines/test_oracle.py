@@ -80,13 +80,24 @@ def test_a_batch_command_keeps_keys() -> None:
     assert rules(keyless, replace(CHAIN, nodes=(batch, count, SINK))) == {"key"}
 
 
-def test_two_targets_count_a_message_only_after_a_change_and_a_restart() -> None:
-    keyed = replace(CHAIN, nodes=(replace(COUNT, targets=2), SINK))
-    changed = replace(keyed, events=(Event("retarget", "count", "count", 0, 1),))
+def test_a_change_of_targets_excuses_no_miscount() -> None:
+    changed = replace(CHAIN, nodes=(replace(COUNT, targets=2), SINK), events=(Event("retarget", "count", "count", 0, 1),))
     twice = replace(seen(POST_A, POST_B, counted=(0, 1, 1)), traces={"count": [("count-1", 1), ("count-0", 1)]})
-    assert rules(twice, changed) == {"overcount"}
-    assert rules(replace(twice, has_restarts=True), keyed) == {"overcount"}
-    assert not rules(replace(twice, has_restarts=True), changed)
+    assert rules(replace(twice, has_restarts=True), changed) == {"overcount"}
+
+
+def test_a_keeper_equals_its_serial_run() -> None:
+    keeper, collector = Node("keeper", "line-keeper", (SOURCE,), rule="stock"), replace(COUNT, inputs=("keeper",), port="fired")
+    stock = replace(CHAIN, nodes=(keeper, replace(SINK, inputs=("keeper",)), collector))
+
+    def result(items: int, *accepted: int) -> set[str]:
+        observed = seen(POST_A, POST_B, counted=accepted)
+        return rules(replace(observed, saved=observed.saved | {"keeper": [Saved("keeper", "k", items)]}), stock)
+
+    # Message 0 delivers two items, and message 1 orders one.
+    assert not result(1, 1)
+    assert result(2) == {"serial", "undercount"}
+    assert result(1, 0, 1) == {"overcount"}
 
 
 def test_a_stream_takes_no_duplicate_even_after_a_restart() -> None:

@@ -29,6 +29,10 @@ use crate::{
 impl Client {
     /// Creates or replaces a network and its options at one revision, or changes nothing.
     ///
+    /// If the change affects messages in flight, the cluster first holds the sources and lets those messages finish. The
+    /// call waits for that as long as its timeout allows, and then succeeds with [`AppliedDefinition::is_pending`]. The
+    /// cluster completes the change without the caller; repeat the call to wait again.
+    ///
     /// A cluster below feature level 8 may reject this call and the other two of this module. To support
     /// such clusters, finish the call with `or_in_steps`.
     pub fn apply_definition(
@@ -36,7 +40,8 @@ impl Client {
         name: &Name,
         definition: NetworkDefinition,
     ) -> Call<ApplyDefinition> {
-        Call::new(self, ApplyDefinition { name: name.clone(), definition: Arc::new(definition) })
+        let (name, definition) = (name.clone(), Arc::new(definition));
+        Call::new(self, ApplyDefinition { name, definition, force: false, no_wait: false })
     }
 
     /// A network's spec and options as of one revision. Fails with `NotFound` if it does not exist.
@@ -61,6 +66,16 @@ impl Client {
 pub struct ApplyDefinition {
     pub(crate) name: Name,
     pub(crate) definition: Arc<NetworkDefinition>,
+    pub(crate) force: bool,
+    pub(crate) no_wait: bool,
+}
+
+impl Call<ApplyDefinition> {
+    /// Switches without letting the messages in flight finish. They are redelivered, and saved state may count them twice.
+    pub fn force(mut self) -> Self {
+        self.operation.force = true;
+        self
+    }
 }
 
 /// The result of applying a definition.
@@ -75,6 +90,10 @@ pub struct AppliedDefinition {
     pub options_changed: bool,
     /// False if `or_in_steps` had to write the options separately.
     pub atomic: bool,
+    /// The change is accepted, and waits for the network to drain. The other fields describe the planned result.
+    pub is_pending: bool,
+    /// Why the network was not drained although the change affects messages in flight.
+    pub warning: Option<String>,
 }
 
 impl Write for ApplyDefinition {}
@@ -93,6 +112,7 @@ impl Operation for ApplyDefinition {
         request.name = self.name.to_string();
         request.spec = Some((&self.definition.spec).into());
         request.options = Some((&self.definition.options).into());
+        (request.force, request.no_wait) = (self.force, self.no_wait);
         request.context = carried.context;
         request
     }
@@ -103,6 +123,8 @@ impl Operation for ApplyDefinition {
             network: numbers(answer.network, "network")?,
             options_changed: answer.options_changed,
             atomic: true,
+            is_pending: answer.pending,
+            warning: Some(answer.warning).filter(|it| !it.is_empty()),
         })
     }
 }

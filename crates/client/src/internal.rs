@@ -6,13 +6,19 @@ use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tonic::body::Body;
 
-pub use crate::left_behind::state_warnings;
 use crate::{
     client::Client,
     config::ClientConfig,
     error::Error,
     security::Security,
     watermark::{Identity, Watermark},
+};
+pub use crate::{
+    deployment::{
+        STALLED_AFTER, Waited, await_pause, await_switch, is_outdated, status as deployment_status,
+        submit, submit_once,
+    },
+    left_behind::state_warnings,
 };
 
 /// Serves gRPC calls without a connection.

@@ -1,5 +1,4 @@
-//! Finds where a changed network puts saved state or source offsets at risk: both belong to the id of a process, and message
-//! ids follow the path of a message.
+//! Finds where a changed network puts saved state or source offsets at risk: both belong to the id of a process.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,8 +20,6 @@ enum Change {
     Removed,
     /// It is a keyed target, and the set of targets has changed.
     Rekeyed,
-    /// A connection on the way to it was removed.
-    Rerouted,
 }
 
 /// The warnings about a network that is applied already. So a failed lookup is only a warning too.
@@ -63,11 +60,8 @@ async fn warning(
     );
     Ok(Some(match (change, has("state").await?) {
         (Change::Rekeyed, true) => format!(
-            "the state of process {process} does not follow its keys to other targets: a moved key starts from zero, and its \
-             messages in flight may count at both. One process with `shards = N` keeps its state when N changes"
-        ),
-        (Change::Rerouted, true) => format!(
-            "the path to process {process} has changed: its state may count messages twice that are in flight now"
+            "the state of process {process} does not follow its keys to other targets: a moved key starts from zero. \
+             One process with `shards = N` keeps its state when N changes"
         ),
         (Change::Removed, true) => format!(
             "process {process} was removed, and its state stays under {}/: under a new id it starts from zero. {remedy}",
@@ -90,27 +84,11 @@ fn changes<'a>(
     after: &'a NetworkDefinition,
 ) -> BTreeMap<&'a Name, Change> {
     let (old, new) = (keyed_targets(before), keyed_targets(after));
-    let keyed: BTreeSet<&Name> = old.values().flatten().copied().collect();
-    let mut receivers: BTreeMap<&Name, BTreeSet<&Name>> =
-        after.spec.processes.iter().map(|it| (&it.id, BTreeSet::new())).collect();
-    for edge in &after.spec.connections {
-        receivers.entry(&edge.from).or_default().insert(&edge.to);
-    }
-    // Keyed targets stand in for each other, so removing one changes no path.
-    let removed = before.spec.connections.iter().filter(|edge| match receivers.get(&edge.from) {
-        Some(receivers) => !receivers.contains(&edge.to),
-        None => !keyed.contains(&edge.from),
-    });
-    let (mut rest, mut changes): (Vec<&Name>, _) =
-        (removed.map(|edge| &edge.to).collect(), BTreeMap::new());
-    while let Some(process) = rest.pop() {
-        if changes.insert(process, Change::Rerouted).is_none() {
-            rest.extend(receivers.get(process).into_iter().flatten());
-        }
-    }
+    let kept: BTreeSet<&Name> = after.spec.processes.iter().map(|it| &it.id).collect();
+    let mut changes = BTreeMap::new();
     let rekeyed = old.iter().chain(&new).filter(|(port, _)| old.get(port) != new.get(port));
     changes.extend(rekeyed.flat_map(|(_, targets)| targets).map(|id| (*id, Change::Rekeyed)));
-    let gone = before.spec.processes.iter().filter(|it| !receivers.contains_key(&it.id));
+    let gone = before.spec.processes.iter().filter(|it| !kept.contains(&it.id));
     changes.extend(gone.map(|it| (&it.id, Change::Removed)));
     changes
 }
@@ -159,8 +137,8 @@ mod tests {
     fn only_affected_processes_are_named() {
         for (before, after, expected) in [
             ("a>b", "a>b a>c", ""),
-            ("a>b b>c", "a>x x>b b>c", "b:Rerouted c:Rerouted"),
-            ("a>b b>c", "a>x x>c", "b:Removed c:Rerouted"),
+            ("a>b b>c", "a>x x>b b>c", ""),
+            ("a>b b>c", "a>x x>c", "b:Removed"),
             ("a=b a=c b>d c>d", "a=b b>d", "b:Rekeyed c:Removed"),
         ] {
             let (before, after) = (network(before), network(after));

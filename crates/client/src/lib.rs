@@ -27,6 +27,7 @@ mod compat;
 pub mod config;
 pub mod connections;
 pub mod definition;
+mod deployment;
 mod endpoint_pool;
 pub mod error;
 pub mod evictions;

@@ -11,6 +11,7 @@ pub use crate::{
         ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX, parse_options,
         validate_config, validate_options,
     },
+    invisible::invisible_character,
     quota::{
         QuotaId, QuotaUsage,
         disk::{
@@ -28,6 +29,15 @@ pub use crate::{
         shard_of, sharded_spec,
     },
 };
+
+/// The entries through which a running network is changed.
+pub mod deployment {
+    pub use crate::deployment::{
+        DRAIN, Deployment, Found, PendingDefinition, STOP, below, confirmations_prefix,
+        counted_up_to, deploy_prefix, find, has_deployments, has_fired, journal_key, lock_key,
+        orders_prefix, pause_key, pending_key, source_id, two_numbers,
+    };
+}
 
 /// What serves etcd's v3 API.
 pub mod etcd {

@@ -46,6 +46,7 @@ pub mod component;
 pub mod connection;
 pub mod constraint;
 pub mod definition;
+mod deployment;
 mod described;
 pub mod duration;
 mod etcd;
@@ -61,6 +62,7 @@ pub mod id;
 #[doc(hidden)]
 pub mod internal;
 pub mod invariant;
+mod invisible;
 pub mod key;
 pub mod kind;
 pub mod label;

@@ -6,11 +6,11 @@ use pyo3::{exceptions::PyValueError, prelude::*};
 use quorate::internal::{from_raw, with_probe};
 use quorate_client::{
     ClientConfig, SessionOptions, Start, entries,
-    internal::state_warnings,
     security::{Files, Security},
 };
 
 use crate::{
+    deploy,
     error::Trouble,
     face::Face,
     fork::reseed_after_fork,
@@ -219,21 +219,18 @@ impl Client {
         of: &str,
         text: &str,
         is_path: bool,
+        force: bool,
     ) -> PyResult<Py<PyAny>> {
         let read = AppliedNetwork::read(text, is_path);
         let read = read.map_err(|trouble| trouble.into_exception(py))?;
-        let (client, of, definition) = (self.client.clone(), name(of)?, read);
-        self.face.run(py, async move {
-            // Only for warnings: there may be none yet, and the apply reports any other error.
-            let before = client.get_definition(&of).or_in_steps().await;
-            let applied = client.apply_definition(&of, definition.clone()).or_in_steps().await?;
-            if let Ok(before) = before {
-                for text in state_warnings(&client, &of, &before.value, &definition).await {
-                    tracing::warn!("{text}");
-                }
-            }
-            Ok(AppliedNetwork::new(&applied))
-        })
+        self.face.run(py, deploy::apply(self.client.clone(), name(of)?, read, force))
+    }
+
+    /// For `quorate.run`.
+    fn apply_once(&self, py: Python<'_>, of: &str, text: &str, rollback: bool) -> PyResult<Py<PyAny>> {
+        let read = AppliedNetwork::read(text, false);
+        let read = read.map_err(|trouble| trouble.into_exception(py))?;
+        self.face.run(py, deploy::apply_once(self.client.clone(), name(of)?, read, rollback))
     }
 
     fn delete_network(&self, py: Python<'_>, of: &str) -> PyResult<Py<PyAny>> {

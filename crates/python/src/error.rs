@@ -9,7 +9,7 @@ use quorate_worker::{CallerError, RequestError, WorkerError};
 pub(crate) struct Trouble {
     /// The name of the exception.
     kind: &'static str,
-    message: String,
+    pub(crate) message: String,
     /// None: unknown.
     applied: Option<bool>,
     reason: &'static str,

@@ -10,6 +10,7 @@
 
 mod asyncio;
 mod client;
+mod deploy;
 mod error;
 mod face;
 mod fork;

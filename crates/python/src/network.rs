@@ -31,6 +31,8 @@ pub(crate) struct AppliedNetwork {
     revision: u64,
     /// How many partitions it has.
     partitions: u32,
+    /// Whether the change still waits for messages in flight.
+    is_pending: bool,
 }
 
 impl AppliedNetwork {
@@ -50,6 +52,7 @@ impl AppliedNetwork {
             outcome: outcome.as_str(),
             revision: applied.revision().get(),
             partitions: network.partitions,
+            is_pending: applied.value.is_pending,
         }
     }
 }

@@ -41,12 +41,10 @@ pub mod internal {
         components::hosted,
         failed::{DeadLetter, Overflow},
         files::read_lines,
-        problems::{ReportedProblem, reported_problems},
+        problems::{ReportedProblem, reported_lag, reported_problems},
         process::Hosting,
-        source::Rewind,
-        suspension::{
-            DRAIN, Journal, STOP, confirmations_prefix, journal_key, lock_key, outdated_workers,
-        },
+        source::{Lag, Rewind},
+        suspension::{Journal, outdated_workers},
     };
 }
 

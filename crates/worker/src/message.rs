@@ -3,7 +3,8 @@
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use quorate_core::internal::deployment::source_id;
+use xxhash_rust::xxh3::Xxh3;
 
 /// What a message takes beside its key and its data, about.
 const OVERHEAD_BYTES: u64 = 64;
@@ -91,8 +92,7 @@ impl Origin {
     /// What a source hands in, by the name of its process.
     #[must_use]
     pub fn of_source(network: &str, process: &str, number: u64, settled: u64) -> Self {
-        let source = xxh3_64(format!("{network}/{process}").as_bytes()) & !OF_CALLER;
-        Self { source, number, settled }
+        Self { source: source_id(network, process), number, settled }
     }
 
     /// What a caller hands in, by a number that is of it alone.

@@ -37,6 +37,10 @@ pub(crate) struct ProcessStore {
     pub(crate) name: ProcessName,
     pub(crate) problems: ProcessProblems,
     pub(crate) fence: Fence,
+    /// The worker's.
+    pub(crate) session: SessionId,
+    /// Whether its writes may exceed a quota by the reserve. For those that lead to free space.
+    pub(crate) uses_reserve: bool,
 }
 
 /// What a write is conditional on.
@@ -45,7 +49,7 @@ pub(crate) enum Fence {
     /// The partition, in its newest epoch.
     Partition(watch::Receiver<OwnedPartition>),
     /// The worker's session: for a process that has left its partition, and whose successor waits until it has stopped.
-    Session(SessionId),
+    Session,
 }
 
 /// The entries below a prefix.
@@ -78,6 +82,11 @@ impl ProcessStore {
     /// Whether a message key belongs to this shard of the process.
     pub(crate) fn owns(&self, key: &[u8]) -> bool {
         self.shard().owns(key)
+    }
+
+    /// The same store, with or without the reserve of quotas.
+    pub(crate) fn with_reserve(&self, uses_reserve: bool) -> Self {
+        Self { uses_reserve, ..self.clone() }
     }
 
     /// Retries a read until it succeeds.
@@ -131,6 +140,24 @@ impl ProcessStore {
         what: &str,
         build: impl Fn(TransactionBuilder) -> TransactionBuilder,
     ) -> Result<bool, Error> {
+        self.commit(what, build, true).await
+    }
+
+    /// Like [`Self::write`], but an exceeded quota is an error too.
+    pub(crate) async fn try_write(
+        &self,
+        what: &str,
+        build: impl Fn(TransactionBuilder) -> TransactionBuilder,
+    ) -> Result<(), Error> {
+        self.commit(what, build, false).await.map(drop)
+    }
+
+    async fn commit(
+        &self,
+        what: &str,
+        build: impl Fn(TransactionBuilder) -> TransactionBuilder,
+        waits_for_space: bool,
+    ) -> Result<bool, Error> {
         let (mut retrying, mut backoff) = (Retrying::default(), Backoff::up_to(RETRY_MAX));
         let mut fence = self.fence.clone();
         loop {
@@ -139,7 +166,12 @@ impl ProcessStore {
                     let owned = partition.borrow_and_update();
                     self.client.transaction().guard_partition(owned.id().clone(), owned.epoch())
                 }
-                Fence::Session(session) => self.client.transaction().guard_session(*session),
+                Fence::Session => self.client.transaction(),
+            };
+            // With both guards, the cluster opens its reserve.
+            let transaction = match self.uses_reserve || matches!(fence, Fence::Session) {
+                true => transaction.guard_session(self.session),
+                false => transaction,
             };
             let error = match build(transaction).commit().await {
                 Ok(reply) => return Ok(reply.value.succeeded),
@@ -147,10 +179,11 @@ impl ProcessStore {
             };
             match (&mut fence, error.reason()) {
                 (_, Some(Reason::LimitExceeded | Reason::InvalidField)) => return Err(error),
+                (_, Some(Reason::QuotaExceeded)) if !waits_for_space => return Err(error),
                 (Fence::Partition(partition), Some(Reason::StaleEpoch)) => {
                     next_epoch(partition).await
                 }
-                (Fence::Session(_), reason)
+                (Fence::Session, reason)
                     if !error.is_retryable() && reason != Some(Reason::QuotaExceeded) =>
                 {
                     return Err(error);

@@ -1,4 +1,4 @@
-"""Line protocol programs. The argument selects one: `forward`, `state`, `timer` or `lookup`."""
+"""Line protocol programs. The argument selects one: `forward`, `state`, `timer`, `keeper` or `lookup`."""
 
 import base64
 import json
@@ -6,7 +6,7 @@ import os
 import sys
 from typing import Any
 
-from programs.step import delays_ms, fire, label, step
+from programs.step import decide, delays_ms, fire, label, step
 
 
 def encode(value: object) -> bytes:
@@ -21,9 +21,14 @@ def forward(message: dict[str, Any]) -> dict[str, Any]:
         sys.exit(1)
     if fault:
         return {"retry" if fault == "retry" else "failed": message["id"], "why": "injected fault"}
-    assigns_keys = json.loads(os.environ["QUORATE_CONFIG"])["assigns_keys"]
-    reply = {"done": message["id"], "out": [{"data": data, "key": key if assigns_keys else message["key"]}]}
-    if sys.argv[1] != "forward":
+    config = json.loads(os.environ["QUORATE_CONFIG"])
+    reply: dict[str, Any] = {"done": message["id"], "out": [{"data": data, "key": key if config["assigns_keys"] else message["key"]}]}
+    if sys.argv[1] == "keeper":
+        state, is_accepted = decide(config["rule"], number, message.get("state", ""))
+        if state != message.get("state", ""):
+            reply |= {"save": state} if state else {"forget": True}
+        reply["out"] += [{"data": f"@{number}@{key}@", "key": key, "port": "fired"}] * is_accepted
+    elif sys.argv[1] != "forward":
         reply["save"] = f"{message.get('state', '')}{number} "
     if sys.argv[1] == "timer":
         reply["timers"] = [{"name": name, "after_ms": it} for name, it in delays_ms(number).items()]

@@ -8,6 +8,8 @@ A component with timers does the same, and sets the timers `NUMBER` and, later, 
 cancels the second, removes the number from the state, forgets an empty state, and sends a label on the port `fired` for
 each occurrence that it removed. A firing that finds none sends one too, so that it shows as an overcount.
 
+A keeper branches on its state and does not always save. It sends a label on the port `fired` for each message that it accepts.
+
 A batch command starts Python for every batch, so this module keeps its imports minimal.
 """
 
@@ -49,3 +51,21 @@ def fire(timer: str, key: str, state: str) -> tuple[str, list[str], str]:
     number = timer.removeprefix("never-")
     rest = "".join(f"{it} " for it in state.split() if it != number)
     return rest, [f"@{number}@{key}@"] * max(1, state.split().count(number)), f"never-{number}"
+
+
+def decide(rule: str, number: int, state: str) -> tuple[str, bool]:
+    """A keeper's new state, and whether it accepts the message. An empty state is forgotten, and an equal one is not saved."""
+    if rule == "stock":
+        items = int(state or 0)
+        if number % 4 == 0:
+            return str(items + 2), False
+        return (str(items - 1), True) if items else (state, False)
+    if rule == "unique":
+        if number % 11 == 0:
+            return "", False
+        is_new = str(number % 3) not in state.split()
+        return f"{state}{number % 3} " if is_new else state, is_new
+    # A join: every third message is a right side, which the next odd one uses up.
+    if number % 3 == 0:
+        return str(number), False
+    return "" if number % 2 else state, state != ""

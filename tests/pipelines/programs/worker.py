@@ -7,7 +7,7 @@ from typing import Any
 
 import quorate
 
-from programs.step import POLL_S, delays_ms, fire, label, step
+from programs.step import POLL_S, decide, delays_ms, fire, label, step
 
 
 @quorate.source(name="python-source")
@@ -53,10 +53,23 @@ def window(message: quorate.Message, config: dict[str, Any]) -> Iterator[quorate
     yield from (quorate.Send(it.encode(), key=message.key, port="fired") for it in labels)
 
 
+@quorate.process(name="python-keeper", state=True)
+def keep(message: quorate.Message, config: dict[str, Any]) -> Iterator[quorate.Send]:
+    yield forward(message, config)
+    (number, key), before = label(message.data), (message.state or b"").decode()
+    state, is_accepted = decide(config["rule"], number, before)
+    if state and state != before:
+        message.save(state.encode())
+    elif state != before:
+        message.forget()
+    if is_accepted:
+        yield quorate.Send(f"@{number}@{key}@".encode(), key=key, port="fired")
+
+
 @quorate.process(name="python-batch", batch=7, wait=POLL_S)
 def batch(messages: list[quorate.Message], config: dict[str, Any]) -> Iterator[quorate.Send]:
     for message in messages:
         yield forward(message, config)
 
 
-quorate.run(tail, forward, count, window, batch, name=sys.argv[1], ttl=float(sys.argv[2]))
+quorate.run(tail, forward, count, window, keep, batch, name=sys.argv[1], ttl=float(sys.argv[2]))

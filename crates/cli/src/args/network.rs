@@ -62,6 +62,20 @@ pub(crate) enum NetworkCommand {
     Request(NetworkRequest),
     /// List, retry or drop failed messages (the dead-letter queue)
     Failed(NetworkFailed),
+    /// Hold the sources, timers and callers of a network, and wait until no message is in flight
+    #[command(after_help = PAUSE_EXAMPLES)]
+    Pause {
+        /// Name of the network
+        #[arg(value_name = "NAME", value_parser = values::name)]
+        name: Name,
+    },
+    /// Let a paused network run again
+    #[command(after_help = RESUME_EXAMPLES)]
+    Resume {
+        /// Name of the network
+        #[arg(value_name = "NAME", value_parser = values::name)]
+        name: Name,
+    },
     /// Make a source read its input again, from the beginning or from an offset
     Rewind(NetworkRewind),
     /// Delete the state of processes, so that they start from zero
@@ -87,6 +101,9 @@ pub(crate) struct NetworkApply {
     /// What is applied.
     #[command(flatten)]
     pub(crate) file: NetworkFile,
+    /// Do not wait for the messages in flight; they are redelivered, and saved state may count them twice
+    #[arg(long)]
+    pub(crate) force: bool,
 }
 
 /// A file that describes a network, and what it does not say.
@@ -152,7 +169,22 @@ Examples:
   quorate network graph pipeline --svg > pipeline.svg
   quorate network graph pipeline --dot | dot -Tpdf > pipeline.pdf";
 
+const PAUSE_EXAMPLES: &str = "\
+Senders wait, and an HTTP source does not listen. The pause outlasts restarts of workers and
+coordinators. A paused network can be changed, rewound and reset.
+
+Examples:
+  quorate network pause words";
+
+const RESUME_EXAMPLES: &str = "\
+Examples:
+  quorate network resume words";
+
 const APPLY_EXAMPLES: &str = "\
+If the change affects messages in flight, the cluster holds the sources until those messages are
+finished, and then switches. It completes that even if this command is interrupted. To cancel it,
+apply the former file.
+
 The network, its partitions and their connections are created or updated together, at one
 revision. Applying an unchanged file changes nothing. A changed file increases the network's
 generation, and processes stay in their partitions where possible.

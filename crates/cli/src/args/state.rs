@@ -60,7 +60,7 @@ pub(crate) struct NetworkRename {
     /// Delete what is already stored under the new id
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Continue if messages are still in flight; downstream state may count them twice
+    /// Continue if the messages in flight do not finish; downstream state may count them twice
     #[arg(long)]
     pub(crate) force: bool,
     /// Show what would be moved; changes nothing

@@ -4,10 +4,10 @@ use std::path::Path;
 
 use anyhow::Result;
 use quorate_client::{
-    NetworkNumbers, SupposedWorker,
+    Error, NetworkNumbers, SupposedWorker,
     definition::{NetworkDefinition, NetworkOptions, options_key},
     flow_options::NotApplied,
-    internal::state_warnings,
+    internal::{STALLED_AFTER, Waited, await_switch, state_warnings, submit},
     network_file::{self, FileError},
 };
 use quorate_core::{
@@ -29,7 +29,9 @@ use crate::{
 /// Runs a command on networks.
 pub(super) async fn run(context: &Context, command: NetworkCommand) -> Result<()> {
     match command {
-        NetworkCommand::Apply(args) => apply(context, args.file).await,
+        NetworkCommand::Apply(args) => apply(context, args.file, args.force).await,
+        NetworkCommand::Pause { name } => state::pause(context, &name).await,
+        NetworkCommand::Resume { name } => state::resume(context, &name).await,
         NetworkCommand::Plan(args) => plan::plan_network(context, args).await,
         NetworkCommand::Explain { name } => plan::explain_network(context, &name).await,
         NetworkCommand::Graph(args) => plan::graph(context, args).await,
@@ -129,18 +131,23 @@ pub(super) fn read_workers(file: &Path) -> Result<Vec<SupposedWorker>> {
     Ok(network_file::read_workers(file).map_err(|error| refused(&error))?)
 }
 
-async fn apply(context: &Context, args: NetworkFile) -> Result<()> {
+async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> {
     let (name, definition) = read(args)?;
     let client = context.client()?;
     // Only for warnings: there may be none yet, and the apply reports any other error.
     let before = client.get_definition(&name).or_in_steps().await;
-    let applied = client.apply_definition(&name, definition.clone()).or_in_steps().await;
-    let applied = applied.map_err(|NotApplied { error, options_stay, .. }| {
+    let applied = submit(&client, &name, &definition, force).await;
+    let mut applied = applied.map_err(|NotApplied { error, options_stay, .. }| {
         if let Some(why) = options_stay {
             output::note(&format!("warning: workers keep the options of the refused file: {why}"));
         }
         context.explain(&error)
     })?;
+    let waited = await_switch(&client, &definition, &mut applied, state::note_wait).await;
+    switched(context, &name, waited)?;
+    if let Some(warning) = &applied.value.warning {
+        output::note(&format!("warning: {warning}"));
+    }
     if !applied.value.atomic {
         output::note(
             "warning: the cluster is below feature level 8, so the options were written separately",
@@ -171,6 +178,32 @@ async fn apply(context: &Context, args: NetworkFile) -> Result<()> {
         network.connections
     );
     context.output.one(&line, &ApplyRow { network, outcome, revision, options_changed })
+}
+
+/// Fails unless an accepted definition is in force.
+fn switched(context: &Context, name: &Name, waited: Result<Waited, Error>) -> Result<()> {
+    let pending = format!("the change of network {name} stays pending");
+    match waited {
+        Ok(Waited::Stalled(what)) => {
+            let message = format!(
+                "{pending}: no progress for {} s while waiting for {what}",
+                STALLED_AFTER.as_secs()
+            );
+            Err(Failure::new(Exit::Unknown, message)
+                .hint("the sources are held, and the cluster switches as soon as the messages in flight are finished")
+                .hint("--force switches now; saved state may then count those messages twice")
+                .hint("applying the former definition cancels the change")
+                .into())
+        }
+        Ok(Waited::Failed(why)) => {
+            Err(Failure::rejected(format!("network {name} was not changed: {why}")).into())
+        }
+        Ok(_) => Ok(()),
+        Err(error) if error.is_retryable() => {
+            Err(Failure::new(Exit::Unknown, format!("{pending}: {error}")).into())
+        }
+        Err(error) => Err(context.explain(&error)),
+    }
 }
 
 /// The name of the network in a file, when none is given: the file's stem.

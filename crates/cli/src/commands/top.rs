@@ -7,15 +7,18 @@ use std::{
 };
 
 use anyhow::Result;
-use quorate_client::{Client, Error, Start, WatchEvent, WatchOptions};
-use quorate_core::{Filter, Kind, Name};
-use quorate_worker::internal::{Overflow, reported_problems};
+use quorate_client::{Client, Error, Start, WatchEvent, WatchOptions, internal::deployment_status};
+use quorate_core::{
+    Filter, Kind, Name,
+    internal::deployment::{pause_key, pending_key},
+};
+use quorate_worker::internal::{Overflow, reported_lag, reported_problems};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Context, follow::Records};
 use crate::{
     output::{
-        busiest::{add_problems, busiest},
+        busiest::{BusyRow, add_lag, add_problems, busiest},
         text,
     },
     signals::until_stopped,
@@ -50,6 +53,25 @@ async fn problems(client: &Client, name: &Name) -> Result<BTreeMap<String, Vec<S
         all.entry(process.into()).or_default().push(cause);
     }
     Ok(all)
+}
+
+/// Adds what is not in the watch to the rows. Returns the lines below the table.
+async fn annotate(client: &Client, name: &Name, rows: &mut [BusyRow]) -> Result<String, Error> {
+    add_lag(rows, &reported_lag(client, name).await?);
+    let mut lines = add_problems(rows, problems(client, name).await?);
+    if client.get(pause_key(name)).await?.value.is_some() {
+        lines += &format!("\nThe network is paused; `quorate network resume {name}` ends that.\n");
+    }
+    if client.count(pending_key(name)).await?.value > 0
+        && let Some(status) = deployment_status(client, name).await?
+        && !status.waits_for.is_empty()
+    {
+        lines += &format!(
+            "\nA change is pending, and waits for {}.\n",
+            text::cell(status.waits_for.as_bytes())
+        );
+    }
+    Ok(lines)
 }
 
 async fn show(context: &Context, name: &Name, follows: bool) -> Result<()> {
@@ -98,10 +120,9 @@ async fn show(context: &Context, name: &Name, follows: bool) -> Result<()> {
                     continue;
                 }
                 let mut rows = busiest(name, &records);
-                let problems = match problems(&client, name).await {
-                    Ok(problems) => add_problems(&mut rows, problems),
-                    Err(error) => format!("\n! cannot read problems: {error}\n"),
-                };
+                let problems = annotate(&client, name, &mut rows).await;
+                let problems =
+                    problems.unwrap_or_else(|error| format!("\n! cannot read problems: {error}\n"));
                 if !follows {
                     context.output.rows(&rows)?;
                     return context.output.text(if context.output.is_json() {

@@ -6,6 +6,7 @@ use quorate_core::{
     ConnectionId, Key, LoadId, Name, Partition, PartitionId, PartitionState, PlacedProcess,
     ProcessThroughput, Record, RecordValue as _, Throughput, Versioned, internal::logical_id,
 };
+use quorate_worker::internal::Lag;
 use serde::Serialize;
 
 use super::{
@@ -30,10 +31,25 @@ pub(crate) struct BusyRow {
     oldest_ms: Option<u64>,
     /// How much of the fullest window is taken over which it sends to other partitions.
     window_ppm: Option<u64>,
+    /// The input of a file source that is unread or in flight.
+    lag_bytes: Option<u64>,
+    /// The same for a stream.
+    lag_messages: Option<u64>,
     /// The processes that take no more from it at the moment.
     waits_for: Vec<String>,
     /// What is wrong with it.
     problems: Vec<String>,
+}
+
+/// Adds the lag of sources to the rows.
+pub(crate) fn add_lag(rows: &mut [BusyRow], lag: &BTreeMap<String, Lag>) {
+    for row in rows {
+        match lag.get(&row.process) {
+            Some(Lag::Bytes(bytes)) => row.lag_bytes = Some(*bytes),
+            Some(Lag::Messages(count)) => row.lag_messages = Some(*count),
+            _ => {}
+        }
+    }
 }
 
 /// Adds problems, by process, to the rows. Returns the lines that show all problems below the table.
@@ -115,6 +131,8 @@ fn row(
         unfinished: seen.map(|_| sent().map(|edge| edge.unfinished).sum()),
         oldest_ms: sent().map(|edge| edge.oldest_ms).max(),
         window_ppm: sent().filter_map(|edge| window(&edge.to)).max(),
+        lag_bytes: None,
+        lag_messages: None,
         waits_for: sent().filter(|edge| edge.is_full).map(|edge| edge.to.to_string()).collect(),
     }
 }
@@ -136,6 +154,7 @@ impl Row for BusyRow {
         Right("UNFINISHED"),
         Right("OLDEST"),
         Right("WINDOW"),
+        Right("LAG"),
         Left("WAITS FOR"),
     ];
     const SPARE: &'static [&'static str] = &["UNFINISHED", "WINDOW", "WORKER"];
@@ -150,6 +169,7 @@ impl Row for BusyRow {
             number(self.unfinished),
             self.oldest_ms.map(|ms| format!("{}.{} s", ms / 1_000, ms % 1_000 / 100)),
             percent(self.window_ppm),
+            self.lag_bytes.map(super::quotas::size).or(number(self.lag_messages)),
         ];
         let waits_for = (!self.waits_for.is_empty()).then(|| self.waits_for.join(" "));
         [self.process.clone(), text::or_dash(self.worker.as_deref()), self.instances.to_string()]
@@ -201,9 +221,9 @@ mod tests {
         assert_eq!(
             cells,
             [
-                "p1 b 1 95% 123.4 3 40 2.3 s - p2",
-                "p0 a 1 10% 123.4 3 40 2.3 s - -",
-                "p2 - 1 - - - - - - -",
+                "p1 b 1 95% 123.4 3 40 2.3 s - - p2",
+                "p0 a 1 10% 123.4 3 40 2.3 s - - -",
+                "p2 - 1 - - - - - - - -",
             ]
         );
     }

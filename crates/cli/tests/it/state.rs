@@ -249,3 +249,24 @@ done''']
     });
     await_state(cluster, "count", "xx");
 }
+
+#[test]
+fn a_paused_network_reads_nothing_across_restarts_and_commands() {
+    let (chain, worker) = tally();
+    let cluster = &chain.0;
+    assert_eq!(row(cluster, "network pause n")["changed"], true);
+    append(cluster, "d\n");
+    drop(worker);
+    let _worker = chain.worker();
+    assert_eq!(row(cluster, "network pause n")["changed"], false);
+    run(cluster, "network rename n tally total").text(0);
+    run(cluster, "network pause n").text(0);
+    assert!(run(cluster, "network top n").text(0).contains("The network is paused"));
+    assert_eq!(entries(cluster, "state/total/")[""], "abc");
+    assert_eq!(row(cluster, "network resume n")["changed"], true);
+    await_state(cluster, "total", "abcd");
+    let lag = || cluster.json(&["network", "top", "n"]).into_iter().find(|it| it["lag_bytes"] == 0);
+    assert_eq!(eventually("the lag", lag)["process"], "input");
+    run(cluster, "network resume nn").fails(3, &["no network nn"]);
+    run(cluster, "network pause nn").fails(3, &["no network nn"]);
+}

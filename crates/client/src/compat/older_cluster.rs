@@ -38,7 +38,7 @@ impl Call<ApplyDefinition> {
     }
 
     pub(super) async fn in_steps(self) -> Result<Response<AppliedDefinition>, NotApplied> {
-        let (client, ApplyDefinition { name, definition }) = (&self.client, &self.operation);
+        let (client, ApplyDefinition { name, definition, .. }) = (&self.client, &self.operation);
         let (before, after) = (self.read_entry(name).await?, entry(&definition.options));
         let options_changed = before != after;
         if options_changed {
@@ -53,8 +53,15 @@ impl Call<ApplyDefinition> {
         }
         match self.step(client.apply_network(name, definition.spec.clone())).await {
             Ok(Response { header, value: AppliedNetwork { outcome, network } }) => {
-                let atomic = !options_changed;
-                let value = AppliedDefinition { outcome, network, options_changed, atomic };
+                let (atomic, is_pending, warning) = (!options_changed, false, None);
+                let value = AppliedDefinition {
+                    outcome,
+                    network,
+                    options_changed,
+                    atomic,
+                    is_pending,
+                    warning,
+                };
                 Ok(Response { header, value })
             }
             Err(error) if options_changed && error.outcome() == WriteOutcome::NotApplied => {

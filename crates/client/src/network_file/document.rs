@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use quorate_core::internal::invisible_character;
 use serde::{
     Deserialize, Deserializer,
     de::{Error as _, MapAccess, SeqAccess, Visitor},
@@ -63,7 +64,9 @@ impl Node {
                 Some(part) if !part.is_empty() => part,
                 _ => token_at(text, start(first)),
             };
-            return Err(SyntaxError { position, message: with_found(first.message(), found) });
+            let remark = invisible_character(text, start(first)).map(|it| format!("; {it}"));
+            let message = with_found(first.message(), found) + &remark.unwrap_or_default();
+            return Err(SyntaxError { position, message });
         }
         let root = Spanned::new(table.span(), DeValue::Table(table.into_inner()));
         Ok(Self { offset: None, ..Self::of_toml(root) })

@@ -169,3 +169,19 @@ fn an_eviction_frees_nothing_before_the_session_ends() {
     let down = apply(&mut state, Stamp::at(1), &evict).outcome.result.unwrap_err();
     assert_eq!(down.message, "worker w is already down");
 }
+
+#[test]
+fn a_pending_definition_needs_the_permissions_that_applying_it_needs() {
+    use crate::deployment::{Deployment, PendingDefinition, pending_key};
+    let pending = |pool: Option<&str>| {
+        let mut spec = chain("n", 1).spec;
+        spec.policy.pool = pool.map(name);
+        let value = Deployment::Pending(PendingDefinition::new(spec, None, false).into()).encode();
+        let entry = crate::Entry { value: value.into(), session: None };
+        crate::fixtures::put(crate::Key::entry(pending_key(&name("n"))), crate::Record::Entry(entry))
+    };
+    assert!(is_denied(&with_pool(&["write networks:n"]), "alice", &pending(None)));
+    let admin = with_pool(&["admin networks:n"]);
+    assert!(!is_denied(&admin, "alice", &pending(None)));
+    assert!(is_denied(&admin, "alice", &pending(Some("shared"))));
+}

@@ -2,7 +2,8 @@
 //!
 //! Invariants, from [`WITH_DEFINITIONS`] on: both are written at one revision and deleted at one
 //! revision, and a direct write of the entry needs the permissions that applying the network needs.
-//! Default options have no entry.
+//! Default options have no entry. From [`WITH_DEPLOYMENTS`] on, a pending definition is protected and deleted
+//! likewise.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,11 +12,12 @@ use crate::{
     access::{Need, Right},
     command::{ApplyNetwork, Command, Origin},
     definition::{NetworkOptions, validate::validate_options},
+    deployment::{deploy_prefix, lock_key, pause_key, pool_of},
     described::DescribedPartitions,
     event::Change,
     extensible::is_set,
     key::{Key, KeyRange, Kind},
-    level::WITH_DEFINITIONS,
+    level::{WITH_DEFINITIONS, WITH_DEPLOYMENTS},
     name::Name,
     network::options_key,
     record::{Entry, Network, NetworkSpec, Record},
@@ -75,10 +77,19 @@ pub(super) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
     if draft.state().level() >= WITH_DEFINITIONS {
         draft.delete(&key(name));
     }
+    if draft.state().level() >= WITH_DEPLOYMENTS {
+        draft.delete_range(&KeyRange::Prefix(Kind::Entry, deploy_prefix(name).into()));
+        draft.delete(&Key::entry(pause_key(name)));
+        // The leader's. That of a command ends with its session.
+        let lock = Key::entry(lock_key(name));
+        if draft.state().value::<Entry>(&lock).is_some_and(|it| it.session.is_none()) {
+            draft.delete(&lock);
+        }
+    }
     Ok(reply)
 }
 
-/// Rejects a transaction that changes options which its account could not apply. It inspects the
+/// Rejects a transaction that changes options or a pending definition which its account could not apply. It inspects the
 /// changes rather than the operations, so range deletes are covered.
 pub(super) fn authorize(
     state: &State,
@@ -88,20 +99,26 @@ pub(super) fn authorize(
     if state.level() < WITH_DEFINITIONS {
         return Ok(());
     }
-    for name in changes.iter().filter_map(|change| network_of(&change.key)) {
+    for Change { key, current, .. } in changes {
+        let pending = network_of(key, b"/deploy/pending");
+        let pending = pending.filter(|_| state.level() >= WITH_DEPLOYMENTS);
+        let Some(name) = pending.clone().or_else(|| network_of(key, b"/options")) else { continue };
         let Some(who) = origin.attribution().filter(|who| who.is_limited) else { break };
         let key = Key::network(&name);
-        let pool = state.value::<Network>(&key).and_then(|it| it.spec.policy.pool.as_ref());
-        let pool = pool.map(|pool| Need::new(Right::Write, KeyRange::Single(Key::pool(pool))));
+        let pool = match current.as_ref().map(|it| &it.value) {
+            Some(Record::Entry(entry)) if pending.is_some() => pool_of(&entry.value),
+            _ => state.value::<Network>(&key).and_then(|it| it.spec.policy.pool.clone()),
+        };
+        let pool = pool.map(|pool| Need::new(Right::Write, KeyRange::Single(Key::pool(&pool))));
         let admin = Need::new(Right::Admin, KeyRange::Single(key));
         state.allows(&who.account, [&admin].into_iter().chain(&pool))?;
     }
     Ok(())
 }
 
-/// The network whose options entry has this key.
-fn network_of(key: &Key) -> Option<Name> {
-    let name = key.bytes.strip_prefix(b"networks/")?.strip_suffix(b"/options")?;
+/// The network of the entry `networks/NETWORK` + `suffix`.
+fn network_of(key: &Key, suffix: &[u8]) -> Option<Name> {
+    let name = key.bytes.strip_prefix(b"networks/")?.strip_suffix(suffix)?;
     Name::new(str::from_utf8(name).ok()?).ok().filter(|_| key.kind == Kind::Entry)
 }
 

@@ -70,7 +70,8 @@ pub const LEVELS: &[(Level, &str)] = &[
         Level(9),
         "every leader confirms reads and keep-alives with heartbeats sent after they arrived; disks limit the \
          store; only workers may use the quota reserve for spilled messages; the time of the last backup is recorded; \
-         members report graceful stops, and pass on their votes; removed members can be kept out",
+         members report graceful stops, and pass on their votes; removed members can be kept out; the leader drains a \
+         network before it applies a change that affects messages in flight; workers may use a reserve to free space",
     ),
 ];
 
@@ -109,6 +110,8 @@ pub(crate) const WITH_DISKS: Level = Level(9);
 pub(crate) const WITH_BOUNDED_SPILLS: Level = Level(9);
 /// Since when members report their starts and stops.
 pub(crate) const WITH_PRESENCE: Level = Level(9);
+/// Since when networks have pending definitions.
+pub(crate) const WITH_DEPLOYMENTS: Level = Level(9);
 
 impl Level {
     /// What the first release knows. A member or a client that does not say its level knows this one.

@@ -5,13 +5,16 @@
 //! is far above a lowered quota, and each class adds at most one reserve to it. The reserve for spilled messages
 //! is open only to workers; what others write below `spilled/` is data.
 //!
+//! A process may need space in order to free more: a timer's outputs are stored before its state is gone. So the data of
+//! networks may exceed the quota by one reserve in a transaction that both a partition and a worker's session guard.
+//!
 //! Invariant: a command that makes no class grow is never rejected.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::usage::{Class, Usage, is_spilled};
+use super::usage::{Class, Usage, below_network, is_spilled};
 use crate::{
     command::{Command, Guard},
     event::Change,
@@ -37,6 +40,8 @@ struct Limit {
     reserve: u64,
     /// The reserve of [`Class::Spilled`].
     spilled: u64,
+    /// Whether data may use the reserve.
+    is_overdraft: bool,
 }
 
 impl State {
@@ -52,6 +57,10 @@ impl State {
         let mut of_store = Usage::default();
         let mut of_prefixes = BTreeMap::<&Bytes, _>::new();
         let mut is_spill = self.is_from_worker(command);
+        let is_overdraft = is_spill
+            && self.level >= WITH_BOUNDED_SPILLS
+            && is_fenced(command)
+            && changes.iter().all(|it| !below_network(&it.key).is_empty());
         for Change { key, previous, current, .. } in changes {
             let [before, after] = [previous, current].map(|it| it.as_deref().map(|it| &it.value));
             let growth = Usage::growth(key, before, after);
@@ -68,7 +77,7 @@ impl State {
             }
             _ => growth,
         };
-        self.within_store_quota(judged(of_store))?;
+        self.within_store_quota(judged(of_store), is_overdraft)?;
         // A prefix's own reserve is too small for spilled messages, so they get the size of the store's.
         let spilled = match self.level >= WITH_BOUNDED_SPILLS {
             true => store_reserve(self.quotas.store_limit().unwrap_or(0)),
@@ -77,7 +86,8 @@ impl State {
         for (prefix, (quota, growth)) in of_prefixes {
             let bytes_max = quota.bytes_max;
             let reserve = (bytes_max / QUOTA_PER_RESERVE_BYTE).max(PREFIX_RESERVE_BYTES_MIN);
-            if !self.fits(Limit { bytes_max, reserve, spilled }, quota.usage, judged(growth)) {
+            let limit = Limit { bytes_max, reserve, spilled, is_overdraft };
+            if !self.fits(limit, quota.usage, judged(growth)) {
                 let name = format!("quota of prefix {}", String::from_utf8_lossy(prefix));
                 return Err(exceeded(&name, bytes_max, quota.usage, growth));
             }
@@ -90,7 +100,7 @@ impl State {
         if bytes <= MINIMAL_REPLY_BYTES {
             return Ok(());
         }
-        self.within_store_quota(Usage::of_replies(bytes))
+        self.within_store_quota(Usage::of_replies(bytes), false)
     }
 
     /// Shrinks the window of sessions while there is no capacity for replies. A rejection of apply would
@@ -102,11 +112,11 @@ impl State {
         Err(Rejection::limit("call.serial", "window in a full store", ahead, MINIMAL_WINDOW))
     }
 
-    fn within_store_quota(&self, growth: Usage) -> Result<(), Rejection> {
+    fn within_store_quota(&self, growth: Usage, is_overdraft: bool) -> Result<(), Rejection> {
         let usage = self.store_usage();
         let is_over = |bytes_max| {
             let reserve = store_reserve(bytes_max);
-            !self.fits(Limit { bytes_max, reserve, spilled: reserve }, usage, growth)
+            !self.fits(Limit { bytes_max, reserve, spilled: reserve, is_overdraft }, usage, growth)
         };
         match (self.quotas.store_limit(), self.quotas.disk) {
             (Some(max), _) if is_over(max) => Err(exceeded("store quota", max, usage, growth)),
@@ -125,6 +135,7 @@ impl State {
         });
         Class::ALL.into_iter().filter(|class| growth.bytes(*class) > 0).all(|class| {
             let reserve = match class {
+                Class::Data if limit.is_overdraft => 0,
                 Class::Data => return after.total() <= limit.bytes_max,
                 Class::Spilled => limit.spilled,
                 Class::Journal => JOURNAL_RESERVE_BYTES,
@@ -144,6 +155,11 @@ impl State {
             held.is_some_and(|key| key.kind == Kind::Worker)
         })
     }
+}
+
+fn is_fenced(command: &Command) -> bool {
+    let Command::Transaction(transaction) = command else { return false };
+    transaction.guards.iter().any(|guard| matches!(guard, Guard::Partition { .. }))
 }
 
 fn store_reserve(bytes_max: u64) -> u64 {

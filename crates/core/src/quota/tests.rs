@@ -246,6 +246,24 @@ fn no_key_name_is_exempt_from_a_quota() {
 }
 
 #[test]
+fn a_fenced_write_of_a_worker_may_use_the_reserve_for_the_data_of_networks() {
+    let mut state = state_with(QuotaId::Store, MIB);
+    let owner = register_worker(&mut state, "w");
+    accept(&mut state, &Command::ApplyNetwork(chain("n", 1)));
+    let grants = vec![Grant { partition: partition("n/0"), owner: owner.clone() }];
+    accept(&mut state, &Command::AssignPartitions { grants });
+    let epoch = state.partition(&partition("n/0")).unwrap().epoch.unwrap();
+    let fenced = |key: String| {
+        let Command::Transaction(mut transaction) = guarded(owner.session, key) else { unreachable!() };
+        transaction.guards.push(Guard::Partition { id: partition("n/0"), epoch });
+        Command::Transaction(transaction)
+    };
+    assert_eq!(fill(&mut state, |at| fenced(format!("other/{at}"))), 1);
+    assert_eq!(fill(&mut state, |at| guarded(owner.session, format!("networks/n/timers/{at}"))), 0);
+    assert_eq!(fill(&mut state, |at| fenced(format!("networks/n/timers/{at}"))), 4);
+}
+
+#[test]
 fn level_8_keeps_its_exemptions() {
     let mut state = empty_state();
     accept(&mut state, &Command::RaiseLevel { to: Level::new(8) });

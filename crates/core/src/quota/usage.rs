@@ -39,7 +39,7 @@ pub(super) enum Class {
     Replies,
     /// The only copy of messages that a source saved when it stopped.
     Spilled,
-    /// The journal of a command that frees a network's state.
+    /// The orders that suspend a network, such as for a command that frees its state.
     Journal,
 }
 
@@ -96,7 +96,11 @@ impl Usage {
         let (below_network, key, value) =
             (below_network(key), size::len(&key.bytes), record.size());
         let data = match below_network {
-            b"/suspend/journal" if key + value <= LOCK_BYTES_MAX => Class::Journal,
+            b"/suspend/journal" | b"/suspend/lock" | b"/suspend/pause"
+                if key + value <= LOCK_BYTES_MAX =>
+            {
+                Class::Journal
+            }
             // The second one only for level 8. From level 9 on, `enforce` gives it no reserve.
             it if it.starts_with(SPILLED) || it.starts_with(b"/suspend/") => Class::Spilled,
             _ => Class::Data,
@@ -125,7 +129,7 @@ pub(super) fn is_spilled(key: &Key) -> bool {
 }
 
 /// What follows `networks/NAME` in a key. Empty for other keys.
-fn below_network(key: &Key) -> &[u8] {
+pub(super) fn below_network(key: &Key) -> &[u8] {
     let rest = key.bytes.strip_prefix(b"networks/").unwrap_or_default();
     let name_bytes = rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len());
     &rest[name_bytes..]

@@ -3,6 +3,7 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
+use quorate_core::internal::invisible_character;
 use quorate_core::{MemberId, Name};
 use quorate_http::RequestOptions;
 use serde::{Deserialize, Deserializer, de::Error as _};
@@ -194,9 +195,11 @@ pub(super) fn parse(text: &str) -> Result<File, ConfigError> {
         let full = error.to_string();
         let has_options =
             text.lines().any(|it| !it.starts_with('#') && it.contains("webhook_request"));
-        if has_options || full.contains("://") {
+        let remark = error.span().and_then(|span| invisible_character(text, span.start));
+        if has_options || full.contains("://") || remark.is_some() {
             let place = full.lines().next().unwrap_or_default();
-            return ConfigError::Syntax(format!("{place}: {}", error.message()));
+            let remark = remark.map(|it| format!("; {it}")).unwrap_or_default();
+            return ConfigError::Syntax(format!("{place}: {}{remark}", error.message()));
         }
         ConfigError::Syntax(full)
     })

@@ -17,6 +17,7 @@ mod changes;
 mod connection_manager;
 #[cfg(test)]
 mod day;
+mod deployer;
 mod distributor;
 mod janitor;
 #[cfg(test)]
@@ -53,6 +54,7 @@ pub(crate) fn start(
     keep::<distributor::Distributor>(tasks, with);
     keep::<scaler::Scaler>(tasks, with);
     keep::<partitioner::Partitioner>(tasks, with);
+    keep::<deployer::Deployer>(tasks, with);
     keep::<janitor::Janitor>(tasks, with);
 }
 
@@ -61,5 +63,5 @@ fn keep<C: runner::Controller>(
     (here, clock, stop): (&Coordinator, &Arc<dyn Clock>, &CancellationToken),
 ) {
     let running = run::<C>((here.clone(), clock.clone(), stop.clone()));
-    tasks.spawn_lasting(C::NAME.as_str(), running);
+    tasks.spawn_lasting(C::label(), running);
 }

@@ -45,6 +45,11 @@ pub(super) trait Controller: Default + Send + Sync + 'static {
     /// Whether it assists another controller of the same name. Only that one reports passes and holds.
     const ASSISTS: bool = false;
 
+    /// Its name in the history and in logs.
+    fn label() -> &'static str {
+        Self::NAME.as_str()
+    }
+
     /// What the settings say against acting.
     fn held(settings: &Settings) -> Option<HoldReason>;
 
@@ -251,7 +256,7 @@ impl<C: Controller> Runner<C> {
         let mut next = Next::Again;
         let mut acts = VecDeque::from(acts);
         while let Some(Act { command, reason, tally }) = acts.pop_front() {
-            let origin = Origin::new(C::NAME.as_str(), &reason);
+            let origin = Origin::new(C::label(), &reason);
             let request = Request { origin, ..Request::from(command) };
             let outcome = self.propose(&request, &tally).await;
             let state = &self.coordinator.view().state;
@@ -269,7 +274,7 @@ impl<C: Controller> Runner<C> {
     }
 
     async fn propose(&self, request: &Request, tally: &Tally) -> Outcome {
-        let (controller, reason) = (C::NAME.as_str(), &*request.origin.reason);
+        let (controller, reason) = (C::label(), &*request.origin.reason);
         let deadline = Instant::now() + PATIENCE;
         let outcome = match self.coordinator.propose_here(request, deadline).await {
             Ok(committed) => committed.outcome,

@@ -11,6 +11,7 @@ mod connections;
 mod controllers;
 mod family;
 mod health;
+mod lag;
 mod leaders;
 mod pools;
 mod quotas;

@@ -23,7 +23,7 @@ use quorate_core::{
 use super::{
     controllers,
     family::{counter, counters, desc, float, gauge, gauge_sample, gauges},
-    health,
+    health, lag,
     pools::Pools,
     quotas,
 };
@@ -76,6 +76,7 @@ impl Collector for StateCollector {
         ));
         families.extend(store(&view.state));
         families.extend(quotas::families(&view.state));
+        families.extend(lag::families(&view.state));
         families.push(counter(
             "quorate_sessions_expired_total",
             "Sessions that this coordinator expired as the leader because their keep-alives \

@@ -16,6 +16,7 @@
 
 mod apply;
 mod definition;
+pub(crate) mod deployment;
 mod dry_run;
 mod planned;
 mod reshape;

@@ -3,7 +3,7 @@
 use quorate_core::{
     Key, Record, Right,
     definition::NetworkOptions,
-    internal::{logical_spec, parse_options},
+    internal::{deployment::PendingDefinition, logical_spec, parse_options},
 };
 use quorate_proto::{
     ErrorDetails, Reason,
@@ -16,7 +16,7 @@ use super::{
     network::{Networks, missing, of_network},
     write::Sender,
 };
-use crate::network::stored_options;
+use crate::network::{deployment, stored_options};
 
 /// The highest value of the setting `value_bytes_max`. Larger options are not even parsed.
 const OPTIONS_BYTES_MAX: usize = 16 << 20;
@@ -31,13 +31,15 @@ impl DefinitionService for Networks {
         let name = convert::name(&request.name, "name")?;
         let (spec, options) = (network_spec(request.spec)?, parse(request.options)?);
         let sender = Sender::new(request.context, &(&name, &spec, &options), caller)?;
-        let (applied, options_changed) =
-            self.apply_with(name, spec, Some(options), &sender).await?;
+        let wanted = PendingDefinition::new(spec, Some(options), request.force);
+        let applied = self.deploy(name, wanted, !request.no_wait, &sender).await?;
         let mut response = v1::ApplyDefinitionResponse::default();
-        response.header = applied.header;
-        response.outcome = applied.outcome;
-        response.network = applied.network;
-        response.options_changed = options_changed;
+        response.header = applied.response.header;
+        response.outcome = applied.response.outcome;
+        response.network = applied.response.network;
+        response.options_changed = applied.options_changed;
+        response.pending = applied.is_pending;
+        response.warning = applied.warning.unwrap_or_default();
         Ok(Response::new(response))
     }
 
@@ -61,6 +63,7 @@ impl DefinitionService for Networks {
             response.header = Some(header.into());
             response.spec = Some((&logical_spec(&network.spec)).into());
             response.options = Some((&options).into());
+            response.status = Some(deployment::status(&view.state, &name));
             Ok(response)
         };
         caller.fit(build).await.map(Response::new)

@@ -19,6 +19,7 @@ mod caller;
 mod cluster;
 mod connections;
 mod definition;
+mod deploy;
 mod drawing;
 #[cfg(feature = "etcd")]
 mod etcd;

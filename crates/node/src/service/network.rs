@@ -4,7 +4,7 @@ use quorate_core::{
     AccountName, Command, Key, KeyRange, Kind, Name, Need, NetworkSpec, Record, Reply, Revision,
     Right, State, WorkerState,
     definition::NetworkOptions,
-    internal::{authorize, changes_options},
+    internal::{authorize, changes_options, deployment::PendingDefinition},
     plan::Plan,
 };
 use quorate_plan::cluster::WorkerSpec;
@@ -12,7 +12,7 @@ use quorate_proto::{
     ConvertError, ErrorDetails, Reason,
     convert::{
         self,
-        network::{NetworkNumbers, apply_network_response, network_spec},
+        network::{NetworkNumbers, network_spec},
         record::{record, resources},
     },
     v1::{self, network_service_server::NetworkService},
@@ -26,10 +26,8 @@ use super::{
     write::{Sender, Writer, wrong_reply},
 };
 use crate::{
-    network::{
-        AppliedNetwork, ApplyError, Wanted, apply_definition, dry_run_with, summaries, summary,
-    },
-    rpc::{header, status},
+    network::{dry_run_with, summaries, summary},
+    rpc::status,
 };
 
 /// `NetworkService` and `DefinitionService`.
@@ -50,8 +48,8 @@ impl NetworkService for Networks {
         let asked = <(Name, NetworkSpec)>::try_from(request)?;
         let sender = Sender::new(context, &asked, caller)?;
         let (name, spec) = asked;
-        let (response, _) = self.apply_with(name, spec, None, &sender).await?;
-        Ok(Response::new(response))
+        let applied = self.deploy(name, PendingDefinition::new(spec, None, false), true, &sender);
+        Ok(Response::new(applied.await?.response))
     }
 
     async fn get(
@@ -166,37 +164,7 @@ impl NetworkService for Networks {
 }
 
 impl Networks {
-    /// Applies a network and reports whether its options changed. `None` keeps the stored options.
-    pub(super) async fn apply_with(
-        &self,
-        name: Name,
-        spec: NetworkSpec,
-        options: Option<NetworkOptions>,
-        sender: &Sender,
-    ) -> Result<(v1::ApplyNetworkResponse, bool), Status> {
-        let needs = [of_network(Right::Admin, &name)];
-        let read = async || self.writer.basis(sender, &needs).await.map(|(view, _)| view);
-        let deadline = sender.caller.deadline;
-        let propose = async |command| self.writer.propose(command, sender).await;
-        let call = sender.call.as_ref();
-        let planner = self.writer.coordinator().planner();
-        let wanted = Wanted { name, spec, call, deadline };
-        let (applied, options_changed) =
-            apply_definition(planner, wanted, options, read, propose).await.map_err(status)?;
-        let response = match applied {
-            AppliedNetwork::Committed { outcome, committed, numbers } => {
-                let header = header::of_write(self.writer.coordinator(), &committed);
-                apply_network_response(header, outcome, &numbers)
-            }
-            AppliedNetwork::Unchanged { view, numbers } => {
-                let header = header::of_view(self.writer.coordinator().member_id(), &view);
-                apply_network_response(header, quorate_core::ApplyOutcome::Unchanged, &numbers)
-            }
-        };
-        Ok((response, options_changed))
-    }
-
-    /// The dry run of [`Self::apply_with`].
+    /// The dry run of [`Self::deploy`].
     pub(super) async fn plan_with(
         &self,
         request: v1::PlanNetworkRequest,
@@ -283,14 +251,6 @@ fn supposed_workers(
         })
     };
     workers.into_iter().enumerate().map(worker).collect()
-}
-
-fn status(error: ApplyError<Status>) -> Status {
-    match error {
-        ApplyError::Rejected(rejection) => ErrorDetails::from(rejection).into(),
-        ApplyError::NoPlan(no_plan) => status::plan(no_plan),
-        ApplyError::Unanswered(status) => status,
-    }
 }
 
 fn find(state: &State, name: &Name) -> Result<(NetworkNumbers, v1::Record), Status> {

@@ -204,14 +204,20 @@ class Client:
         """A router for a program that owns no shards of the set, such as a gateway. The set need not exist yet."""
         return Router(await self.native.router(name, count))
 
-    async def apply_network(self, network: Network | str | os.PathLike[str], name: str | None = None) -> AppliedNetwork:
-        """Creates or changes a network: one made here, or that of a file, whose name it has if there is no other."""
+    async def apply_network(
+        self, network: Network | str | os.PathLike[str], name: str | None = None, *, force: bool = False
+    ) -> AppliedNetwork:
+        """Creates or changes a network: one made here, or that of a file, whose name it has if there is no other.
+
+        If the change affects messages in flight, it waits for as long as they keep finishing. If they stall, it logs why and
+        returns with `is_pending`; the cluster goes on waiting. `force` does not wait for them, and state may count them twice.
+        """
         if isinstance(network, Network):
             name, text, is_path = name or network.name, network.to_toml(), False
         else:
             text, is_path = os.fspath(network), True
             name = name or pathlib.Path(text).stem
-        applied: AppliedNetwork = await self.native.apply_network(name, text, is_path)
+        applied: AppliedNetwork = await self.native.apply_network(name, text, is_path, force)
         return applied
 
     async def delete_network(self, name: str) -> None:

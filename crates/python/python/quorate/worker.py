@@ -67,8 +67,16 @@ class WorkerOptions(TypedDict, total=False):
     ttl: float
 
 
-def run(*processes: Network | Callable[..., Any], client: Client | None = None, **options: Unpack[WorkerOptions]) -> None:
+def run(
+    *processes: Network | Callable[..., Any],
+    client: Client | None = None,
+    rollback: bool = False,
+    **options: Unpack[WorkerOptions],
+) -> None:
     """Runs a worker for these processes until Ctrl-C. A network that is among them is applied, and its processes run.
+
+    Each version of a network is applied once, so a restart of old code does not undo a later change. To go back to an earlier
+    version, pass `rollback=True` or set `QUORATE_ROLLBACK=1` for one start.
 
     `options` are those of `Worker`. Other workers must reach it: give `listen` an address that they do, and `address` if they
     call it otherwise. `capacity` is what it can give, such as `{"cpu_millis": 4000}`.
@@ -80,7 +88,7 @@ def run(*processes: Network | Callable[..., Any], client: Client | None = None, 
     worker = Worker(collect(itertools.chain.from_iterable(named)).values(), client, **options)
     for given in processes:
         if isinstance(given, Network):
-            client.apply_network(given)
+            client.native.apply_once(given.name, given.to_toml(), rollback or os.environ.get("QUORATE_ROLLBACK") == "1")
     with _Stopping(worker):
         worker.run(_say)
     client.close()

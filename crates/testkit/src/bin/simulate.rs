@@ -13,10 +13,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use clap::Parser;
+use clap::{Parser, ValueEnum as _};
 use quorate_testkit::{
     repeats,
-    simulation::{Report, Simulation, run_apart},
+    simulation::{FaultKind, Report, Simulation, run_apart_with},
 };
 
 /// Simulates clusters under faults in simulated time, and checks what clients saw.
@@ -36,6 +36,9 @@ struct Arguments {
     /// How many members each cluster has.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(3..=9))]
     members: u64,
+    /// Make only this kind of fault, to search it more deeply.
+    #[arg(long, value_name = "KIND")]
+    only: Option<FaultKind>,
     /// How many run at a time [default: one for each core].
     #[arg(long)]
     jobs: Option<usize>,
@@ -124,7 +127,7 @@ fn work(arguments: &Arguments, next: &AtomicU64, total: &Mutex<Total>, began: In
 
 fn simulate(arguments: &Arguments, seed: u64) -> Result<Report, String> {
     let length = Duration::from_secs(arguments.time);
-    run_apart(Simulation { seed, length, members: arguments.members })
+    run_apart_with(Simulation { seed, length, members: arguments.members }, arguments.only)
 }
 
 impl Total {
@@ -171,8 +174,10 @@ impl Total {
         for violation in violations.iter().take(5) {
             say(&format!("  {violation}"));
         }
+        let only = arguments.only.and_then(|kind| kind.to_possible_value());
+        let only = only.map(|it| format!(" --only {}", it.get_name())).unwrap_or_default();
         say(&format!(
-            "  again: {} --seeds 1 --from {seed} --time {} --members {}",
+            "  again: {} --seeds 1 --from {seed} --time {} --members {}{only}",
             // Another build may take another course.
             std::env::args().next().unwrap_or_default(),
             arguments.time,

@@ -20,8 +20,9 @@ use super::{calm, links, liveness, members::Members, observer, story::Story};
 use crate::{Conditions, SimCluster};
 
 /// A kind of fault.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+#[non_exhaustive]
+pub enum Kind {
     /// A minority with the leader in it against the rest.
     LeaderInMinority,
     /// Every member sees two others.
@@ -97,6 +98,8 @@ pub(super) struct Faults {
     pub(super) members: Members,
     pub(super) story: Story,
     random: StdRng,
+    /// None: all kinds.
+    pub(super) only: Option<Kind>,
     deck: Vec<Kind>,
     /// Violations of liveness.
     pub(super) outages: Vec<String>,
@@ -110,7 +113,17 @@ impl Faults {
     pub(super) fn new(cluster: SimCluster, story: Story, seed: u64) -> Self {
         let random = StdRng::seed_from_u64(seed);
         let (members, deck, made) = (Members::default(), Vec::new(), Vec::new());
-        Self { cluster, members, story, random, deck, outages: Vec::new(), made, crashes: 0 }
+        Self {
+            cluster,
+            members,
+            story,
+            random,
+            only: None,
+            deck,
+            outages: Vec::new(),
+            made,
+            crashes: 0,
+        }
     }
 
     /// Lets callers reach a member that runs, and follows what it applies.
@@ -132,7 +145,7 @@ impl Faults {
         while Instant::now() < until {
             sleep(self.draw(200..2_500)).await;
             if self.deck.is_empty() {
-                self.deck = KINDS.to_vec();
+                self.deck = self.only.map_or(KINDS.to_vec(), |kind| vec![kind]);
                 self.deck.shuffle(&mut self.random);
             }
             let Some(kind) = self.deck.pop() else { continue };

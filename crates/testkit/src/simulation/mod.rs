@@ -53,6 +53,8 @@ use holders::{Holder, TTL};
 use story::Story;
 use subscribers::Subscriber;
 
+#[doc(hidden)]
+pub use faults::Kind as FaultKind;
 pub use invariant::Invariant;
 pub use report::{Report, Violation};
 
@@ -87,7 +89,7 @@ pub struct Simulation {
 /// # Errors
 /// When the runtime cannot be made. What went wrong in the cluster is in the report.
 pub fn run(simulation: Simulation) -> io::Result<Report> {
-    simulate(simulation.seed, course(simulation))
+    simulate(simulation.seed, course(simulation, None))
 }
 
 /// As [`run`], on a thread of its own. Whatever ends it badly, a panic too, is told in words.
@@ -95,13 +97,22 @@ pub fn run(simulation: Simulation) -> io::Result<Report> {
 /// # Errors
 /// What ended it badly.
 pub fn run_apart(simulation: Simulation) -> Result<Report, String> {
+    run_apart_with(simulation, None)
+}
+
+/// The same, with faults of one kind only. For the `simulate` command.
+///
+/// # Errors
+/// What ended it badly.
+#[doc(hidden)]
+pub fn run_apart_with(simulation: Simulation, only: Option<FaultKind>) -> Result<Report, String> {
     let thread = thread::Builder::new().name(format!("seed {}", simulation.seed));
-    let running = thread.spawn(move || run(simulation));
+    let running = thread.spawn(move || simulate(simulation.seed, course(simulation, only)));
     let ended = running.map_err(|error| format!("no thread: {error}"))?.join();
     ended.map_err(|_| "it panicked".to_owned())?.map_err(|error| format!("no runtime: {error}"))
 }
 
-async fn course(simulation: Simulation) -> Report {
+async fn course(simulation: Simulation, only: Option<FaultKind>) -> Report {
     let mut random = StdRng::seed_from_u64(simulation.seed);
     let story = Story::begin();
     let options = options(simulation, &mut random);
@@ -110,6 +121,7 @@ async fn course(simulation: Simulation) -> Report {
         Err(error) => return Report::failed(simulation, format!("no cluster: {error}")),
     };
     let mut faults = Faults::new(cluster, story.clone(), random.random());
+    faults.only = only;
     let ids: Vec<MemberId> = faults.cluster.members().collect();
     for id in &ids {
         faults.introduce(*id);

@@ -24,6 +24,12 @@ pub(super) fn request(id: u64, message: &Message, state: Option<&Bytes>) -> Stri
     format!("{{\"data\":{data},\"id\":{id},\"key\":{key}{state}{timer}}}\n")
 }
 
+/// A payload as programs get it.
+#[cfg(feature = "nats")]
+pub(crate) fn encode_payload(bytes: &[u8]) -> String {
+    encode(bytes, DEPTH_MAX - 1)
+}
+
 /// Whether a text is a valid JSON object or array.
 pub(super) fn is_document(text: &str) -> bool {
     text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok()

@@ -16,10 +16,12 @@ mod timer_field;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorate_core::text_file;
+use quorate_core::{internal::invisible_character, text_file};
 use quorate_http::RequestOptions;
 use serde::Deserialize;
 
+#[cfg(feature = "nats")]
+pub(crate) use self::json::encode_payload;
 use self::{
     batch::{BatchCommand, BatchKeys},
     lines::LineCommand,
@@ -103,10 +105,12 @@ fn output_bytes_max(context: &ProcessContext) -> usize {
 }
 
 /// Gives the place and the cause, without quoting the line: it may hold credentials.
-fn syntax_error(error: &toml::de::Error) -> ComponentsError {
+fn syntax_error(text: &str, error: &toml::de::Error) -> ComponentsError {
     let full = error.to_string();
     let place = full.lines().next().unwrap_or_default();
-    ComponentsError::Syntax(format!("{place}: {}", error.message()))
+    let remark = error.span().and_then(|span| invisible_character(text, span.start));
+    let remark = remark.map(|it| format!("; {it}")).unwrap_or_default();
+    ComponentsError::Syntax(format!("{place}: {}{remark}", error.message()))
 }
 
 impl Table {
@@ -154,8 +158,8 @@ impl Table {
 
     fn source_maker(self, source: SourceTable, spec: CommandSpec) -> Result<SourceMaker, String> {
         let mut maker = match source.kind {
-            SourceKind::Nats { urls, stream, subject } => {
-                nats::source(&urls, self.broker.unwrap_or_default(), stream, subject)
+            SourceKind::Nats { urls, stream, options } => {
+                nats::source(&urls, self.broker.unwrap_or_default(), stream, options)
                     .map_err(|why| format!("source.nats: {why}"))?
             }
             SourceKind::Local(local) => {
@@ -194,7 +198,7 @@ impl Components {
         let text =
             text_file::decode(text).map_err(|error| ComponentsError::Syntax(error.to_string()))?;
         let tables: BTreeMap<String, Table> =
-            toml::from_str(&text).map_err(|error| syntax_error(&error))?;
+            toml::from_str(&text).map_err(|error| syntax_error(&text, &error))?;
         for (component, table) in tables {
             self = self.with_table(component, table)?;
         }

@@ -110,6 +110,23 @@ impl Poller for Directory {
         self.emit(parts, false, batch);
         Ok(())
     }
+
+    fn unread(&self) -> u64 {
+        let listing = self.list(&mut Batch::default()).unwrap_or_default();
+        let unread = listing.iter().map(|(name, stat)| match &self.current {
+            Some((current, reader)) if current == name => reader.unread(),
+            _ if self.finished.get(name) == Some(stat)
+                || self.blocked.contains_key(name)
+                || self.ledger.is_covered(name, stat) =>
+            {
+                0
+            }
+            _ => {
+                stat.length.saturating_sub(self.ledger.cursors.get(name).map_or(0, |it| it.offset))
+            }
+        });
+        unread.sum()
+    }
 }
 
 /// Whether a new file may be a renamed, rotated or compressed version of a known one.

@@ -123,6 +123,12 @@ impl Poller for Follower {
         }
         Ok(())
     }
+
+    fn unread(&self) -> u64 {
+        let open = self.state.files.iter().filter_map(|it| it.reader.as_ref()).map(Reader::unread);
+        let successor = self.live().ok().filter(|live| !self.holds(live) && !self.must_locate);
+        open.chain(successor.map(|it| it.stat.length)).sum()
+    }
 }
 
 fn inode(file: Option<&Sibling>) -> Option<u64> {

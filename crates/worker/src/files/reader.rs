@@ -132,6 +132,16 @@ impl Reader {
         }))
     }
 
+    /// How much of the file lies ahead; of gzip, in compressed bytes.
+    pub(super) fn unread(&self) -> u64 {
+        let read = if self.is_compressed() {
+            (&self.file).stream_position().unwrap_or(0)
+        } else {
+            self.splitter.offset()
+        };
+        Stat::of(&self.file).map_or(0, |stat| stat.length.saturating_sub(read))
+    }
+
     pub(super) fn cursor(&self) -> Cursor {
         let own = self.splitter.sample().fingerprint();
         let fingerprint = if own.length < self.inherited.length { self.inherited } else { own };

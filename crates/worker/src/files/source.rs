@@ -27,7 +27,7 @@ use super::{
 use crate::{
     problems::{ProblemKind, ProcessProblems},
     process::{Failure, ProcessContext},
-    source::{AnySource, Item, Record, Resume},
+    source::{AnySource, Item, Lag, Record, Resume},
 };
 
 /// The first byte of a stored detail.
@@ -41,6 +41,9 @@ type Opened = Result<Box<dyn AnySource>, Failure>;
 pub(super) trait Poller: Send + 'static {
     /// After an error, the batch is still valid and the poller can be called again.
     fn poll(&mut self, batch: &mut Batch) -> io::Result<()>;
+
+    /// About how many bytes later polls would read now.
+    fn unread(&self) -> u64;
 }
 
 /// The result of one poll.
@@ -119,6 +122,8 @@ fn start(path: &str, context: &ProcessContext, poller: io::Result<impl Poller>) 
         items: Vec::new().into_iter(),
         running: None,
         poll_at: None,
+        is_at_end: false,
+        unread: Arc::default(),
     }))
 }
 
@@ -134,6 +139,18 @@ struct PolledSource {
     /// Kept here so that `next` is cancel safe.
     running: Option<JoinHandle<(Batch, io::Result<()>, Duration)>>,
     poll_at: Option<Instant>,
+    /// Whether the last poll found the end of the input.
+    is_at_end: bool,
+    unread: Arc<Mutex<Unread>>,
+}
+
+/// The last measurement of [`Poller::unread`], less what was polled since.
+#[derive(Default)]
+struct Unread {
+    bytes: Option<u64>,
+    /// When to measure again. Listing a large directory must not take a whole core.
+    due: Option<Instant>,
+    is_running: bool,
 }
 
 impl PolledSource {
@@ -143,10 +160,14 @@ impl PolledSource {
             self.poll_at = None;
         }
         let running = self.running.get_or_insert_with(|| {
-            let poller = self.poller.clone();
+            let (poller, unread) = (self.poller.clone(), self.unread.clone());
             spawn_blocking(move || {
-                let (mut batch, began) = (Batch::default(), Instant::now());
-                let result = poller.lock().poll(&mut batch);
+                let (mut poller, mut batch, began) =
+                    (poller.lock(), Batch::default(), Instant::now());
+                let result = poller.poll(&mut batch);
+                if let Some(bytes) = &mut unread.lock().bytes {
+                    *bytes = bytes.saturating_sub(batch.items.iter().map(Item::line_bytes).sum());
+                }
                 (batch, result, began.elapsed())
             })
         });
@@ -156,6 +177,7 @@ impl PolledSource {
         for warning in &batch.warnings {
             self.problems.note(ProblemKind::Input, warning);
         }
+        self.is_at_end = !batch.has_more && result.is_ok();
         self.items = batch.items.into_iter();
         // Polling a large, idle directory must not take a whole core.
         let pause = (took * 10).clamp(POLL_INTERVAL, 10 * POLL_INTERVAL).max(took);
@@ -179,5 +201,30 @@ impl AnySource for PolledSource {
             Ok(self.items.next())
         }
         .boxed()
+    }
+
+    fn has_caught_up(&self) -> Option<bool> {
+        Some(self.is_at_end && self.items.as_slice().is_empty())
+    }
+
+    fn unread(&mut self) -> Option<Lag> {
+        if self.has_caught_up() == Some(true) {
+            self.unread.lock().bytes = Some(0);
+            return Some(Lag::Bytes(0));
+        }
+        let mut unread = self.unread.lock();
+        if !unread.is_running && unread.due.is_none_or(|due| due <= Instant::now()) {
+            unread.is_running = true;
+            let (poller, result) = (self.poller.clone(), self.unread.clone());
+            spawn_blocking(move || {
+                let (poller, began) = (poller.lock(), Instant::now());
+                let bytes = Some(poller.unread());
+                *result.lock() =
+                    Unread { bytes, due: Some(began + began.elapsed() * 10), is_running: false };
+            });
+        }
+        Some(Lag::Bytes(
+            unread.bytes? + self.items.as_slice().iter().map(Item::line_bytes).sum::<u64>(),
+        ))
     }
 }

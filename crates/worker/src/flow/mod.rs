@@ -231,7 +231,10 @@ impl Flow {
         claim: impl Fn(&Bytes) -> bool,
     ) -> Option<Vec<Work>> {
         let it = process_mut(&mut self.processes, process)?;
-        let retries = it.queue.take_retries(instance, claim).into_iter();
+        let retries = it
+            .queue
+            .take_of(instance, |it| it.message.origin.is_retry() && claim(&it.message.key))
+            .into_iter();
         let work: Vec<_> =
             retries.map(|waiting| begin_one(it, &mut self.inlets, waiting)).collect();
         (!work.is_empty()).then_some(work)

@@ -5,8 +5,10 @@
 
 use std::task::Waker;
 
+use bytes::Bytes;
+
 use super::{
-    Flow, Outgoing, ProcessId,
+    Flow, Outgoing, ProcessId, Work, begin_one,
     process::{Arrival, Process, Waiting},
     process_mut,
 };
@@ -34,6 +36,18 @@ impl Flow {
         } else {
             self.wakers.extend(it.queue.push(waiting));
         }
+    }
+
+    /// Gives an instance the own messages whose keys `claim` accepts, ahead of all others.
+    pub(crate) fn begin_own(
+        &mut self,
+        process: ProcessId,
+        instance: usize,
+        claim: impl Fn(&Bytes) -> bool,
+    ) -> Vec<Work> {
+        let Some(it) = process_mut(&mut self.processes, process) else { return Vec::new() };
+        let own = it.queue.take_of(instance, |it| it.inlet == OWN && claim(&it.message.key));
+        own.into_iter().map(|waiting| begin_one(it, &mut self.inlets, waiting)).collect()
     }
 
     /// Sends the outputs of an own message that an earlier run has handled.

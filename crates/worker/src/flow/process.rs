@@ -365,6 +365,11 @@ impl Queue {
         next.map(|(_, waiting)| waiting)
     }
 
+    /// What waits, in no order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Waiting> + Clone {
+        self.keyed.iter().chain([&self.shared]).flatten().map(|(_, waiting)| waiting)
+    }
+
     /// How many messages wait.
     pub(super) fn len(&self) -> usize {
         self.shared.len() + self.keyed.iter().map(VecDeque::len).sum::<usize>()
@@ -388,20 +393,16 @@ impl Queue {
         taken
     }
 
-    /// Takes out the retried dead letters that an instance may handle.
-    pub(super) fn take_retries(
+    /// Takes out those of an instance's messages that `fits` accepts.
+    pub(super) fn take_of(
         &mut self,
         instance: usize,
-        claim: impl Fn(&Bytes) -> bool,
+        fits: impl Fn(&Waiting) -> bool,
     ) -> Vec<Waiting> {
         let (count, shares_keyless) = (self.keyed.len(), !self.pins_keyless);
         let is_own =
             |key: &Bytes| key.is_empty() && shares_keyless || instance_of(key, count) == instance;
-        self.take_all(|Waiting { message, .. }| {
-            message.origin.is_retry() && is_own(&message.key) && claim(&message.key)
-        })
-        .into_values()
-        .collect()
+        self.take_all(|it| is_own(&it.message.key) && fits(it)).into_values().collect()
     }
 
     /// Whom to wake when an instance can work again.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use quorate_core::{EdgeThroughput, Name};
 
 use super::{
@@ -9,6 +10,10 @@ use super::{
     outlet::{Outlet, Route},
     process::Exit,
 };
+
+/// A shorter backlog says nothing about its keys.
+const HOT_BACKLOG_MIN: usize = 16;
+const HOT_SAMPLES_MAX: usize = 10_000;
 
 /// A process that runs here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +61,37 @@ impl Flow {
             |outlet: &&Outlet| matches!(outlet.route, Route::Closed | Route::Opening(..));
         let mut closed = self.outlets_of(process).filter(is_closed);
         closed.find(|outlet| outlet.unfinished_count() > 0).map(|outlet| outlet.to.clone())
+    }
+
+    /// Whether a process has sent something that is not finished.
+    pub(crate) fn has_unfinished_outputs(&self, process: ProcessId) -> bool {
+        self.outlets_of(process).any(|outlet| outlet.unfinished_count() > 0)
+    }
+
+    /// About how many messages of a network are in flight here, and how many its processes have handled.
+    pub(crate) fn progress(&self, network: &Name) -> (u64, u64) {
+        let all = self.process_stats().filter(|it| it.name.network == *network);
+        all.fold((0, 0), |(in_flight, handled), it| {
+            let unfinished = it.sent.iter().map(|edge| edge.unfinished).sum();
+            (in_flight.max(it.waiting).max(unfinished), handled + it.handled + it.failed)
+        })
+    }
+
+    /// The key of more than half of a process's backlog, by Boyer and Moore's majority vote.
+    pub(crate) fn hot_key(&self, process: ProcessId) -> Option<Bytes> {
+        let queue = &self.processes.get(process.place).filter(|it| it.run == process.run)?.queue;
+        let keys = queue.iter().map(|it| &it.message.key).take(HOT_SAMPLES_MAX);
+        let (candidate, _) = keys.clone().fold((None, 0), |(candidate, lead), key| match lead {
+            0 => (Some(key), 1),
+            _ if candidate == Some(key) => (candidate, lead + 1),
+            _ => (candidate, lead - 1),
+        });
+        // Without state, any instance takes a message that has no key.
+        let key = candidate.filter(|key| {
+            queue.len() >= HOT_BACKLOG_MIN && (queue.pins_keyless || !key.is_empty())
+        })?;
+        (2 * keys.clone().filter(|it| *it == key).count() > keys.count())
+            .then(|| Bytes::copy_from_slice(key))
     }
 
     fn outlets_of(&self, process: ProcessId) -> impl Iterator<Item = &Outlet> {

@@ -388,14 +388,15 @@ impl Flow {
         self.outer_inlets(processes).into_iter().for_each(|place| self.stop_taking(place));
     }
 
-    /// A process takes nothing more from callers. Returns whether it has finished what it has begun for them.
+    /// A process takes nothing more from callers. Returns whether it has finished what it has received from them.
     pub(crate) fn hold_callers(&mut self, id: ProcessId) -> bool {
         let Some(process) = super::process_mut(&mut self.processes, id) else { return true };
         process.holds_callers = true;
         let callers = process.inlets.iter().filter(|(from, _)| matches!(from, Sender::Caller(_)));
         let callers: Vec<usize> = callers.map(|(_, place)| *place).collect();
-        callers.iter().for_each(|place| self.stop_taking(*place));
-        !callers.iter().any(|place| self.inlets[*place].has_begun())
+        callers.iter().for_each(|place| self.inlets[*place].is_taking = false);
+        !process.queue.iter().any(|it| callers.contains(&it.inlet))
+            && !callers.iter().any(|place| self.inlets[*place].has_begun())
     }
 
     fn stop_taking(&mut self, place: usize) {

@@ -132,7 +132,12 @@ impl Incarnation {
         let publisher = tokio::spawn(publish(problems.clone(), client.clone(), own.clone()));
         let mut incarnation = Self {
             loads: Loads::new(client.clone(), own.clone(), flow.clone(), limits.load_interval),
-            suspensions: Suspensions::new(client.clone(), own.clone(), problems.clone()),
+            suspensions: Suspensions::new(
+                client.clone(),
+                own.clone(),
+                flow.clone(),
+                problems.clone(),
+            ),
             own,
             client: client.clone(),
             limits,
@@ -345,7 +350,8 @@ impl Incarnation {
         }
         let running = self.running.values().filter(|it| it.name.network == *network);
         let draining = running.filter(|_| self.suspensions.drains(network));
-        let drained = draining.map(|it| it.quiesce(&self.surroundings.flow)).collect();
+        let is_paused = self.suspensions.is_paused(network);
+        let drained = draining.map(|it| it.quiesce(&self.surroundings.flow, is_paused)).collect();
         self.suspensions.confirm(network, drained);
         if wanted.is_empty() && !self.owned.keys().any(|id| id.network == *network) {
             self.suspensions.forget(network);
@@ -364,10 +370,10 @@ impl Incarnation {
         tell: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
         if has_ended {
-            // Something runs only if the command gave up while the sources were finishing.
+            // Something runs only after a pause, or a drain that was cancelled.
             let rest = self.running.keys().filter(|name| name.network == *network).cloned();
             self.stop(rest.collect(), tell).await;
-            // The command may have renamed a process, and the old watches may not have reported that yet.
+            // The definition may have changed, and the old watches may not have reported that yet.
             self.forget(network);
             Feed::of_network(network).into_iter().for_each(|feed| self.watch(feed));
         }
@@ -436,6 +442,7 @@ impl Incarnation {
             Running::start(&self.surroundings, id, name.clone(), setup, partition, placement);
         self.metrics.add(name, running.busy_us(), running.state.clone());
         self.running.insert(name.clone(), running);
+        self.suspensions.withdraw(&network);
         tell(WorkerEvent::Started { network, process, component });
     }
 
@@ -465,6 +472,7 @@ impl Incarnation {
         let (failing, mut crashed) = (self.peers.health().failing(), BTreeSet::new());
         for (name, running) in &mut self.running {
             crashed.extend(running.has_crashed().then(|| name.network.clone()));
+            running.look_for_hot_key(&self.surroundings.flow);
             let unreachable =
                 self.surroundings.flow.with(|flow| flow.unreachable_receiver(running.id));
             let since = running.unreachable_since.unwrap_or_else(Instant::now);

@@ -8,10 +8,14 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_client::{Client, OwnedPartition};
 use quorate_core::{PartitionId, SessionId, internal::Shard};
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::{WorkerLimits, throughput::Sample, undelivered::Undelivered};
@@ -27,6 +31,10 @@ use crate::{
     source::{self, SourceOptions},
     store::{Fence, ProcessStore},
 };
+
+/// For this long after its start, a draining process takes messages from callers: they redeliver what its last run left.
+const REDELIVERY_MAX: Duration = Duration::from_secs(2);
+const HOT_KEY_LOOKS: u32 = 5;
 
 /// What every process of a worker uses.
 #[derive(Debug, Clone)]
@@ -73,6 +81,8 @@ impl Surroundings {
             name,
             problems,
             fence: Fence::Partition(partition),
+            session: self.session,
+            uses_reserve: false,
         }
     }
 
@@ -114,11 +124,11 @@ impl Surroundings {
             })
             .boxed(),
             Component::Source(_) if shard.index > 0 => {
-                idle(context.problems, running.stop.subscribe(), placement).boxed()
+                let idle = idle(context.problems, running.stop.subscribe(), placement);
+                running.state.hold.clone().run_until_cancelled_owned(idle).map(drop).boxed()
             }
             Component::Source(maker) => source::run(SourceOptions {
                 store,
-                session: self.session,
                 failed,
                 placement,
                 flow,
@@ -126,6 +136,7 @@ impl Surroundings {
                 context,
                 maker,
                 stop: running.stop.subscribe(),
+                hold: running.state.hold.clone(),
                 held_us: running.held_us.clone(),
             })
             .boxed(),
@@ -167,7 +178,10 @@ pub(super) struct Running {
     pub(super) setup: Setup,
     pub(super) problems: ProcessProblems,
     /// Since when it has messages for a receiver to which no edge is open.
-    pub(super) unreachable_since: Option<tokio::time::Instant>,
+    pub(super) unreachable_since: Option<Instant>,
+    started_at: Instant,
+    /// The key of most waiting messages, and at how many looks in a row.
+    hot_key: Option<(Bytes, u32)>,
     partition: watch::Sender<OwnedPartition>,
     placement: watch::Sender<Placement>,
     /// True: a source is to hand in nothing more.
@@ -208,6 +222,8 @@ impl Running {
             setup,
             problems: context.problems.clone(),
             unreachable_since: None,
+            started_at: Instant::now(),
+            hot_key: None,
             partition,
             placement: watch::Sender::new(placement),
             stop: watch::Sender::new(false),
@@ -226,7 +242,8 @@ impl Running {
 
     /// Whether its task has ended without being asked to.
     pub(super) fn has_crashed(&self) -> bool {
-        self.ended.has_changed().is_err() && !*self.stop.borrow()
+        let is_held = self.is_source && self.state.hold.is_cancelled();
+        self.ended.has_changed().is_err() && !*self.stop.borrow() && !is_held
     }
 
     /// The process is in this partition, in this epoch, and placed like this.
@@ -255,21 +272,37 @@ impl Running {
     }
 
     /// Stops what starts messages here: the source, or timers and callers. The future waits until their messages are finished.
-    pub(super) fn quiesce(&self, flow: &SharedFlow) -> BoxFuture<'static, ()> {
+    pub(super) fn quiesce(&self, flow: &SharedFlow, is_paused: bool) -> BoxFuture<'static, ()> {
+        self.state.hold.cancel();
         if self.is_source {
-            self.stop_source();
             let mut ended = self.ended.clone();
             return async move { while ended.changed().await.is_ok() {} }.boxed();
         }
-        self.state.hold.cancel();
         let (id, flow, state) = (self.id, flow.clone(), self.state.clone());
+        let callers_until =
+            self.started_at + if is_paused { Duration::ZERO } else { REDELIVERY_MAX };
         let quiet = async move {
+            sleep_until(callers_until).await;
             while !flow.with(|flow| flow.hold_callers(id)) {
                 sleep(Duration::from_millis(10)).await;
             }
             state.quiet.cancelled().await;
         };
         quiet.boxed()
+    }
+
+    /// Reports a key that most waiting messages have had for a while. Called every second.
+    pub(super) fn look_for_hot_key(&mut self, flow: &SharedFlow) {
+        let found = flow.with(|flow| flow.hot_key(self.id));
+        let count =
+            self.hot_key.take().filter(|(key, _)| found.as_ref() == Some(key)).map_or(0, |it| it.1);
+        self.hot_key = found.map(|key| (key, count.saturating_add(1)));
+        let hot = self.hot_key.as_ref().filter(|(_, count)| *count >= HOT_KEY_LOOKS);
+        let text = hot.map(|(key, _)| match &key[..key.len().min(100)] {
+            [] => "no key".to_owned(),
+            key => format!("the key {:?}", String::from_utf8_lossy(key)),
+        });
+        self.problems.set_status("hot_key", text);
     }
 
     /// How long it was busy since this was asked last, in microseconds, summed over its instances.

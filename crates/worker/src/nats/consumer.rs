@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use super::{
     connection::{LOST, TIMEOUT},
     cursor::{Cursor, Start},
-    key_header,
     stream::{Stored, Stream},
 };
 
@@ -57,7 +56,7 @@ impl<'a> Consumer<'a> {
     pub(super) async fn create(
         stream: &'a Stream,
         name: &'a str,
-        filter: Option<&str>,
+        filters: &[String],
         start: Start,
     ) -> Result<Self, String> {
         let deliver_policy = match start {
@@ -68,11 +67,16 @@ impl<'a> Consumer<'a> {
                     .map_err(|it| it.to_string())?,
             },
         };
+        let (filter, several) = match filters {
+            [one] => (Some(one), &[][..]),
+            _ => (None, filters),
+        };
         let config = Config {
             name: Some(name.into()),
             deliver_policy,
             ack_policy: AckPolicy::None,
-            filter_subject: filter.unwrap_or_default().into(),
+            filter_subject: filter.cloned().unwrap_or_default(),
+            filter_subjects: several.to_vec(),
             inactive_threshold: INACTIVE_MAX,
             num_replicas: 1,
             memory_storage: true,
@@ -81,6 +85,11 @@ impl<'a> Consumer<'a> {
         let rest = filter.map_or(format!(".{name}"), |filter| format!(".{name}.{filter}"));
         let request = json!({ "stream_name": stream.name, "config": config });
         let info = stream.call::<Value>(stream.subject("CONSUMER.CREATE", &rest), &request).await?;
+        if !several.is_empty()
+            && !info.as_ref().is_some_and(|it| it["config"]["filter_subjects"].is_array())
+        {
+            return Err("several subjects need a server of version 2.10 or later".into());
+        }
         let starts_after = info.and_then(|it| it["delivered"]["stream_seq"].as_u64()).unwrap_or(0);
         let client = &stream.connection.client;
         let inbox = client.new_inbox();
@@ -150,8 +159,8 @@ impl<'a> Consumer<'a> {
         (self.delivered, self.is_caught_up) = (delivered, pending == 0);
         self.pull.messages_left -= 1;
         self.pull.bytes_left = self.pull.bytes_left.saturating_sub(message.length);
-        let key = message.headers.as_ref().map(key_header::get).unwrap_or_default();
-        Ok(Stored { cursor: Cursor { sequence, time }, key, data: message.payload })
+        let Message { subject, headers, payload: data, .. } = message;
+        Ok(Stored { cursor: Cursor { sequence, time }, subject, headers, data })
     }
 }
 

@@ -1,6 +1,6 @@
 //! A message's key in NATS headers: as text where that is safe, else in base64.
 
-use async_nats::HeaderMap;
+use async_nats::{HeaderMap, HeaderName, HeaderValue};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 
@@ -22,13 +22,18 @@ pub(super) fn get(headers: &HeaderMap) -> Bytes {
     find(|name| headers.get(name).map(|value| value.as_str().as_bytes()))
 }
 
-/// The same for an unparsed header block.
-pub(super) fn get_raw(block: &[u8]) -> Bytes {
-    find(|name| {
-        let mut lines = block.split(|byte| *byte == b'\n');
-        let value = lines.find_map(|line| line.strip_prefix(name.as_bytes())?.strip_prefix(b":"));
-        value.map(<[u8]>::trim_ascii)
-    })
+/// Parses a header block. Lines that are no header are left out.
+pub(super) fn parse(block: &[u8]) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    for line in String::from_utf8_lossy(block).lines().skip(1) {
+        if let Some((name, value)) = line.split_once(':')
+            && let (Ok(name), Ok(value)) =
+                (name.parse::<HeaderName>(), value.trim().parse::<HeaderValue>())
+        {
+            headers.append(name, value);
+        }
+    }
+    headers
 }
 
 fn find<'a>(header: impl Fn(&'static str) -> Option<&'a [u8]>) -> Bytes {
@@ -49,7 +54,10 @@ mod tests {
             let lines = headers.iter().map(|(name, values)| format!("{name}: {}\r\n", values[0]));
             let block = lines.collect::<Vec<_>>().concat();
             assert!(!block.contains("Nats-"), "{block}");
-            assert_eq!([get(&headers), get_raw(block.as_bytes())], [key, key]);
+            assert_eq!(
+                [get(&headers), get(&parse(format!("NATS/1.0\r\n{block}").as_bytes()))],
+                [key, key]
+            );
         }
     }
 }

@@ -17,7 +17,10 @@ mod consumer;
 #[cfg(feature = "nats")]
 mod cursor;
 #[cfg(feature = "nats")]
+mod envelope;
+#[cfg(feature = "nats")]
 mod key_header;
+mod options;
 #[cfg(feature = "nats")]
 mod sink;
 #[cfg(feature = "nats")]
@@ -27,6 +30,7 @@ mod stream;
 
 #[cfg(not(feature = "nats"))]
 pub(crate) use self::disabled::{BrokerOptions, sink, source};
+pub(crate) use self::options::{ReadOptions, StartOption, Subjects};
 #[cfg(feature = "nats")]
 pub(crate) use self::{broker::BrokerOptions, sink::sink, source::source};
 
@@ -46,7 +50,7 @@ mod disabled {
         _: &Secret,
         _: BrokerOptions,
         _: String,
-        _: Option<String>,
+        _: super::ReadOptions,
     ) -> Result<SourceMaker, String> {
         Err(WHY.into())
     }

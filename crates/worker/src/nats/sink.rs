@@ -2,6 +2,10 @@
 //!
 //! Invariant: a message is published only when the previous one with its key is acknowledged. A server can reject a message
 //! and accept the next, so the order on one connection is not enough. Different keys are in flight concurrently.
+//!
+//! Clustered servers from 2.10.14 to 2.10.29 remember the id of a message before they store it, even if they then reject it.
+//! They answer its retry as a duplicate with sequence 0, which stores nothing. Such an id is replaced by the next of a fixed
+//! series, so that a redelivery arrives at the id that was stored.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,12 +19,13 @@ use async_nats::{
     jetstream::{ErrorCode, publish::PublishAck, response::Response},
 };
 use futures::{StreamExt as _, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use quorate_http::Secret;
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, time::Instant};
 
 use super::{
     broker::{Broker, BrokerOptions, is_name},
-    connection::Connection,
+    connection::{Connection, TIMEOUT},
     key_header,
 };
 use crate::{
@@ -52,6 +57,7 @@ pub(crate) fn sink(
         name: context.name.clone(),
         connection: None,
         acknowledged: BTreeSet::new(),
+        attempts: Mutex::default(),
     }))
 }
 
@@ -62,6 +68,16 @@ struct NatsSink {
     connection: Option<Connection>,
     /// Messages of a failed batch that are stored. Its retries may outlast the stream's duplicate window.
     acknowledged: BTreeSet<MessageId>,
+    attempts: Mutex<BTreeMap<MessageId, Attempts>>,
+}
+
+/// What is known of a message whose publication has failed.
+#[derive(Debug, Clone, Copy, Default)]
+struct Attempts {
+    /// How many of its ids the server remembers without having stored it.
+    spent_ids: u32,
+    /// From when on no earlier attempt can still be stored. None: not known yet.
+    settled_at: Option<Instant>,
 }
 
 impl BatchProcess for NatsSink {
@@ -74,6 +90,7 @@ impl BatchProcess for NatsSink {
         let publisher = Publisher {
             connection: &connection,
             subject: &self.subject,
+            attempts: &self.attempts,
             capacity: Semaphore::new(IN_FLIGHT_BYTES_MAX as usize),
         };
         let (stored, failure) = publisher.publish_all(sequences(unsent)).await;
@@ -109,6 +126,7 @@ fn sequences<'a>(messages: impl Iterator<Item = &'a Message>) -> Vec<Vec<&'a Mes
 struct Publisher<'a> {
     connection: &'a Connection,
     subject: &'a str,
+    attempts: &'a Mutex<BTreeMap<MessageId, Attempts>>,
     capacity: Semaphore,
 }
 
@@ -151,11 +169,44 @@ impl Publisher<'_> {
     }
 
     async fn publish(&self, message: &Message) -> Result<(), Failure> {
+        let mut attempts = self.attempts.lock().remove(&message.id).unwrap_or_default();
+        let failure = loop {
+            match self.attempt(message, &mut attempts).await {
+                Ok(true) => return Ok(()),
+                // Sequence 0 is also the response while an earlier attempt is being replicated.
+                Ok(false)
+                    if Instant::now()
+                        < *attempts.settled_at.get_or_insert(Instant::now() + TIMEOUT) =>
+                {
+                    break Failure::retry(
+                        self.explain("the server has not stored an earlier attempt"),
+                    );
+                }
+                Ok(false) => attempts.spent_ids += 1,
+                Err(failure) => break failure,
+            }
+        };
+        if failure.kind != FailureKind::Final {
+            self.attempts.lock().insert(message.id, attempts);
+        }
+        Err(failure)
+    }
+
+    fn explain(&self, why: &str) -> String {
+        format!("cannot publish to NATS subject {}: {why}", self.subject)
+    }
+
+    /// False: the server knows the id, and has no such message.
+    async fn attempt(&self, message: &Message, attempts: &mut Attempts) -> Result<bool, Failure> {
         let Self { connection, subject, .. } = self;
-        let explain = |why: &str| format!("cannot publish to NATS subject {subject}: {why}");
+        let explain = |why: &str| self.explain(why);
         let mut headers = HeaderMap::new();
         // A stream deduplicates across its subjects, and a broadcast gives two sinks the same message.
-        headers.insert(NATS_MESSAGE_ID, format!("{}:{subject}", message.id));
+        let id = match attempts.spent_ids {
+            0 => format!("{}:{subject}", message.id),
+            spent => format!("{}-{spent}:{subject}", message.id),
+        };
+        headers.insert(NATS_MESSAGE_ID, id);
         key_header::insert(&mut headers, &message.key);
         let (bytes, max) =
             (wire_size(&headers) + message.data.len(), connection.client.max_payload());
@@ -166,13 +217,21 @@ impl Publisher<'_> {
         }
         let response = connection.request((*subject).into(), Some(headers), message.data.clone());
         let why = match response.await {
-            Ok(Some(Response::Ok(PublishAck { .. }))) => return Ok(()),
+            Ok(Some(Response::Ok(PublishAck { sequence, duplicate, .. }))) => {
+                return Ok(sequence > 0 || !duplicate);
+            }
             Ok(Some(Response::Err { error })) if TOO_LARGE.contains(&error.kind()) => {
                 return Err(Failure::refuse(explain(&error.to_string())));
             }
-            Ok(Some(Response::Err { error })) => error.to_string(),
+            Ok(Some(Response::Err { error })) => {
+                attempts.settled_at = Some(Instant::now());
+                error.to_string()
+            }
             Ok(None) => "no stream is available for this subject".into(),
-            Err(why) => why,
+            Err(why) => {
+                attempts.settled_at = None;
+                why
+            }
         };
         Err(Failure::retry(explain(&why)))
     }

@@ -4,24 +4,29 @@
 
 use std::{sync::Arc, time::Duration};
 
+use async_nats::datetime;
 use futures::{FutureExt as _, future::BoxFuture};
+use parking_lot::Mutex;
 use quorate_http::Secret;
 use tokio::{
     sync::mpsc,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
+    ReadOptions, StartOption, Subjects,
     broker::{Broker, BrokerOptions, NAME_RULE, is_name},
     connection::{Connection, LOST},
     consumer::Consumer,
     cursor::{Cursor, Start},
-    stream::{Stored, Stream},
+    envelope::envelope,
+    key_header,
+    stream::{Stored, Stream, nanos},
 };
 use crate::{
     problems::ProblemKind,
     process::{Failure, ProcessContext},
-    source::{AnySource, Item, Record, SourceMaker},
+    source::{AnySource, Item, Lag, Record, SourceMaker},
 };
 
 /// How many messages wait between the task and the source, besides those of one pull request.
@@ -30,39 +35,92 @@ const AHEAD_MAX: usize = 32;
 const DELETE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A reader that backpressure has delayed for longer is not caught up any more.
 const DELAY_MAX: Duration = Duration::from_secs(1);
+/// How often the end of the stream is looked up, for the lag.
+const END_EVERY: Duration = Duration::from_secs(2);
 
 struct Settings {
     broker: Arc<Broker>,
     stream: String,
-    filter: Option<String>,
+    /// Empty: all subjects.
+    filters: Vec<String>,
+    begin: Begin,
+    has_envelope: bool,
+}
+
+/// Where a source begins that has no stored offset.
+#[derive(Debug, Clone, Copy)]
+enum Begin {
+    At(Start),
+    AfterLast,
+}
+
+/// What a reader has seen of the stream, for its source.
+#[derive(Debug, Default)]
+struct Seen {
+    /// The stream's last sequence number.
+    last: Option<u64>,
+    has_caught_up: bool,
 }
 
 /// An error is the last thing that a task sends.
 type Read = Result<(Cursor, Item), String>;
 
-/// `source = { nats = URLS, stream = STREAM, subject = FILTER }`
+/// `source = { nats = URLS, stream = STREAM, subject = FILTERS, start = START, envelope = BOOL }`
 pub(crate) fn source(
     urls: &Secret,
-    options: BrokerOptions,
+    broker: BrokerOptions,
     stream: String,
-    filter: Option<String>,
+    options: ReadOptions,
 ) -> Result<SourceMaker, String> {
-    let is_filter = |it: &str| {
+    if !is_name(&stream) {
+        return Err(format!("stream: {NAME_RULE}"));
+    }
+    let (filters, begin) = (filters(options.subject)?, begin(options.start)?);
+    let (broker, has_envelope) =
+        (Arc::new(Broker::new(urls, broker)?), options.envelope == Some(true));
+    let settings = Arc::new(Settings { broker, stream, filters, begin, has_envelope });
+    Ok(SourceMaker::of_items(move |context, resume| {
+        let cursor = Cursor::of(resume, &settings.stream).map_err(Failure::retry)?;
+        let is_new = cursor.is_none() && resume.position.as_deref().is_none_or(|it| it != b"0");
+        let (settings, context, seen) = (settings.clone(), context.clone(), Arc::default());
+        Ok(Box::new(NatsSource { settings, context, cursor, is_new, seen, reads: None }))
+    }))
+}
+
+fn filters(subjects: Option<Subjects>) -> Result<Vec<String>, String> {
+    let is_filter = |it: &String| {
         let mut tokens = it.strip_suffix(".>").unwrap_or(it).split('.');
         it == ">" || tokens.all(|token| token == "*" || is_name(token))
     };
-    if !is_name(&stream) {
-        return Err(format!("stream: {NAME_RULE}"));
-    } else if filter.as_deref().is_some_and(|it| !is_filter(it)) {
-        return Err("subject: must be one subject, such as orders.eu, orders.* or orders.>".into());
+    let filters = match subjects {
+        None => return Ok(Vec::new()),
+        Some(Subjects::One(one)) => vec![one],
+        Some(Subjects::Several(all)) => all,
+    };
+    if filters.is_empty() || !filters.iter().all(is_filter) {
+        return Err("subject: must be one subject, such as orders.eu, orders.* or orders.>, or a list of them".into());
     }
-    let (broker, filter) = (Arc::new(Broker::new(urls, options)?), filter.filter(|it| it != ">"));
-    let settings = Arc::new(Settings { broker, stream, filter });
-    Ok(SourceMaker::of_items(move |context, resume| {
-        let cursor = Cursor::of(resume, &settings.stream).map_err(Failure::retry)?;
-        let (settings, context) = (settings.clone(), context.clone());
-        Ok(Box::new(NatsSource { settings, context, cursor, reads: None }))
-    }))
+    Ok(if filters.iter().any(|it| it == ">") { Vec::new() } else { filters })
+}
+
+fn begin(start: Option<StartOption>) -> Result<Begin, String> {
+    let text = match start {
+        None | Some(StartOption::Sequence(0 | 1)) => return Ok(Begin::At(Start::Beginning)),
+        Some(StartOption::Sequence(first)) => {
+            return Ok(Begin::At(Start::AfterSequence(first - 1)));
+        }
+        Some(StartOption::Text(text)) => text,
+        Some(StartOption::Time(time)) => time.to_string(),
+    };
+    Ok(match text.as_str() {
+        "first" => Begin::At(Start::Beginning),
+        "new" => Begin::AfterLast,
+        time => {
+            let rule = r#"start: must be "first", "new", a sequence number, or a time such as "2026-01-31T08:00:00Z""#;
+            let time = datetime::parse_rfc3339(time).map_err(|_| rule)?;
+            Begin::At(Start::AfterTime(nanos(time).saturating_sub(1)))
+        }
+    })
 }
 
 struct NatsSource {
@@ -70,6 +128,9 @@ struct NatsSource {
     context: ProcessContext,
     /// Of the last item that was yielded.
     cursor: Option<Cursor>,
+    /// Whether its start has yet to be stored.
+    is_new: bool,
+    seen: Arc<Mutex<Seen>>,
     reads: Option<mpsc::Receiver<Read>>,
 }
 
@@ -82,6 +143,8 @@ impl NatsSource {
                 settings,
                 context,
                 cursor: self.cursor,
+                is_new: self.is_new,
+                seen: self.seen.clone(),
                 sender,
                 faults: 0,
                 was_disconnected: false,
@@ -91,7 +154,7 @@ impl NatsSource {
         });
         match reads.recv().await.unwrap_or_else(|| Err("its reader panicked".into())) {
             Ok((cursor, item)) => {
-                self.cursor = Some(cursor);
+                (self.cursor, self.is_new) = (Some(cursor).filter(|it| it.sequence > 0), false);
                 Ok(Some(item))
             }
             Err(why) => {
@@ -110,6 +173,19 @@ impl AnySource for NatsSource {
     fn has_unique_offsets(&self) -> bool {
         true
     }
+
+    fn has_caught_up(&self) -> Option<bool> {
+        Some(
+            self.seen.lock().has_caught_up
+                && self.reads.as_ref().is_some_and(mpsc::Receiver::is_empty),
+        )
+    }
+
+    fn unread(&mut self) -> Option<Lag> {
+        let read = self.cursor.map(|it| it.sequence);
+        let unread = self.seen.lock().last?.saturating_sub(read.unwrap_or(u64::MAX));
+        Some(Lag::Messages(unread))
+    }
 }
 
 /// The task of a source.
@@ -117,6 +193,8 @@ struct Reader {
     settings: Arc<Settings>,
     context: ProcessContext,
     cursor: Option<Cursor>,
+    is_new: bool,
+    seen: Arc<Mutex<Seen>>,
     sender: mpsc::Sender<Read>,
     /// How many connections failed since the last progress.
     faults: u32,
@@ -140,7 +218,9 @@ impl Reader {
                 Err(why) => break why,
             };
             let consumer = format!("quorate-{:016x}", rand::random::<u64>());
+            let seen = self.seen.clone();
             let fault = tokio::select! {
+                never = follow_end(&stream, &seen) => never,
                 Err(why) = self.read(&stream, &consumer) => Some(why),
                 () = sender.closed() => None,
             };
@@ -157,6 +237,9 @@ impl Reader {
     }
 
     async fn read(&mut self, stream: &Stream, name: &str) -> Result<(), String> {
+        if self.is_new {
+            self.begin(stream, name).await?;
+        }
         let (mut consumer, mut scanned) = self.resume(stream, name).await?;
         let (mut was_waiting, mut is_overdue) = (false, false);
         loop {
@@ -166,7 +249,7 @@ impl Reader {
                 let sequence = message.cursor.sequence;
                 if sequence <= scanned {
                     continue;
-                } else if sequence > scanned + 1 && self.settings.filter.is_none() {
+                } else if sequence > scanned + 1 && self.settings.filters.is_empty() {
                     self.report_deleted(scanned, sequence);
                 } else if sequence > scanned + 1 {
                     first_gap.get_or_insert(scanned);
@@ -176,7 +259,7 @@ impl Reader {
                 (scanned, delay) = (sequence, delay + began.elapsed());
             }
             // With a filter, gaps are normal, and a consumer that was waiting has seen all that is in them.
-            let may_have_missed = !was_waiting || self.settings.filter.is_none();
+            let may_have_missed = !was_waiting || self.settings.filters.is_empty();
             if let Some(gap) = first_gap.or(consumer.is_idle().then_some(scanned))
                 && may_have_missed
                 && let first = stream.extent().await?.first.sequence
@@ -192,8 +275,33 @@ impl Reader {
                 }
                 self.faults = 0;
             }
+            self.seen.lock().has_caught_up |= consumer.is_caught_up;
             was_waiting = consumer.is_caught_up && delay < DELAY_MAX;
         }
+    }
+
+    /// Turns the option `start` into a stored offset, so that a restart skips nothing.
+    async fn begin(&mut self, stream: &Stream, name: &str) -> Result<(), String> {
+        let last = stream.extent().await?.last_sequence;
+        let sequence = match self.settings.begin {
+            Begin::At(Start::Beginning) => return Ok(()),
+            Begin::AfterLast => last,
+            Begin::At(Start::AfterSequence(sequence)) if sequence > last => {
+                return Err(format!("start = {} is beyond its last message, {last}", sequence + 1));
+            }
+            Begin::At(Start::AfterSequence(sequence)) => sequence,
+            Begin::At(time) => {
+                let name = format!("{name}-start");
+                let starts_after = Consumer::create(stream, &name, &[], time).await?.starts_after;
+                Consumer::delete(stream, &name).await;
+                starts_after
+            }
+        };
+        let time = if sequence > 0 { stream.time_of(sequence).await? } else { None };
+        let cursor = Cursor { sequence, time: time.unwrap_or(0) };
+        let (position, detail) = cursor.stored(&self.settings.stream);
+        self.send(cursor, Item::Commit { position, detail }).await;
+        Ok(())
     }
 
     /// Creates the consumer, and returns it with the sequence number after which it reads.
@@ -202,8 +310,8 @@ impl Reader {
         stream: &'a Stream,
         name: &'a str,
     ) -> Result<(Consumer<'a>, u64), String> {
-        let filter = self.settings.filter.clone();
-        let (filter, start) = (filter.as_deref(), self.start(stream).await?);
+        let settings = self.settings.clone();
+        let (filter, start) = (&settings.filters, self.start(stream).await?);
         let consumer = Consumer::create(stream, name, filter, start).await?;
         // A consumer ends with its stream, so what holds now holds as long as it delivers.
         if self.start(stream).await? != start {
@@ -228,7 +336,7 @@ impl Reader {
             && message.cursor.sequence > scanned
         {
             let first = stream.extent().await?.first.sequence;
-            let kept_from = if filter.is_some() { first } else { message.cursor.sequence };
+            let kept_from = if filter.is_empty() { message.cursor.sequence } else { first };
             if kept_from > scanned + 1 {
                 self.report_deleted(scanned, kept_from);
             }
@@ -254,7 +362,7 @@ impl Reader {
         let sequence = stream.extent().await?.last_sequence;
         if sequence <= *scanned {
             return Ok(true);
-        } else if stream.next_after(*scanned, self.settings.filter.as_deref()).await?.is_some() {
+        } else if stream.next_after(*scanned, &self.settings.filters).await?.is_some() {
             return Ok(false);
         }
         let time = stream.time_of(sequence).await?.or(self.cursor.map(|it| it.time));
@@ -267,14 +375,18 @@ impl Reader {
         Ok(true)
     }
 
-    async fn send_message(&mut self, Stored { cursor, key, data }: Stored) {
+    async fn send_message(&mut self, message: Stored) {
+        let key = message.headers.as_ref().map(key_header::get).unwrap_or_default();
+        let cursor = message.cursor;
+        let data = if self.settings.has_envelope { envelope(&message) } else { message.data };
         let (position, detail) = cursor.stored(&self.settings.stream);
         let record = Record::new(data).key(key).position(position);
         self.send(cursor, Item::Message { record, detail, receipt: None }).await;
     }
 
     async fn send(&mut self, cursor: Cursor, item: Item) {
-        (self.cursor, self.faults) = (Some(cursor), 0);
+        (self.cursor, self.is_new, self.faults) =
+            (Some(cursor).filter(|it| it.sequence > 0), false, 0);
         // If the source is gone, this task is about to end.
         let _ = self.sender.send(Ok((cursor, item))).await;
     }
@@ -282,7 +394,8 @@ impl Reader {
     /// Reports the messages between two sequence numbers.
     fn report_deleted(&self, after: u64, before: u64) {
         let (first, last) = (after + 1, before - 1);
-        let doubt = self.settings.filter.as_ref().map(|it| format!("; some may have matched {it}"));
+        let filters = Some(&self.settings.filters).filter(|it| !it.is_empty());
+        let doubt = filters.map(|it| format!("; some may have matched {}", it.join(" or ")));
         self.report(format!(
             "messages {first} to {last} expired or were deleted before they were read{}",
             doubt.unwrap_or_default()
@@ -292,5 +405,15 @@ impl Reader {
     fn report(&self, text: String) {
         let text = format!("NATS stream {}: {text}", self.settings.stream);
         self.context.problems.note(ProblemKind::Input, text);
+    }
+}
+
+/// Keeps the stream's last sequence number current, also while backpressure holds up the reader. Never returns.
+async fn follow_end<T>(stream: &Stream, seen: &Mutex<Seen>) -> T {
+    loop {
+        // The reader meets the same faults, and reports them.
+        let extent = stream.extent().await.ok();
+        seen.lock().last = extent.map(|it| it.last_sequence);
+        sleep(END_EVERY).await;
     }
 }

@@ -3,6 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use async_nats::{
+    HeaderMap, Subject,
     datetime::DateTime,
     jetstream::{
         ErrorCode,
@@ -33,7 +34,8 @@ pub(super) struct Stream {
 #[derive(Debug)]
 pub(super) struct Stored {
     pub(super) cursor: Cursor,
-    pub(super) key: Bytes,
+    pub(super) subject: Subject,
+    pub(super) headers: Option<HeaderMap>,
     pub(super) data: Bytes,
 }
 
@@ -80,13 +82,17 @@ impl Stream {
         Ok(self.get(json!({ "seq": sequence })).await?.map(|it| it.cursor.time))
     }
 
-    /// The first message after a sequence number that matches a filter.
+    /// The first message after a sequence number that matches one of the filters; without any, the next message.
     pub(super) async fn next_after(
         &self,
         sequence: u64,
-        filter: Option<&str>,
+        filters: &[String],
     ) -> Result<Option<Stored>, String> {
-        self.get(json!({ "seq": sequence + 1, "next_by_subj": filter.unwrap_or(">") })).await
+        let (all, mut found) = ([">".to_owned()], Vec::new());
+        for filter in if filters.is_empty() { &all } else { filters } {
+            found.extend(self.get(json!({ "seq": sequence + 1, "next_by_subj": filter })).await?);
+        }
+        Ok(found.into_iter().min_by_key(|it| it.cursor.sequence))
     }
 
     async fn get(&self, request: Value) -> Result<Option<Stored>, String> {
@@ -99,14 +105,15 @@ impl Stream {
         let decode = |text| STANDARD.decode(text).map_err(|error| error.to_string());
         Ok(Some(Stored {
             cursor: Cursor { sequence: message.sequence, time: nanos(message.time) },
-            key: key_header::get_raw(&decode(message.headers.unwrap_or_default())?),
+            subject: message.subject.into(),
+            headers: Some(key_header::parse(&decode(message.headers.unwrap_or_default())?)),
             data: decode(message.payload)?.into(),
         }))
     }
 }
 
 /// 0 for the zero time of an empty stream.
-fn nanos(time: DateTime) -> u64 {
+pub(super) fn nanos(time: DateTime) -> u64 {
     let since = SystemTime::from(time).duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use self::publish::publish;
-pub use self::publish::{ReportedProblem, reported_problems};
+pub use self::publish::{ReportedProblem, reported_lag, reported_problems};
 use crate::flow::ProcessName;
 
 /// How long an operation may be retried before that is a problem.
@@ -37,6 +37,7 @@ pub(crate) enum ProblemKind {
     Output,
     Keys,
     Corrupt,
+    Lag,
 }
 
 impl ProblemKind {
@@ -50,6 +51,7 @@ impl ProblemKind {
             Self::Output => "output_dropped",
             Self::Keys => "keys_dropped",
             Self::Corrupt => "state_corrupt",
+            Self::Lag => "source_lagging",
         }
     }
 
@@ -60,6 +62,7 @@ impl ProblemKind {
             Self::Stuck | Self::Link => 3,
             // Longer than the backoff of a source.
             Self::Source => 15,
+            Self::Lag => 10,
             _ => 60,
         })
     }
@@ -78,6 +81,8 @@ struct Registry {
     name: ProcessName,
     notes: Mutex<BTreeMap<ProblemKind, Note>>,
     retries: Mutex<Vec<Weak<RetryState>>>,
+    /// Observations that raise no alert, by name.
+    status: Mutex<BTreeMap<&'static str, String>>,
 }
 
 #[derive(Debug)]
@@ -99,8 +104,12 @@ struct RetryState {
 
 impl Problems {
     pub(crate) fn of_process(&self, name: ProcessName) -> ProcessProblems {
-        let registry =
-            Arc::new(Registry { name, notes: Mutex::default(), retries: Mutex::default() });
+        let registry = Arc::new(Registry {
+            name,
+            notes: Mutex::default(),
+            retries: Mutex::default(),
+            status: Mutex::default(),
+        });
         self.0.lock().push(Arc::downgrade(&registry));
         ProcessProblems(registry)
     }
@@ -121,6 +130,26 @@ impl Problems {
         }
         current
     }
+
+    /// The entries that mirror all problems and observations, without the worker's name that ends each key.
+    fn entries(&self) -> Vec<(String, String)> {
+        let key = |name: &ProcessName, area, kind| {
+            format!("networks/{}/{area}/{kind}/{}/", name.network, name.process)
+        };
+        let problems = self.current().into_iter();
+        let mut entries: Vec<_> = problems
+            .map(|((name, kind), text)| (key(&name, "problems", kind.name()), text))
+            .collect();
+        for process in alive(&self.0) {
+            let status = process.status.lock();
+            entries.extend(
+                status
+                    .iter()
+                    .map(|(kind, text)| (key(&process.name, "status", kind), text.clone())),
+            );
+        }
+        entries
+    }
 }
 
 impl ProcessProblems {
@@ -129,6 +158,13 @@ impl ProcessProblems {
         let mut notes = self.0.notes.lock();
         let note = self.next_note(notes.get(&kind), &text);
         notes.insert(kind, note);
+    }
+
+    /// Sets or clears an observation.
+    pub(crate) fn set_status(&self, name: &'static str, text: Option<String>) {
+        let mut status = self.0.status.lock();
+        status.remove(name);
+        status.extend(text.map(|text| (name, text)));
     }
 
     fn next_note(&self, previous: Option<&Note>, text: &impl Display) -> Note {

@@ -1,4 +1,5 @@
 //! Problems in the store: `networks/NETWORK/problems/KIND/PROCESS/WORKER` holds the cause as text.
+//! Observations have the same layout below `status/`.
 //!
 //! The entries are bound to the worker's session, so none outlives the worker that reported it.
 
@@ -9,10 +10,7 @@ use quorate_core::Name;
 use tokio::time::sleep;
 
 use super::{ProblemKind, Problems};
-use crate::{
-    flow::{PeerId, ProcessName},
-    store::read_prefix,
-};
+use crate::{flow::PeerId, source::Lag, store::read_prefix};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -48,6 +46,19 @@ pub async fn reported_problems(
     Ok(problems.collect())
 }
 
+/// Reads the lag of a network's sources, by process.
+///
+/// # Errors
+/// When the cluster is unreachable or denies the read.
+pub async fn reported_lag(client: &Client, network: &Name) -> Result<BTreeMap<String, Lag>, Error> {
+    let found = read_prefix(client, &format!("networks/{network}/status/lag/")).await?;
+    let all = found.entries.iter().filter_map(|entry| {
+        let process = str::from_utf8(&entry.suffix).ok()?.split('/').next()?;
+        Some((process.to_owned(), Lag::parse(&entry.value)?))
+    });
+    Ok(all.collect())
+}
+
 /// Keeps the store's entries equal to the current problems. Never returns.
 pub(crate) async fn publish(problems: Problems, client: Client, own: PeerId) {
     // None: the outcome of the last write is unknown.
@@ -55,9 +66,8 @@ pub(crate) async fn publish(problems: Problems, client: Client, own: PeerId) {
     loop {
         sleep(INTERVAL).await;
         let mut ended = std::mem::take(&mut published);
-        for ((ProcessName { network, process }, kind), text) in problems.current() {
-            let key =
-                format!("networks/{network}/problems/{}/{process}/{}", kind.name(), own.worker);
+        for (prefix, text) in problems.entries() {
+            let key = prefix + own.worker.as_str();
             let is_stored = ended.remove(&key).flatten().as_ref() == Some(&text) || {
                 let written = client.put(key.clone(), text.clone()).bound_to(own.session).await;
                 written

@@ -30,7 +30,7 @@ use super::{
     lanes::{self, Lane},
     output::{Outcome, outgoing},
     pause::CallCounter,
-    state::{Committer, Counted, Done, Save, report},
+    state::{Committer, Counted, Done, Flushed, Save, report},
     watchdog::Watchdog,
 };
 use crate::{
@@ -256,7 +256,7 @@ impl Instance {
             _ => self.handler.call(&[message], value).await?.into_parts(),
         };
         match state {
-            Some(state) if counted != Some(Counted::OutputsUnknown) => {
+            Some(state) if !matches!(counted, Some(Counted::OutputsUnknown | Counted::Saw(_))) => {
                 state.save(message, changes, outcome)
             }
             None if !changes.is_empty() => Err(Failure::refuse(
@@ -286,10 +286,12 @@ impl Instance {
         let flush = async {
             self.pass_on();
             let lane = self.lane_number();
-            while let Some(committer) = &self.committer
-                && let Some((why, refused)) = committer.flush(lane).await
-            {
-                self.recover(why, refused).await;
+            while let Some(committer) = &self.committer {
+                match committer.flush(lane).await {
+                    Flushed::Done => break,
+                    Flushed::Starved => self.handle_own().await,
+                    Flushed::Refused(why, refused) => self.recover(why, refused).await,
+                }
             }
             if !self.failures.is_empty() {
                 let failures = std::mem::take(&mut self.failures);
@@ -297,6 +299,16 @@ impl Instance {
             }
         };
         flush.boxed()
+    }
+
+    /// Handles due firings and expiries, which may free the quota that this instance waits for.
+    async fn handle_own(&mut self) {
+        let InstanceOptions { flow, process, number, .. } = &self.options;
+        let claim = |key: &Bytes| self.lane.as_ref().is_none_or(|lane| lane.claim(key));
+        for work in flow.with(|flow| flow.begin_own(*process, *number, claim)) {
+            self.handle(work).await;
+        }
+        self.pass_on();
     }
 
     /// The cluster has refused the first of these results of one key. It fails; the others are handled again without it.

@@ -78,6 +78,11 @@ impl<T> Ledger<T> {
     pub(super) fn take_forgotten(&mut self, max: usize) -> Vec<(MessageId, T)> {
         std::iter::from_fn(|| self.forgotten.pop_first()).take(max).collect()
     }
+
+    /// Puts back what could not be deleted.
+    pub(super) fn restore_forgotten(&mut self, taken: Vec<(MessageId, T)>) {
+        self.forgotten.extend(taken);
+    }
 }
 
 #[cfg(test)]

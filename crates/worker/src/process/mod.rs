@@ -65,6 +65,9 @@ const WHY_BYTES_MAX: usize = 16 << 10;
 /// ```
 pub trait Process: Send + 'static {
     /// Whether it saves state ([`Output::save`]). Messages without a key go to one instance then.
+    ///
+    /// Each message changes the state exactly once, provided that the stateless processes before it are deterministic: for a
+    /// redelivered message they must send on the same ports, with the same keys.
     const KEEPS_STATE: bool = false;
 
     /// Handles a message. What it sends leaves when this returns; after an error nothing does.

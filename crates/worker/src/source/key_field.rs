@@ -6,6 +6,9 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+const ARRAY: &str = "the input looks like a JSON array, but each line must be one JSON value (JSON Lines): \
+                     convert it with `jq -c '.[]'`";
+
 /// A path such as `user.id`, or a JSON Pointer (RFC 6901) such as `/user/id`.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "String")]
@@ -38,10 +41,14 @@ impl KeyField {
     /// Why the payload has no key.
     pub(super) fn key(&self, data: &[u8]) -> Result<Bytes, String> {
         let failed = |why: &str| format!("key_field {:?}: {why}", self.text);
-        let not_json = |error| failed(&format!("the message is not JSON: {error}"));
+        let or_array = |why: &str| match data.trim_ascii() {
+            [b'[', ..] | [.., b']'] | [.., b'}', b','] => failed(&format!("{why}; {ARRAY}")),
+            _ => failed(why),
+        };
+        let not_json = |error| or_array(&format!("the message is not JSON: {error}"));
         let mut value: &RawValue = serde_json::from_slice(data).map_err(not_json)?;
         for name in &self.path {
-            value = member(value, name).ok_or_else(|| failed("the message has no such field"))?;
+            value = member(value, name).ok_or_else(|| or_array("the message has no such field"))?;
         }
         match value.get().as_bytes() {
             [b'"', ..] => {
@@ -94,6 +101,9 @@ mod tests {
             ("id", "", "not JSON"),
             ("id", r#"{"id": 1} more"#, "not JSON"),
             ("id", "7", "no such field"),
+            ("id", r#"[{"id": 1}, {"id": 2}]"#, "a JSON array"),
+            ("id", "[", "a JSON array"),
+            ("id", r#"  {"id": 1},"#, "a JSON array"),
             ("user.id", r#"{"user": "ann"}"#, "no such field"),
             ("id", r#"{"id": null}"#, "must be a string"),
             ("id", r#"{"id": {}}"#, "must be a string"),

@@ -5,7 +5,9 @@
 //! not finished when its worker was lost, and forgets none.
 
 mod key_field;
+mod lag;
 mod position;
+mod replay;
 mod rewind;
 mod run;
 mod spill;
@@ -21,11 +23,11 @@ use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::oneshot;
 
-pub use self::rewind::Rewind;
 pub(crate) use self::{
     key_field::KeyField,
     run::{SourceOptions, run},
 };
+pub use self::{lag::Lag, rewind::Rewind};
 use crate::{
     message::Cause,
     process::{Failure, ProcessContext},
@@ -118,6 +120,16 @@ pub(crate) enum Item {
 }
 
 impl Item {
+    /// Its size as a line of a file.
+    pub(crate) fn line_bytes(&self) -> u64 {
+        match self {
+            Self::Message { record, .. } | Self::Rejected { record, .. } => {
+                record.data.len() as u64 + 1
+            }
+            _ => 0,
+        }
+    }
+
     /// Whether neither the source nor its sender could repeat it.
     fn is_only_copy(&self) -> bool {
         matches!(self, Self::Message { record, receipt: None, .. } if record.position.is_empty())
@@ -152,6 +164,16 @@ pub(crate) trait AnySource: Send {
     /// leave some out.
     fn has_unique_offsets(&self) -> bool {
         false
+    }
+
+    /// Whether it has yielded all that an earlier run can have read. None: it cannot tell.
+    fn has_caught_up(&self) -> Option<bool> {
+        None
+    }
+
+    /// About how much input it has not yielded. None: unknown. Must not block.
+    fn unread(&mut self) -> Option<Lag> {
+        None
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! `networks/NETWORK/position/PROCESS` holds `NUMBER TAKEOVERS POSITION`, as release 0.1 reads and writes it.
 //! `networks/NETWORK/source/PROCESS` holds `NUMBER SALT DETAIL`, and is valid only while the two numbers are equal: else a
-//! worker of 0.1 has moved the position, with its own ids.
+//! worker of 0.1 has moved the position, with its own ids. Likewise, `networks/NETWORK/sent/PROCESS` holds `NUMBER BOUND`,
+//! which workers before 0.3 do not update.
 
 use bytes::Bytes;
 use quorate_client::TransactionBuilder;
@@ -24,6 +25,8 @@ pub(super) struct StoredPosition {
     /// The salt of stable ids. 0: the ids are those of release 0.1.
     pub(super) salt: u64,
     pub(super) detail: Bytes,
+    /// No run has sent a message with a position and a higher number. None: unknown.
+    pub(super) bound: Option<u64>,
 }
 
 impl StoredPosition {
@@ -43,13 +46,23 @@ impl StoredPosition {
         })?;
         let side = store.get("source").await.and_then(|text| parse(&text));
         let (_, salt, detail) = side.filter(|side| side.0 == number).unwrap_or_default();
-        Ok(Some(Self { number, takeovers, position, salt, detail: detail.unwrap_or_default() }))
+        let sent = store.get("sent").await.and_then(|text| parse(&text));
+        let bound = sent.filter(|sent| sent.0 == number).map(|sent| sent.1);
+        Ok(Some(Self {
+            number,
+            takeovers,
+            position,
+            salt,
+            detail: detail.unwrap_or_default(),
+            bound,
+        }))
     }
 
     pub(super) fn put(&self, store: &ProcessStore, to: TransactionBuilder) -> TransactionBuilder {
-        let Self { number, takeovers, position, salt, detail } = self;
+        let Self { number, takeovers, position, salt, detail, bound } = self;
         to.put(store.key("position"), text(*number, *takeovers, position.as_ref()))
             .put(store.key("source"), text(*number, *salt, Some(detail)))
+            .put(store.key("sent"), text(*number, bound.unwrap_or(0), None))
     }
 
     /// The id of a message that its offset identifies. [`Self::renew_ids`] changes it.

@@ -10,7 +10,7 @@ use crate::identity::all_workers_are_current;
 /// A source's stored offset, read in order to replace it.
 #[derive(Debug, Clone)]
 pub struct Rewind {
-    keys: [String; 2],
+    keys: [String; 3],
     exists: bool,
     /// With renewed ids, so that replayed messages count again.
     stored: StoredPosition,
@@ -22,7 +22,8 @@ impl Rewind {
     /// # Errors
     /// When the cluster is unreachable or denies a read.
     pub async fn read(client: &Client, network: &Name, source: &Name) -> Result<Self, Error> {
-        let keys = ["position", "source"].map(|area| format!("networks/{network}/{area}/{source}"));
+        let keys = ["position", "source", "sent"]
+            .map(|area| format!("networks/{network}/{area}/{source}"));
         let found = client.get(&keys[0]).await?.value;
         let parsed = found.as_ref().and_then(|found| match &found.value {
             Record::Entry(entry) => parse(&entry.value),
@@ -50,6 +51,8 @@ impl Rewind {
     /// Adds the writes that make the source resume after `offset`, or at its beginning.
     pub fn write(&self, offset: Option<&Bytes>, to: TransactionBuilder) -> TransactionBuilder {
         let StoredPosition { number, salt, .. } = self.stored;
-        to.put(&self.keys[0], text(number, 0, offset)).put(&self.keys[1], text(number, salt, None))
+        to.put(&self.keys[0], text(number, 0, offset))
+            .put(&self.keys[1], text(number, salt, None))
+            .put(&self.keys[2], text(number, 0, None))
     }
 }

@@ -12,14 +12,19 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_core::SessionId;
+use futures::FutureExt as _;
 use tokio::{
     sync::{oneshot, watch},
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
-    AnySource, Item, Record, Resume, SourceMaker, position::StoredPosition, spill::Spilled,
+    AnySource, Item, Lag, Record, Resume, SourceMaker,
+    lag::{SAMPLE_EVERY, Trend},
+    position::StoredPosition,
+    replay::{BOUND_AHEAD_MIN, Replay},
+    spill::Spilled,
 };
 use crate::{
     backoff::Backoff,
@@ -36,6 +41,10 @@ use crate::{
 
 /// How often a position is stored at most.
 const STORE_EVERY: Duration = Duration::from_millis(200);
+/// How often a replay is checked for its end.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// After so long without a message, a source stores that it has none in flight.
+const IDLE_AFTER: Duration = Duration::from_secs(2);
 /// From how many takeovers in a row on messages are handed in one at a time, until the position moves: one message must not
 /// end worker after worker.
 const TAKEOVERS_MAX: u64 = 2;
@@ -49,7 +58,6 @@ const SPILL_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone)]
 pub(crate) struct SourceOptions {
     pub(crate) store: ProcessStore,
-    pub(crate) session: SessionId,
     pub(crate) failed: Arc<DeadLetterQueue>,
     /// Its sender is dropped when the process is over.
     pub(crate) placement: watch::Receiver<Placement>,
@@ -59,6 +67,8 @@ pub(crate) struct SourceOptions {
     pub(crate) maker: SourceMaker,
     /// True: it is to hand in nothing more, and to end when everything is finished and its position is stored.
     pub(crate) stop: watch::Receiver<bool>,
+    /// The same, once it has replayed what earlier runs left unfinished.
+    pub(crate) hold: CancellationToken,
     /// How long it had something to hand in and no room for it, in microseconds.
     pub(crate) held_us: Arc<AtomicU64>,
 }
@@ -113,6 +123,13 @@ struct Running {
     /// All after that.
     submitted: VecDeque<Submitted>,
     write_at: Instant,
+    replay: Replay,
+    /// How far the next bound is ahead of the last message. 0: no message with a position was sent lately.
+    ahead: u64,
+    /// The size of all that this run has submitted.
+    bytes: u64,
+    trend: Trend,
+    sample_at: Instant,
 }
 
 #[derive(Default)]
@@ -122,6 +139,8 @@ struct Submitted {
     receipt: Option<oneshot::Sender<Option<Cause>>>,
     /// The only copy of a message that is neither finished nor replayable.
     copy: Option<Box<(MessageId, Record)>>,
+    /// [`Running::bytes`] before it.
+    bytes_before: u64,
 }
 
 /// Runs a source until its process is over, or it is stopped and has finished.
@@ -142,6 +161,11 @@ pub(crate) async fn run(options: SourceOptions) {
         written: 0,
         submitted: VecDeque::new(),
         write_at: Instant::now(),
+        replay: Replay::default(),
+        ahead: 0,
+        bytes: 0,
+        trend: Trend::default(),
+        sample_at: Instant::now() + SAMPLE_EVERY,
     };
     tokio::select! {
         () = running.run() => {}
@@ -170,10 +194,15 @@ impl Running {
                 backoff.reset();
             }
             self.settle().await;
-            if timeout(backoff.next_delay(), stop.wait_for(|stop| *stop)).await.is_ok() {
-                return;
+            let (hold, may_hold) = (self.options.hold.clone(), self.number() >= self.replay.bound);
+            tokio::select! {
+                biased;
+                () = stop.wait_for(|stop| *stop).map(drop) => break,
+                () = hold.cancelled(), if may_hold => break,
+                () = backoff.wait() => {}
             }
         }
+        self.release_bound().await;
     }
 
     /// Reads the position, counts the takeover, and replays what the last run has spilled.
@@ -191,6 +220,10 @@ impl Running {
         if found.is_none() && self.run_salt.1 {
             stored.renew_ids(true);
         }
+        if found.is_some() {
+            self.replay = Replay::begin(&store, self.origin, stored.bound).await;
+        }
+        stored.bound = Some(self.replay.bound);
         stored.takeovers = stored.takeovers.saturating_add(1);
         self.write(stored).await;
         let (spilled, messages) = Spilled::load(&store).await;
@@ -203,14 +236,16 @@ impl Running {
 
     /// Opens the source and submits its messages until it is stopped or fails permanently.
     async fn pump(&mut self) -> Result<(), Failure> {
-        let SourceOptions { flow, process, mut stop, held_us, maker, context, .. } =
+        let SourceOptions { flow, process, mut stop, hold, held_us, maker, context, .. } =
             self.options.clone();
         let StoredPosition { position, detail, .. } = self.stored.clone();
         self.source = Some(maker.open(&context, &Resume { position, detail })?);
         let (never, mut backoff) = (AtomicU64::new(0), Backoff::up_to(RETRY_MAX));
         let (mut has_ended, mut retry_at) = (false, None);
+        let (waited_us, mut held) = (self.replay.waited_us.clone(), pin!(hold.cancelled()));
+        let (mut is_held, mut check) = (hold.is_cancelled(), pin!(sleep(CHECK_EVERY)));
         loop {
-            let is_stopped = *stop.borrow();
+            let is_stopped = *stop.borrow() || is_held && self.number() >= self.replay.bound;
             if is_stopped && !self.close() {
                 has_ended = true;
                 self.ready.take_if(|item| !item.is_only_copy());
@@ -218,6 +253,7 @@ impl Running {
             let is_idle = self.done.low() == self.sent();
             if is_stopped && has_ended && is_idle && self.ready.is_none() {
                 self.store().await;
+                self.release_bound().await;
                 return Ok(());
             }
             let one_by_one = self.stored.takeovers > TAKEOVERS_MAX && !is_idle;
@@ -226,31 +262,110 @@ impl Running {
             let can_store = self.can_store();
             let source = self.source.as_mut().expect("it was opened above");
             tokio::select! {
-                // In this order, so that a source that always has a message asks for room once for each.
-                biased;
-                () = sleep_until(self.write_at), if can_store => self.store().await,
-                item = async { source.next().await }, if wants_next => match item {
-                    Ok(item) => {
-                        (has_ended, self.ready) = (item.is_none(), item);
-                        backoff.reset();
-                    }
-                    Err(failure) if failure.kind == FailureKind::Final => return Err(failure),
-                    Err(failure) => {
-                        context.problems.note(ProblemKind::Source, format!("the source fails: {failure}"));
-                        retry_at = Some(Instant::now() + backoff.next_delay());
-                    }
-                },
-                news = counted(flow.root(process, wants_room), if wants_room { &held_us } else { &never }) => {
-                    let Some(news) = news else { return Ok(()) };
-                    self.take_in(news.events);
-                    if let Some(item) = self.ready.take_if(|_| news.has_room && wants_room) {
-                        self.take(item).await;
-                    }
-                }
-                () = async { sleep_until(retry_at.unwrap_or_else(Instant::now)).await }, if retry_at.is_some() => retry_at = None,
-                Ok(()) = stop.changed() => {}
+                            // In this order, so that a source that always has a message asks for room once for each.
+                            biased;
+                            () = sleep_until(self.write_at), if can_store => self.store().await,
+                            () = &mut check => check.as_mut().reset(self.check().await),
+                            () = &mut held, if !is_held => is_held = true,
+                            item = counted(async { source.next().await }, &waited_us), if wants_next => match item {
+                                Ok(item) => {
+                                    if item.is_none() {
+             self.replay.bound = 0;
             }
+                                    (has_ended, self.ready) = (item.is_none(), item);
+                                    backoff.reset();
+                                }
+                                Err(failure) if failure.kind == FailureKind::Final => return Err(failure),
+                                Err(failure) => {
+                                    context.problems.note(ProblemKind::Source, format!("the source fails: {failure}"));
+                                    waited_us.store(0, Ordering::Relaxed);
+                                    retry_at = Some(Instant::now() + backoff.next_delay());
+                                }
+                            },
+                            news = counted(flow.root(process, wants_room), if wants_room { &held_us } else { &never }) => {
+                                let Some(news) = news else { return Ok(()) };
+                                self.take_in(news.events);
+                                if let Some(item) = self.ready.take_if(|_| news.has_room && wants_room) {
+                                    self.take(item).await;
+                                }
+                            }
+                            () = async { sleep_until(retry_at.unwrap_or_else(Instant::now)).await }, if retry_at.is_some() => retry_at = None,
+                            Ok(()) = stop.changed() => {}
+                        }
         }
+    }
+
+    /// The periodic work. Returns when it is due again.
+    async fn check(&mut self) -> Instant {
+        let has_caught_up = self.source.as_ref().and_then(|source| source.has_caught_up());
+        let has_caught_up = if self.ready.is_some() { Some(false) } else { has_caught_up };
+        let last = (self.origin, self.number());
+        self.replay.check(&self.options.store, last, has_caught_up).await;
+        if self.write_at.elapsed() >= IDLE_AFTER {
+            self.release_bound().await;
+        }
+        if Instant::now() >= self.sample_at {
+            self.sample_at = Instant::now() + SAMPLE_EVERY;
+            self.report_lag();
+        }
+        if self.replay.bound > 0 { Instant::now() + CHECK_EVERY } else { self.sample_at }
+    }
+
+    fn report_lag(&mut self) {
+        let Some(unread) = self.source.as_mut().and_then(|source| source.unread()) else { return };
+        let (low, problems) = (self.done.low(), &self.options.context.problems);
+        let (lag, finished) = match unread {
+            Lag::Messages(count) => {
+                (Lag::Messages(count + self.sent() - low + u64::from(self.ready.is_some())), low)
+            }
+            Lag::Bytes(bytes) => {
+                let finished = self
+                    .submitted
+                    .get(self.index(low + 1))
+                    .map_or(self.bytes, |it| it.bytes_before);
+                (
+                    Lag::Bytes(
+                        bytes + self.bytes - finished
+                            + self.ready.as_ref().map_or(0, Item::line_bytes),
+                    ),
+                    finished,
+                )
+            }
+        };
+        problems.set_status("lag", Some(lag.to_string()));
+        if let Some(time) = self.trend.add(lag, finished) {
+            let text = format!(
+                "it is {lag} behind its input, and that has been growing for {} s",
+                time.as_secs()
+            );
+            problems.note(ProblemKind::Lag, text);
+        }
+    }
+
+    /// Stores a higher bound if the next message would exceed the present one.
+    async fn raise_bound(&mut self) {
+        self.ahead = self.ahead.max(BOUND_AHEAD_MIN);
+        if self.stored.bound <= Some(self.number()) {
+            self.write_bound(self.number() + self.ahead).await;
+            self.ahead *= 2;
+        }
+    }
+
+    /// Stores that nothing is in flight, if that is so.
+    async fn release_bound(&mut self) {
+        if self.submitted.is_empty()
+            && self.stored.bound > Some(self.replay.bound.max(self.number()))
+        {
+            self.ahead = 0;
+            self.write_bound(self.replay.bound).await;
+        }
+    }
+
+    async fn write_bound(&mut self, bound: u64) {
+        // Spilled messages are deleted only with their position.
+        let spilled = std::mem::take(&mut self.spilled);
+        self.write(StoredPosition { bound: Some(bound), ..self.stored.clone() }).await;
+        (self.spilled, self.write_at) = (spilled, self.write_at.max(Instant::now()));
     }
 
     /// Closes the source once. Returns whether it has more to give.
@@ -261,12 +376,19 @@ impl Running {
     }
 
     async fn take(&mut self, item: Item) {
-        let is_only_copy = item.is_only_copy();
+        let (is_only_copy, bytes) = (item.is_only_copy(), item.line_bytes());
+        if matches!(&item, Item::Message { record, .. } if !record.position.is_empty()) {
+            self.raise_bound().await;
+        }
         match item {
             Item::Message { record, detail, receipt } => {
                 let id = self.next_id(&record, &detail);
-                let submitted =
-                    Submitted { position: record.position.clone(), detail, receipt, copy: None };
+                let submitted = Submitted {
+                    position: record.position.clone(),
+                    detail,
+                    receipt,
+                    ..Submitted::default()
+                };
                 self.admit(id, record, submitted, is_only_copy).await;
             }
             Item::Rejected { record, detail, why } => {
@@ -292,9 +414,11 @@ impl Running {
                 let mut next =
                     StoredPosition { position: Some(position), detail, ..self.stored.clone() };
                 next.renew_ids(uses_stable_ids(&self.options.store).await);
+                (next.bound, self.replay.bound) = (Some(0), 0);
                 self.write(next).await;
             }
         }
+        self.bytes += bytes;
     }
 
     /// Submits a message, or makes it a dead letter if it is too large or lacks its key field.
@@ -336,9 +460,13 @@ impl Running {
         self.submit(Vec::new(), submitted);
     }
 
+    /// The number of the last message that was submitted, by any run.
+    fn number(&self) -> u64 {
+        self.stored.number + self.submitted.len() as u64
+    }
+
     fn next_origin(&self) -> Origin {
-        let settled = self.stored.number;
-        Origin { source: self.origin, number: settled + self.submitted.len() as u64 + 1, settled }
+        Origin { source: self.origin, number: self.number() + 1, settled: self.stored.number }
     }
 
     fn next_id(&self, record: &Record, detail: &[u8]) -> MessageId {
@@ -361,7 +489,7 @@ impl Running {
     }
 
     fn submit(&mut self, outgoing: Vec<Outgoing>, submitted: Submitted) {
-        self.submitted.push_back(submitted);
+        self.submitted.push_back(Submitted { bytes_before: self.bytes, ..submitted });
         self.options.flow.with(|flow| flow.hand_in(self.options.process, outgoing));
     }
 
@@ -413,13 +541,23 @@ impl Running {
         let Submitted { position, detail, .. } = &self.submitted[last];
         let (position, detail) = (Some(position.clone()), detail.clone());
         let (number, salt) = (self.stored.number + low - self.written, self.stored.salt);
-        self.write(StoredPosition { number, takeovers: 0, position, salt, detail }).await;
+        if self.ahead > 0 {
+            // Enough for the time until the next write.
+            self.ahead = (2 * (low - self.written)).max(BOUND_AHEAD_MIN);
+        }
+        let bound = Some(self.replay.bound.max(if self.ahead > 0 {
+            self.number() + self.ahead
+        } else {
+            0
+        }));
+        self.write(StoredPosition { number, takeovers: 0, position, salt, detail, bound }).await;
         self.submitted.drain(..=last);
         self.written = low;
     }
 
     async fn write(&mut self, next: StoredPosition) {
-        let (store, spilled) = (&self.options.store, &self.spilled);
+        // Only a stored position lets processes delete their deduplication records.
+        let (store, spilled) = (&self.options.store.with_reserve(true), &self.spilled);
         let mut backoff = Backoff::up_to(RETRY_MAX);
         // Going on without it would repeat everything after the next takeover. An operator can raise the limit.
         while let Err(error) =
@@ -458,8 +596,7 @@ impl Running {
             let text = "unfinished messages are saved, and wait until a worker newer than 0.1 runs this source";
             self.options.context.problems.note(ProblemKind::Source, text);
         }
-        let store =
-            ProcessStore { fence: Fence::Session(self.options.session), ..self.options.store };
+        let store = ProcessStore { fence: Fence::Session, ..self.options.store };
         let why = match timeout(SPILL_MAX, Spilled::add(&store, messages, self.options.placement))
             .await
         {

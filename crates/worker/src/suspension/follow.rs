@@ -1,24 +1,34 @@
 //! A worker's side of a suspension: follows the keys of each network that it runs, and confirms that it has obeyed.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
 use quorate_client::{Client, Error, Start, WatchEvent, WatchOptions};
-use quorate_core::{Filter, Kind, Name, Revision};
-use tokio::{sync::mpsc, task, time::sleep};
+use quorate_core::{
+    Filter, Kind, Name, Revision,
+    internal::deployment::{
+        DRAIN, confirmations_prefix, journal_key, lock_key, orders_prefix, pause_key,
+    },
+};
+use tokio::{
+    sync::mpsc,
+    task,
+    time::{sleep, timeout},
+};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{DRAIN, Journal, confirmations_prefix, journal_key, lock_key, prefix};
+use super::Journal;
 use crate::{
     denial::{Denials, is_denial},
     flow::{PeerId, ProcessName},
     problems::{ProblemKind, Problems},
+    shared_flow::SharedFlow,
     store::read_prefix,
 };
 
 /// How soon a failed call is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// How often the problem of an interrupted command is renewed.
+/// How often progress is reported, and the problem of an interrupted command is renewed.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 const ORDERS_MAX: usize = 16;
 
@@ -29,8 +39,17 @@ enum Order {
     /// With the revision of the lock.
     Drain(Revision),
     Stop(Revision),
+    /// A drain that lasts, with the revision of the pause key.
+    Pause(Revision),
     /// The command ended before its change was complete.
     Interrupted(Journal),
+}
+
+impl Order {
+    /// Whether processes may run.
+    fn allows(&self) -> bool {
+        matches!(self, Self::Run | Self::Drain(_) | Self::Pause(_))
+    }
 }
 
 /// An order, with the task that read it.
@@ -41,6 +60,7 @@ type Delivery = (Name, task::Id, Order);
 pub(crate) struct Suspensions {
     client: Client,
     own: PeerId,
+    flow: SharedFlow,
     problems: Problems,
     networks: BTreeMap<Name, Followed>,
     orders: (mpsc::Sender<Delivery>, mpsc::Receiver<Delivery>),
@@ -58,11 +78,18 @@ struct Followed {
 }
 
 impl Suspensions {
-    pub(crate) fn new(client: Client, own: PeerId, problems: Problems) -> Self {
-        Self { client, own, problems, networks: BTreeMap::new(), orders: mpsc::channel(ORDERS_MAX) }
+    pub(crate) fn new(client: Client, own: PeerId, flow: SharedFlow, problems: Problems) -> Self {
+        Self {
+            client,
+            own,
+            flow,
+            problems,
+            networks: BTreeMap::new(),
+            orders: mpsc::channel(ORDERS_MAX),
+        }
     }
 
-    /// Waits until a network has another order. True: its suspension has ended. Cancel safe.
+    /// Waits until a network has another order. True: it runs again, and may have been changed. Cancel safe.
     pub(crate) async fn changed(&mut self) -> (Name, bool) {
         loop {
             let (network, from, order) = self.orders.1.recv().await.expect("`self` has a sender");
@@ -72,7 +99,11 @@ impl Suspensions {
                 continue;
             };
             if followed.order.as_ref() != Some(&order) {
-                let has_ended = order == Order::Run && followed.order.is_some();
+                let has_ended = match (&followed.order, &order) {
+                    (None, _) | (_, Order::Stop(_) | Order::Interrupted(_)) => false,
+                    (Some(before), Order::Drain(_) | Order::Pause(_)) => !before.allows(),
+                    (Some(_), Order::Run) => true,
+                };
                 (followed.order, followed.response) = (Some(order), None);
                 return (network, has_ended);
             }
@@ -86,12 +117,25 @@ impl Suspensions {
             let follower = AbortOnDropHandle::new(tokio::spawn(task));
             Followed { process: process.clone(), order: None, follower, response: None }
         });
-        matches!(followed.order, Some(Order::Run | Order::Drain(_)))
+        followed.order.as_ref().is_some_and(Order::allows)
     }
 
     /// Whether the sources, timers and callers of a network must stop.
     pub(crate) fn drains(&self, network: &Name) -> bool {
-        self.networks.get(network).is_some_and(|it| matches!(it.order, Some(Order::Drain(_))))
+        matches!(self.order(network), Some(Order::Drain(_) | Order::Pause(_)))
+    }
+
+    pub(crate) fn is_paused(&self, network: &Name) -> bool {
+        matches!(self.order(network), Some(Order::Pause(_)))
+    }
+
+    fn order(&self, network: &Name) -> Option<&Order> {
+        self.networks.get(network)?.order.as_ref()
+    }
+
+    /// A process has started. It may have messages to finish, so an earlier confirmation no longer holds.
+    pub(crate) fn withdraw(&mut self, network: &Name) {
+        self.networks.entry(network.clone()).and_modify(|it| it.response = None);
     }
 
     /// The worker has obeyed the network's order, or will have once all of `drained` have ended.
@@ -100,9 +144,17 @@ impl Suspensions {
         let Some(followed) = followed.filter(|it| it.response.is_none()) else { return };
         let response = match &followed.order {
             None | Some(Order::Run) => return,
-            Some(Order::Drain(lock) | Order::Stop(lock)) => {
-                let (client, own) = (self.client.clone(), self.own.clone());
-                tokio::spawn(confirm(client, own, network.clone(), *lock, drained))
+            Some(
+                order @ (Order::Drain(revision) | Order::Stop(revision) | Order::Pause(revision)),
+            ) => {
+                let key = if matches!(order, Order::Pause(_)) { pause_key } else { lock_key };
+                let confirmation = Confirmation {
+                    client: self.client.clone(),
+                    own: self.own.clone(),
+                    network: network.clone(),
+                    order: (key(network), *revision),
+                };
+                tokio::spawn(confirmation.run(self.flow.clone(), drained))
             }
             Some(Order::Interrupted(journal)) => {
                 let problems = self.problems.of_process(followed.process.clone());
@@ -143,7 +195,7 @@ async fn forward(
     network: &Name,
     orders: &mpsc::Sender<Delivery>,
 ) -> Result<(), Error> {
-    let key_prefix = prefix(network).into();
+    let key_prefix = orders_prefix(network).into();
     let filter = Filter { kinds: vec![Kind::Entry], key_prefix, ..Filter::default() };
     let options =
         WatchOptions { start: Start::Snapshot, filter, resync: true, ..WatchOptions::default() };
@@ -159,31 +211,53 @@ async fn forward(
 }
 
 async fn read(client: &Client, network: &Name) -> Result<Order, Error> {
-    let prefix = prefix(network);
+    let prefix = orders_prefix(network);
     let found = read_prefix(client, &prefix).await?.entries;
     let entry = |key: String| found.iter().find(|it| it.suffix == key[prefix.len()..]);
     Ok(match (entry(lock_key(network)), entry(journal_key(network))) {
-        (None, None) => Order::Run,
+        (None, None) => {
+            entry(pause_key(network)).map_or(Order::Run, |it| Order::Pause(it.modified))
+        }
         (None, Some(journal)) => Order::Interrupted(Journal::decode(&journal.value)),
         (Some(lock), None) if lock.value == DRAIN => Order::Drain(lock.modified),
         (Some(lock), _) => Order::Stop(lock.modified),
     })
 }
 
-async fn confirm(
+/// A worker's response to one order.
+struct Confirmation {
     client: Client,
     own: PeerId,
     network: Name,
-    lock: Revision,
-    drained: Vec<BoxFuture<'static, ()>>,
-) {
-    join_all(drained).await;
-    let key = format!("{}{}", confirmations_prefix(&network), own.worker);
-    loop {
-        let current = client.transaction().when_modified_at(lock_key(&network), lock);
-        let written = current.put_bound(&key, lock.to_string(), own.session).commit().await;
-        let Err(error) = written else { return };
-        tracing::warn!(%error, %network, "cannot confirm the suspension of the network");
-        sleep(REPORT_EVERY).await;
+    /// Its key and revision.
+    order: (String, Revision),
+}
+
+impl Confirmation {
+    /// Reports progress until all of `drained` have ended, and then confirms.
+    async fn run(self, flow: SharedFlow, drained: Vec<BoxFuture<'static, ()>>) {
+        let (mut drained, mut pause, mut reported) = (pin!(join_all(drained)), RETRY_AFTER, None);
+        while timeout(pause, &mut drained).await.is_err() {
+            let progress @ (in_flight, handled) = flow.with(|flow| flow.progress(&self.network));
+            if reported.replace(progress) != Some(progress) {
+                self.write(format!("draining {in_flight} {handled}")).await;
+            }
+            pause = REPORT_EVERY;
+        }
+        self.write(self.order.1.to_string()).await;
+    }
+
+    async fn write(&self, value: String) {
+        let Self { client, own, network, order } = self;
+        let key = format!("{}{}", confirmations_prefix(network), own.worker);
+        loop {
+            let current = client.transaction().when_modified_at(&order.0, order.1);
+            let Err(error) = current.put_bound(&key, value.clone(), own.session).commit().await
+            else {
+                return;
+            };
+            tracing::warn!(%error, %network, "cannot confirm the suspension of the network");
+            sleep(REPORT_EVERY).await;
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Suspends a network, so that a command can change what its processes have stored.
+//! Suspends a network, so that its definition or what its processes have stored can be changed.
 //!
 //! ```text
 //!   command                              each worker that owns a partition
@@ -12,7 +12,8 @@
 //!
 //! Keys below `networks/NETWORK/`: `suspend/lock` is bound to the command's session, so a command that dies before its first
 //! change leaves nothing behind. `suspend/journal` stays until the change is complete. `suspended/WORKER` holds the revision of
-//! the lock that the worker has obeyed.
+//! the lock that the worker has obeyed. The leader takes the same lock, without a session, to deploy a definition. While there
+//! is no lock, `suspend/pause` orders a drain that lasts.
 //!
 //! Invariants: no process starts while the journal exists. No write of a stopped process lands after its worker's
 //! confirmation, since an exactly-once client never applies an abandoned write after a later one.
@@ -27,11 +28,6 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::follow::Suspensions;
 use crate::identity::is_current;
-
-/// The value of the lock while messages in flight finish.
-pub const DRAIN: &str = "drain";
-/// The value of the lock while nothing may run.
-pub const STOP: &str = "stop";
 
 /// A change that has begun and is not complete. Stored as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,28 +46,6 @@ impl Journal {
     pub fn decode(value: &[u8]) -> Self {
         serde_json::from_slice(value).unwrap_or_default()
     }
-}
-
-/// The key of a network's lock.
-#[must_use]
-pub fn lock_key(network: &Name) -> String {
-    prefix(network) + "lock"
-}
-
-/// The key of a network's [`Journal`].
-#[must_use]
-pub fn journal_key(network: &Name) -> String {
-    prefix(network) + "journal"
-}
-
-/// Followed by a worker's name, the key of its confirmation.
-#[must_use]
-pub fn confirmations_prefix(network: &Name) -> String {
-    format!("networks/{network}/suspended/")
-}
-
-fn prefix(network: &Name) -> String {
-    format!("networks/{network}/suspend/")
 }
 
 /// The workers of release 0.1 that have a component of the network. They ignore a suspension.

@@ -121,7 +121,7 @@ async fn messages_on_a_removed_connection_are_kept() {
     // This refusal shows that earlier outputs have left.
     let caller = rig.caller("count").await;
     caller.send("k".repeat(5_000), "").await.unwrap().finished().await.unwrap_err();
-    rig.apply("", &["log", "count"]).await;
+    rig.apply_undrained(&["log", "count"]).await;
     rig.reaches("position/", 5).await;
     assert_eq!(rig.letters().await.iter().filter(|it| it.process == "sink").count(), 5);
     rig.cluster.end().await;
@@ -134,7 +134,7 @@ async fn what_a_renamed_source_had_accepted_is_kept_and_a_retry_counts_it_once()
     rig.feed(0..30);
     rig.apply("", &["posts1", "count", "sink"]).await;
     rig.reaches("state/", 30).await;
-    rig.apply("", &["posts2", "count", "sink"]).await;
+    rig.apply_undrained(&["posts2", "count", "sink"]).await;
     until("they are dead letters", async || rig.letters().await.len() == 30).await;
     rig.set_down(false);
     until("the first copies are through", async || rig.distinct_ids() == 30).await;

@@ -92,17 +92,15 @@ async fn keyless_messages_share_one_state() {
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_keyed_targets_keep_order_and_counts() {
     let rig = Rig::start().await;
-    let apply = async |targets| rig.apply("", &["log", "key", targets, "count", "sink"]).await;
-    apply("pass1|pass2").await;
+    rig.apply("", &["log", "key", "pass1|pass2", "count", "sink"]).await;
     for (part, targets) in (0..).zip(["pass1|pass2|pass3", "pass1|pass3", "pass4|pass5"]) {
         rig.set_down(true);
         rig.feed(part * 60..part * 60 + 30);
         rig.reaches("state/", part * 60 + 30).await;
-        let events = rig.cluster.events.lock().len();
-        apply(targets).await;
-        until("the worker follows", async || rig.cluster.events.lock().len() > events).await;
+        rig.submit(&["log", "key", targets, "count", "sink"]).await;
         rig.feed(part * 60 + 30..part * 60 + 60);
         rig.set_down(false);
+        rig.deployed().await;
         rig.reaches("position/", part * 60 + 60).await;
     }
     assert_eq!(

@@ -7,7 +7,9 @@ mod alerts;
 mod batch_model;
 mod changes;
 mod dead_letters;
+mod deployments;
 mod identity;
+mod lag;
 #[cfg(feature = "nats")]
 mod nats;
 mod options;

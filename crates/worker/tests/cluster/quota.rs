@@ -24,3 +24,17 @@ async fn state_waits_for_the_quota_and_counts_each_message_once() {
     until("the alert clears", async || rig.alert("process_stuck/net/count").await.is_none()).await;
     rig.cluster.end().await;
 }
+
+/// The sessions need ten times the quota, and the counter downstream needs space for the firings.
+#[tokio::test(flavor = "multi_thread")]
+async fn timers_free_the_quota_that_their_process_waits_for() {
+    let rig = Rig::start().await;
+    rig.cluster.client.set_quota("networks/net/", NonZeroU64::new(64 << 10)).await.unwrap();
+    rig.feed(0..800);
+    rig.apply("", &["log", "own", "session", "key", "count", "sink"]).await;
+    rig.reaches("state/count/", 800).await;
+    let sessions = || rig.cluster.client.count(quorate_client::entries("networks/net/state/session/"));
+    until("no session is left", async || sessions().await.unwrap().value == 0).await;
+    assert_eq!((rig.sum("state/count/").await, rig.letters().await.len()), (800, 0));
+    rig.cluster.end().await;
+}

@@ -11,12 +11,13 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_client::network_file::{Format, parse_definition};
+use quorate_client::{definition::NetworkDefinition, internal::submit, network_file::{Format, parse_definition}};
+use quorate_node::{network::{Planned, plan_apply}, plan::Strategies};
 use quorate_worker::{
     BatchOptions, BatchProcess, Caller, CallerOptions, Components, Failure, Message, Output,
     Process, Record, Source, internal::DeadLetter,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{Cluster, name, timers::Alarm};
 
@@ -78,6 +79,21 @@ impl<const STATE: bool> Process for Step<STATE> {
                 self.1.counted.fetch_add(1, Ordering::SeqCst);
                 output.save((before + 1).to_string());
             }
+            // An order takes an item if there is one, and a delivery brings ten.
+            "stock" => match (data.ends_with(b"+"), output.parsed_state::<u64>()?.unwrap_or(0)) {
+                (true, items) => output.save((items + 10).to_string()),
+                (false, 0) if data == "large" => data = vec![b'-'; 2 << 20].into(),
+                (false, 0) => data = "declined".into(),
+                (false, items) => output.save((items - 1).to_string()),
+            },
+            "session" if message.timer().is_some() => output.forget(),
+            "session" => {
+                output.save(vec![b'1'; 200]);
+                output.set_timer("end", Duration::from_secs(1));
+                return Ok(());
+            }
+            "own" => key = data.clone(),
+            "slow" => sleep(Duration::from_millis(20)).await,
             "stamp" => data = format!("{} {}", data.escape_ascii(), rand::random::<u64>()).into(),
             "key" => key = data.slice(data.len() - 1..),
             "typo" => port = "uot",
@@ -145,16 +161,46 @@ impl Rig {
             .process("count", move || Step::<true>("count", count.clone()))
             .process("alarm", move || Alarm(alarm.clone()))
             .configured_batches("batch", batch, |_| Reverse);
-        for step in ["pass", "stamp", "key", "typo", "hang", "sink"] {
+        for step in ["stock", "session"] {
+            let controls = self.controls.clone();
+            components = components.process(step, move || Step::<true>(step, controls.clone()));
+        }
+        for step in ["own", "slow", "pass", "stamp", "key", "typo", "hang", "sink"] {
             let controls = self.controls.clone();
             components = components.process(step, move || Step::<false>(step, controls.clone()));
         }
         self.cluster.worker(worker, components.with_file(self.file.clone().into()).unwrap());
     }
 
-    /// Applies the network `net`: a chain of stages in one partition. A stage is `PROCESS [TOML]`, or keyed targets
-    /// `A|B`. A process runs the component of its name, without digits.
     pub(crate) async fn apply(&self, policy: &str, stages: &[&str]) {
+        let call = self.cluster.client.apply_definition(&name("net"), Self::definition(policy, stages));
+        assert!(!call.await.unwrap().value.is_pending);
+    }
+
+    /// Applies a change that must wait for a drain.
+    pub(crate) async fn submit(&self, stages: &[&str]) {
+        let applied = submit(&self.cluster.client, &name("net"), &Self::definition("", stages), false).await;
+        assert!(applied.unwrap().value.is_pending);
+    }
+
+    /// Switches at once, as a cluster below feature level 9 does.
+    pub(crate) async fn apply_undrained(&self, stages: &[&str]) {
+        let (coordinator, spec) = (self.cluster.node.coordinator(), Self::definition("", stages).spec);
+        let planned = plan_apply(&coordinator.view().state, &Strategies::builtin(), &name("net"), spec);
+        let Planned::Change(command, _) = planned.unwrap() else { panic!("no change") };
+        let committed = coordinator.propose(command, Instant::now() + Duration::from_secs(30)).await;
+        committed.unwrap().outcome.result.unwrap();
+    }
+
+    /// Waits until no change is pending.
+    pub(crate) async fn deployed(&self) {
+        let pending = || self.cluster.client.count("networks/net/deploy/pending");
+        until("the deployment", async || pending().await.unwrap().value == 0).await;
+    }
+
+    /// The network `net`: a chain of stages in one partition. A stage is `PROCESS [TOML]`, or keyed targets
+    /// `A|B`. A process runs the component of its name, without digits.
+    pub(crate) fn definition(policy: &str, stages: &[&str]) -> NetworkDefinition {
         let (mut text, mut before) = (format!("[policy]\npartitions = 1\n{policy}\n"), Vec::new());
         for stage in stages {
             let (ids, more) = stage.split_once(' ').unwrap_or((stage, ""));
@@ -168,8 +214,7 @@ impl Rig {
             }
             before = ids.split('|').collect();
         }
-        let definition = parse_definition(&text, Format::Toml, Path::new("net.toml")).unwrap();
-        self.cluster.client.apply_definition(&name("net"), definition).await.unwrap();
+        parse_definition(&text, Format::Toml, Path::new("net.toml")).unwrap()
     }
 
     pub(crate) fn feed(&self, numbers: std::ops::Range<u64>) {

@@ -14,10 +14,10 @@ use crate::{
     progress,
 };
 
-/// Areas that belong to sessions, or to the command itself.
-const RESERVED: [&str; 3] = ["problems", "suspend", "suspended"];
+/// Areas that belong to sessions, to the definition, or to the command itself.
+const RESERVED: [&str; 5] = ["deploy", "problems", "status", "suspend", "suspended"];
 /// The areas of a source's offset.
-pub(super) const OFFSET: [&str; 2] = ["position", "source"];
+pub(super) const OFFSET: [&str; 3] = ["position", "sent", "source"];
 
 /// Ranges of keys that are not empty.
 #[derive(Debug, Default)]

@@ -4,6 +4,7 @@
 //! any point, and completes when it is run again.
 
 mod keys;
+mod pause;
 mod rename;
 mod reset;
 mod suspend;
@@ -14,6 +15,7 @@ use quorate_core::{Name, internal::logical_id};
 
 use self::{keys::Stored, suspend::Job};
 pub(super) use self::{
+    pause::{pause, resume},
     rename::rename,
     reset::{reset, rewind},
 };
@@ -77,6 +79,11 @@ pub(super) async fn warn_if_suspended(client: &Client, network: &Name) -> bool {
         "warning: network {network} stays suspended until `{command}` completes"
     ));
     true
+}
+
+/// Shows the progress of a drain.
+pub(super) fn note_wait(what: &str) {
+    output::note(&format!("waiting for {what}"));
 }
 
 /// None: there is no such network. Its keys may still be there.

@@ -15,7 +15,7 @@ use super::{
     definition, has_process,
     keys::Stored,
     no_process,
-    suspend::{DRAIN_MAX, Job, Lock},
+    suspend::{Job, Lock},
 };
 use crate::{
     args::NetworkRename,
@@ -104,8 +104,10 @@ async fn suspended(
 ) -> Result<(Plan, Option<u64>)> {
     let (client, network) = (&job.client, &args.network);
     // Message ids depend on the ids of the processes on their path.
-    if !lock.drain().await? && !args.force {
-        let message = format!("messages are still in flight after {} s", DRAIN_MAX.as_secs());
+    if let Some(what) =
+        lock.drain(!args.force && lock.journal.is_none()).await?.filter(|_| !args.force)
+    {
+        let message = format!("messages are still in flight: no progress while waiting for {what}");
         return Err(Failure::rejected(message)
             .hint(format!("`quorate network top {network}` shows what they wait for"))
             .hint("--force renames anyway, and downstream state may then count them twice")

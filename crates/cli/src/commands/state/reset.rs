@@ -92,7 +92,7 @@ async fn run(context: &Context, command: String, request: Request) -> Result<()>
         }
         job.locked(async |lock| {
             job.resumes(lock.journal.as_ref())?;
-            if !lock.drain().await? {
+            if lock.drain(false).await?.is_some() {
                 output::note("warning: messages are still in flight; those that are redelivered count in the new state");
             }
             lock.stop().await?;

@@ -5,15 +5,17 @@ use std::{cell::Cell, collections::BTreeSet, pin::pin, time::Duration};
 use anyhow::{Context as _, Result};
 use futures::TryStreamExt as _;
 use quorate_client::{
-    Client, Error, SessionOptions, TransactionBuilder, WriteOutcome, definition::NetworkDefinition,
+    Client, Error, SessionOptions, TransactionBuilder, WriteOutcome,
+    definition::NetworkDefinition,
     entries,
+    internal::{STALLED_AFTER, deployment_status},
 };
 use quorate_core::{
-    KeyRange, Kind, Name, Record, Revision, SessionId, component::names_components,
+    KeyRange, Kind, Name, Record, Revision, SessionId,
+    component::names_components,
+    internal::deployment::{DRAIN, STOP, confirmations_prefix, journal_key, lock_key},
 };
-use quorate_worker::internal::{
-    DRAIN, Journal, STOP, confirmations_prefix, journal_key, lock_key, outdated_workers,
-};
+use quorate_worker::internal::{Journal, outdated_workers};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -26,8 +28,8 @@ use crate::{
     signals::StopSignal,
 };
 
-/// How long in-flight messages get to finish. A stuck network must be resettable too.
-pub(super) const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// How long a reset waits while no message finishes: a stuck network must be resettable too.
+const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// How long to wait for the lock and for workers to stop: longer than it takes for a default session to expire.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// A wait is reported after this long.
@@ -148,8 +150,7 @@ impl<'a> Job<'a> {
             if reply.value.succeeded {
                 return Ok(reply.revision());
             }
-            if !wait.pause("another command on this network to end, or its session to expire").await
-            {
+            if !wait.pause("a deployment or another command on this network to end").await {
                 let message =
                     format!("another command is changing the state of network {}", self.network);
                 return Err(Failure::rejected(message).into());
@@ -159,12 +160,30 @@ impl<'a> Job<'a> {
 }
 
 impl Lock<'_> {
-    /// Waits for in-flight messages to finish. False: some have not.
-    pub(super) async fn drain(&self) -> Result<bool, Error> {
-        Ok(self
-            .await_workers(self.taken, DRAIN_MAX, "finish the messages in flight")
-            .await?
-            .is_empty())
+    /// Waits for as long as in-flight messages keep finishing. With `is_exact`, also for those that stopped workers have
+    /// left. Returns what it still waits for.
+    pub(super) async fn drain(&self, is_exact: bool) -> Result<Option<String>, Error> {
+        let Job { client, network, .. } = self.job;
+        let (mut wait, mut progress) =
+            (Wait::new(if is_exact { STALLED_AFTER } else { DRAIN_MAX }), 0);
+        loop {
+            let late = self.late_workers(self.taken).await?.into_iter().next();
+            let status = deployment_status(client, network).await?.unwrap_or_default();
+            let what = match late {
+                _ if !status.waits_for.is_empty() && (is_exact || late.is_some()) => {
+                    status.waits_for
+                }
+                Some(worker) => format!("worker {worker} to finish the messages in flight"),
+                None => return Ok(None),
+            };
+            if std::mem::replace(&mut progress, status.progress_revision) < status.progress_revision
+            {
+                wait.extend();
+            }
+            if !wait.pause(&what).await {
+                return Ok(Some(what));
+            }
+        }
     }
 
     /// Stops every process.
@@ -178,7 +197,7 @@ impl Lock<'_> {
     }
 
     pub(super) async fn await_stop(&self, order: Revision) -> Result<()> {
-        let late = self.await_workers(order, WAIT_MAX, "stop the network").await?;
+        let late = self.await_workers(order).await?;
         let Some(worker) = late.first() else { return Ok(()) };
         Err(Failure::rejected(format!(
             "worker {worker} does not stop network {}",
@@ -233,17 +252,13 @@ impl Lock<'_> {
     }
 
     /// Returns the workers that have not obeyed an order in time.
-    async fn await_workers(
-        &self,
-        order: Revision,
-        max: Duration,
-        what: &str,
-    ) -> Result<Vec<Name>, Error> {
-        let mut wait = Wait::new(max);
+    async fn await_workers(&self, order: Revision) -> Result<Vec<Name>, Error> {
+        let mut wait = Wait::new(WAIT_MAX);
         loop {
             let late = self.late_workers(order).await?;
             match late.first() {
-                Some(worker) if wait.pause(&format!("worker {worker} to {what}")).await => {}
+                Some(worker)
+                    if wait.pause(&format!("worker {worker} to stop the network")).await => {}
                 _ => return Ok(late),
             }
         }
@@ -284,21 +299,29 @@ impl Lock<'_> {
 struct Wait {
     began: Instant,
     max: Duration,
-    is_reported: bool,
+    deadline: Instant,
+    reported: (String, Instant),
 }
 
 impl Wait {
     fn new(max: Duration) -> Self {
-        Self { began: Instant::now(), max, is_reported: false }
+        let began = Instant::now();
+        Self { began, max, deadline: began + max, reported: (String::new(), began) }
+    }
+
+    /// Starts the time again, after progress.
+    fn extend(&mut self) {
+        self.deadline = Instant::now() + self.max;
     }
 
     /// False: the time is over.
     async fn pause(&mut self, what: &str) -> bool {
-        let elapsed = self.began.elapsed();
-        if elapsed >= QUIET_MAX && !std::mem::replace(&mut self.is_reported, true) {
-            output::note(&format!("waiting for {what}"));
+        if self.reported.1.elapsed() >= QUIET_MAX && self.reported.0 != what {
+            super::note_wait(what);
+            self.reported = (what.to_owned(), Instant::now());
         }
-        sleep(POLL.max(elapsed.min(QUIET_MAX) / 4)).await;
-        elapsed < self.max
+        let has_time = Instant::now() < self.deadline;
+        sleep(POLL.max(self.began.elapsed().min(QUIET_MAX) / 4)).await;
+        has_time
     }
 }

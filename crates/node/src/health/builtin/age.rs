@@ -26,13 +26,18 @@ impl Ages {
         key: &Key,
         record: &Versioned<T>,
     ) -> u64 {
+        self.since(context, key, record.modified)
+    }
+
+    /// The same for a revision, which is remembered under `key`.
+    pub(super) fn since(&mut self, context: &HealthContext, key: &Key, revision: Revision) -> u64 {
         let (state, now_ms) = (context.state(), context.now_ms());
-        let since_ms = match state.history().get(record.modified) {
+        let since_ms = match state.history().get(revision) {
             Some(event) => event.time_ms,
             None => {
-                let known = self.first.get(key).filter(|(at, _)| *at == record.modified);
+                let known = self.first.get(key).filter(|(at, _)| *at == revision);
                 let first_ms = known.map_or(now_ms, |(_, first_ms)| *first_ms);
-                self.seen.insert(key.clone(), (record.modified, first_ms));
+                self.seen.insert(key.clone(), (revision, first_ms));
                 // It is older than all that is kept.
                 let oldest = state.history().get(state.history().oldest());
                 oldest.map_or(first_ms, |event| event.time_ms.min(first_ms))

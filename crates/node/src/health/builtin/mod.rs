@@ -16,6 +16,7 @@
 //! | `store_quota`, `prefix_quota` | cluster | a quota that is 80% used |
 //! | `state_differs` | cluster | a member whose state is not that of the others after the same log entry |
 //! | `partition_releasing` | cluster | a partition that its owner does not release |
+//! | `deployment_stalled` | cluster | a pending definition that was rejected, or whose drain makes no progress |
 //! | `process_stuck` and others | cluster | what workers report of their processes: see `pipeline.rs` |
 //!
 //! Each is a pure function of what it sees, in a file by its subject. A check of another kind of
@@ -64,6 +65,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("prefix_quota", quota::prefixes)),
         Arc::new(replica::StateDiffers),
         Arc::new(OfState::new("partition_releasing", pipeline::releasing)),
+        Arc::new(OfState::new("deployment_stalled", pipeline::deployments)),
     ];
     all.extend(pipeline::checks());
     all

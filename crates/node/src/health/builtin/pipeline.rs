@@ -6,13 +6,19 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use quorate_core::{KeyRange, Kind, Name, PartitionState, Record, Settings, Severity, State};
+use quorate_core::{
+    Key, KeyRange, Kind, Name, Network, PartitionState, Record, Settings, Severity, State,
+    internal::deployment::pending_key,
+};
 
 use super::age::Ages;
-use crate::health::check::{Finding, Findings, HealthCheck, HealthContext, Pace};
+use crate::{
+    health::check::{Finding, Findings, HealthCheck, HealthContext, Pace},
+    network::deployment,
+};
 
 /// The names of `ProblemKind` in the worker.
-const REPORTED: [&str; 8] = [
+const REPORTED: [&str; 9] = [
     "process_stuck",
     "source_failing",
     "link_failing",
@@ -21,10 +27,14 @@ const REPORTED: [&str; 8] = [
     "output_dropped",
     "keys_dropped",
     "state_corrupt",
+    LAGGING,
 ];
+const LAGGING: &str = "source_lagging";
 const OVERFLOW: &str = "dead_letter_overflow";
 /// Twice a worker's default `move_max`.
 const RELEASING_MS_MAX: u64 = 10_000;
+/// Longer than it takes to replace a lost worker.
+const STALLED_MS_MAX: u64 = 20_000;
 /// Whoever may write a network's keys must not be able to use up `alerts_max`.
 const PER_NETWORK_MAX: usize = 100;
 
@@ -57,8 +67,13 @@ impl HealthCheck for Reported {
 }
 
 fn reported(state: &State, check: &str) -> Findings {
-    let finding = |(network, suffix, cause): (String, String, String)| {
+    let hot_keys = if check == LAGGING { entries(state, "status/hot_key") } else { Vec::new() };
+    let finding = |(network, suffix, mut cause): (String, String, String)| {
         let (process, worker) = suffix.split_once('/')?;
+        if let Some((_, at, key)) = hot_keys.iter().find(|(of, ..)| *of == network) {
+            let at = at.split('/').next()?;
+            cause += &format!("; most messages that wait for process {at} have {key}");
+        }
         let message =
             format!("process {process} of network {network}, on worker {worker}: {cause}");
         Some((format!("{network}/{process}"), Finding::new(Severity::Warning, message)))
@@ -102,6 +117,30 @@ fn entries(state: &State, area: &str) -> Vec<(String, String, String)> {
         }
     }
     found
+}
+
+/// Pending definitions that were rejected, or whose drain makes no progress.
+pub(super) fn deployments(context: &HealthContext, ages: &mut Ages) -> Findings {
+    let state = context.state();
+    let finding = |(name, _): (Name, &Network)| {
+        let key = Key::entry(pending_key(&name));
+        state.get(&key)?;
+        let status = deployment::status(state, &name);
+        let value = ages.since(context, &key, deployment::progress(state, &name));
+        let message = if !status.failure.is_empty() {
+            format!("network {name} was not changed: {}", status.failure)
+        } else if status.pending_revision > 0 && value >= STALLED_MS_MAX {
+            format!(
+                "network {name} is held for a change, and waits for {}. Apply it with --force to switch now, or apply the \
+                 former definition to cancel",
+                status.waits_for
+            )
+        } else {
+            return None;
+        };
+        Some((name.to_string(), Finding { value, ..Finding::new(Severity::Warning, message) }))
+    };
+    state.all::<Network>().filter_map(finding).collect()
 }
 
 /// Partitions that their owners were asked to give up, and keep.

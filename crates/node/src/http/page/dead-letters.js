@@ -9,15 +9,19 @@ import { Table } from "./table.js";
 /** How many dead letters are loaded at first, and with each click. */
 const PAGE = 10;
 
-/** The `problems`, `deadLetters` and `discarded` that `diagnose` takes, and the `letters` without content, newest first. */
+/** The `problems`, `deadLetters`, `discarded`, `lag` and `orders` that `diagnose` takes, and the `letters` without content, newest first. */
 export async function readFailures(network, signal) {
   const read = async (area, options) => {
     const prefix = `networks/${network}/${area}/`;
     const records = await readAll("entry", prefixScope(prefix), signal, options);
     return records.map((record) => ({ ...record, path: keyText(record).slice(prefix.length).split("/") }));
   };
-  const [problems, letters, overflow] = await Promise.all([read("problems"), read("failed", { keys_only: true }), read("overflow")]);
+  const [problems, letters, overflow, lag, orders] = await Promise.all([
+    read("problems"), read("failed", { keys_only: true }), read("overflow"), read("status/lag"), read("suspend", { keys_only: true }),
+  ]);
   return {
+    lag: lag.map((it) => valueText(it).split(" ")).map(([amount, unit]) => ({ amount: Number(amount) || 0, unit })),
+    orders: orders.map((it) => it.path[0]),
     problems: problems.map((it) => ({ kind: it.path[0], process: it.path[1] ?? "", cause: valueText(it) })),
     deadLetters: new Map([...Map.groupBy(letters, (it) => it.path[0])].map(([process, own]) => [process, own.length])),
     discarded: new Map(overflow.map((it) => [it.path[0], Number(it.value) || 0])),

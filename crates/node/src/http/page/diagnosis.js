@@ -14,6 +14,9 @@ const KINDS = {
   source_failing: ["bad", "Source failing"],
   link_failing: ["bad", "Link failing"],
   state_corrupt: ["bad", "Corrupt state"],
+  paused: ["warn", "Paused"],
+  suspended: ["warn", "Being changed"],
+  source_lagging: ["warn", "Falling behind"],
   bottleneck: ["warn", "Bottleneck"],
   dead_letter_overflow: ["warn", "Dropping failures"],
   dead_letters_growing: ["warn", "Failing"],
@@ -25,11 +28,12 @@ const ORDER = Object.keys(KINDS);
 
 /**
  * `partitions`, `throughput` and `connections` are values of the network's records. `problems` has
- * `{ kind, process, cause }`; `deadLetters` and `discarded` map processes to counts.
+ * `{ kind, process, cause }`; `deadLetters` and `discarded` map processes to counts. `lag` has the
+ * `{ amount, unit }` of each source, and `orders` the names of the keys that suspend the network.
  *
  * Returns the figures of `processes` by id, the `findings` with the worst first, the overall `status`, and totals.
  */
-export function diagnose({ partitions, throughput, connections, problems, deadLetters, discarded }) {
+export function diagnose({ partitions, throughput, connections, problems, deadLetters, discarded, lag, orders }) {
   const reports = new Map(throughput.flatMap((it) => it.processes.map((report) => [report.process, report])));
   const processes = new Map(partitions.filter((it) => it.state !== "deleted").flatMap((partition) => partition.processes.map((id) => {
     // The shards of a process share its dead-letter queue.
@@ -41,6 +45,8 @@ export function diagnose({ partitions, throughput, connections, problems, deadLe
   const isFailing = (id) => problems.some((it) => it.kind === "dead_letters_growing" && it.process === id);
   const findings = [
     ...placementFindings(partitions, connections),
+    ...(orders.includes("pause") ? [finding("paused", [], "sources, timers and callers wait for `quorate network resume`", "the network")] : []),
+    ...(orders.includes("lock") ? [finding("suspended", [], "sources are held until the change is complete", "the network")] : []),
     ...problems.map(({ kind, process, cause }) => finding(Object.hasOwn(KINDS, kind) ? kind : "other", [process], cause)),
     ...[...discarded].map(([id, amount]) => finding("dead_letter_overflow", [id], `${count(amount, "failed message")} discarded: the dead-letter queue was full`)),
     ...[...deadLetters].filter(([id]) => !isFailing(id)).map(([id, amount]) => finding("dead_letters", [id], `${count(amount, "message")} in the dead-letter queue`)),
@@ -62,6 +68,7 @@ export function diagnose({ partitions, throughput, connections, problems, deadLe
     status: findings[0] ?? { level: "good", label: measured.length ? "Healthy" : "Assigned" },
     rate: ifMeasured(sum(measured.filter((it) => !receivers.has(it.id)).map((it) => it.rate))),
     backlog: ifMeasured(sum(measured.map((it) => it.backlog))),
+    lag: [...Map.groupBy(lag, (it) => it.unit)].map(([unit, all]) => [unit, sum(all.map((it) => it.amount))]),
     failures: sum([...deadLetters.values(), ...discarded.values()]),
   };
 }

@@ -79,11 +79,12 @@ export async function network(name, place, signal, access) {
   ]);
 }
 
-function summary(name, { status, rate, backlog, failures, processes }, partitions) {
+function summary(name, { status, rate, backlog, lag, failures, processes }, partitions) {
   const total = (value, label) => el("span", { class: "total" }, el("strong", {}, value), ` ${label}`);
   return [
     el("h1", {}, name), badge(status),
     ...(rate === null ? [el("span", { class: "soft" }, "No throughput reported yet")] : [total(compact(rate), "msg/s input"), total(number(backlog), "backlog")]),
+    ...lag.map(([unit, amount]) => total(number(amount), `${unit} behind`)),
     total(number(failures), "failed"),
     el("span", { class: "soft size" }, `${count(processes.size, "process")} in ${count(partitions.length, "partition")}`),
   ];

@@ -77,4 +77,8 @@ impl AnySource for CommandSource {
         self.running.terminate();
         true
     }
+
+    fn has_caught_up(&self) -> Option<bool> {
+        Some(true)
+    }
 }

@@ -137,6 +137,10 @@ impl AnySource for HttpSource {
         self.closed.cancel();
         true
     }
+
+    fn has_caught_up(&self) -> Option<bool> {
+        Some(true)
+    }
 }
 
 impl Drop for HttpSource {

@@ -5,7 +5,10 @@ use std::net::SocketAddr;
 use quorate_http::Secret;
 use serde::Deserialize;
 
-use crate::source::KeyField;
+use crate::{
+    nats::{ReadOptions, StartOption, Subjects},
+    source::KeyField,
+};
 
 /// The table `source`.
 #[derive(Debug, Clone, Deserialize)]
@@ -18,7 +21,7 @@ pub(in super::super) struct SourceTable {
 #[derive(Debug, Clone)]
 pub(in super::super) enum SourceKind {
     Local(LocalSource),
-    Nats { urls: Secret, stream: String, subject: Option<String> },
+    Nats { urls: Secret, stream: String, options: ReadOptions },
 }
 
 /// A source whose input is on the worker's machine.
@@ -58,7 +61,9 @@ struct SourceFields {
     every_ms: Option<u64>,
     nats: Option<Secret>,
     stream: Option<String>,
-    subject: Option<String>,
+    subject: Option<Subjects>,
+    start: Option<StartOption>,
+    envelope: Option<bool>,
     key_field: Option<KeyField>,
 }
 
@@ -84,13 +89,17 @@ impl TryFrom<SourceFields> for SourceTable {
             fields.every_ms.map(LocalSource::EveryMs),
         ];
         let mut kinds: Vec<_> = local.into_iter().flatten().map(SourceKind::Local).collect();
-        match (fields.nats, fields.stream, fields.subject) {
-            (None, None, None) => {}
-            (Some(urls), Some(stream), subject) => {
-                kinds.push(SourceKind::Nats { urls, stream, subject });
+        let options =
+            ReadOptions { subject: fields.subject, start: fields.start, envelope: fields.envelope };
+        match (fields.nats, fields.stream) {
+            (None, None) if options.is_empty() => {}
+            (Some(urls), Some(stream)) => kinds.push(SourceKind::Nats { urls, stream, options }),
+            (Some(_), None) => return Err("source.nats needs source.stream"),
+            (None, _) => {
+                return Err(
+                    "source.stream and source.subject, start and envelope: only with source.nats",
+                );
             }
-            (Some(_), None, _) => return Err("source.nats needs source.stream"),
-            (None, ..) => return Err("source.stream and source.subject: only with source.nats"),
         }
         let [kind] = kinds.try_into().map_err(|_| {
             "source needs exactly one of file, follow, directory, http, command, every_ms and nats"

@@ -1,6 +1,6 @@
 //! The results of one instance that wait for a commit, in the order in which they were handled. Pure.
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -132,6 +132,29 @@ impl Backlog {
         taken
     }
 
+    /// Moves the results to the front that a full quota must not block, and returns their number. Each key keeps its order.
+    ///
+    /// They are the runs of a key's results that free space, or that end in a firing and take none, and then the oldest
+    /// results as far as they take none.
+    pub(super) fn prioritize(&mut self) -> usize {
+        // By key: the growth since the end of its last run, and the positions since then.
+        let (mut open, mut order) = (HashMap::<_, (isize, Vec<_>)>::new(), Vec::new());
+        let growth = |done: &Done| done.save.as_ref().map_or(0, |it| it.growth);
+        for (at, one) in self.waiting.iter().enumerate() {
+            let (sum, run) = open.entry(&one.work.message.key).or_default();
+            *sum += growth(one);
+            run.push(at);
+            if *sum < 0 || *sum == 0 && one.work.message.hops == 0 {
+                *sum = 0;
+                order.append(run);
+            }
+        }
+        let mut all: Vec<_> = self.waiting.drain(..).map(Some).collect();
+        self.waiting.extend(order.iter().filter_map(|at| all[*at].take()));
+        self.waiting.extend(all.into_iter().flatten());
+        order.len() + self.waiting.range(order.len()..).take_while(|it| growth(it) <= 0).count()
+    }
+
     pub(super) fn reported(&mut self, lanes: impl IntoIterator<Item = usize>) {
         for lane in lanes {
             let count = self.unreported.entry(lane).or_insert(1);
@@ -142,9 +165,9 @@ impl Backlog {
         }
     }
 
-    /// Puts back results that the cluster has refused. A single one is refused for good.
-    pub(super) fn refuse(&mut self, taken: Vec<Done>, why: Cause) {
-        (self.refusal, self.is_urgent) = ((taken.len() == 1).then_some(why), true);
+    /// Puts back results that the cluster has refused. With a reason, a single one is refused for good.
+    pub(super) fn refuse(&mut self, taken: Vec<Done>, why: Option<Cause>) {
+        (self.refusal, self.is_urgent) = (why.filter(|_| taken.len() == 1), true);
         for one in taken.into_iter().rev() {
             self.count(&one);
             self.waiting.push_front(one);

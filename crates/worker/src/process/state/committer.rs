@@ -1,16 +1,20 @@
 //! Commits the results of an instance in the background, while the instance handles further messages.
 //!
 //! Invariants: one commit is in flight at a time, in the order of handling. A message is reported, and so sends its outputs
-//! and is acknowledged, only after its own commit and all earlier ones.
+//! and is acknowledged, only after its own commit and all earlier ones of its key.
+//!
+//! When a quota refuses a commit, the committer is *starved*. Results that free space then overtake those of other keys and may
+//! use the quota's reserve, so timers and expiry make room for what waits.
 
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
+use quorate_client::{Error, Reason};
 use tokio::{
     sync::watch,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -19,13 +23,19 @@ use super::{
     backlog::{Backlog, Done},
 };
 use crate::{
+    backoff::Backoff,
     message::Cause,
+    problems::Retrying,
     process::{InstanceOptions, Pause, pause::Working},
 };
 
 /// A commit waits for more results until the instance has been idle for this long, and no longer than the maximum.
 const IDLE: Duration = Duration::from_millis(1);
 const LINGER_MAX: Duration = Duration::from_millis(25);
+/// While a quota is in the way: how often firings are looked for, how long downstream state has precedence, and the longest pause.
+const STARVED_POLL: Duration = Duration::from_millis(50);
+const YIELD_MAX: Duration = Duration::from_secs(3);
+const RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// See the module. The lanes of an instance share one; its task ends with the last clone.
 #[derive(Debug, Clone)]
@@ -40,16 +50,35 @@ struct Shared {
     backlog: Backlog,
     /// Whether the instance has messages in hand.
     is_busy: bool,
+    /// Whether a quota has refused the last commit that needed space.
+    is_starved: bool,
     /// Makes a move wait for unreported results.
     working: Option<Working>,
+}
+
+/// How a flush has ended.
+#[derive(Debug)]
+pub(in crate::process) enum Flushed {
+    /// The results of the lane are reported.
+    Done,
+    /// They wait for a quota. The lane should handle what its timers have queued.
+    Starved,
+    /// Why a result was refused, that result, and the later ones of its key. The caller rolls them back.
+    Refused(Cause, Vec<Done>),
 }
 
 impl Committer {
     /// None: the process keeps no state.
     pub(in crate::process) fn start(options: &InstanceOptions) -> Option<Self> {
         let (state, shared) = (options.state.clone()?, watch::Sender::default());
-        let task =
-            AbortOnDropHandle::new(tokio::spawn(run(options.clone(), state, shared.clone())));
+        let task = Task {
+            options: options.clone(),
+            state,
+            shared: shared.clone(),
+            count_max: usize::MAX,
+            starved: None,
+        };
+        let task = AbortOnDropHandle::new(tokio::spawn(task.run()));
         Some(Self { shared, pause: options.pause.clone(), _task: Arc::new(task) })
     }
 
@@ -75,21 +104,25 @@ impl Committer {
         must_flush
     }
 
-    /// Waits until the results of a lane are reported, or one is refused. Then returns why, that result, and the later ones of
-    /// its key: the caller rolls them back.
-    pub(in crate::process) async fn flush(&self, lane: usize) -> Option<(Cause, Vec<Done>)> {
+    /// Waits until the results of a lane are reported, or cannot be for now.
+    pub(in crate::process) async fn flush(&self, lane: usize) -> Flushed {
         if self.shared.borrow().backlog.is_reported(lane) {
-            return None;
+            return Flushed::Done;
         }
         self.shared.send_modify(|it| it.backlog.hurry());
-        until(&self.shared, |it| it.is_reported(lane) || it.has_refusal(lane)).await;
+        let has_ended = |it: &Backlog| it.is_reported(lane) || it.has_refusal(lane);
+        while timeout(STARVED_POLL, until(&self.shared, has_ended)).await.is_err() {
+            if self.shared.borrow().is_starved {
+                return Flushed::Starved;
+            }
+        }
         let mut refused = None;
         self.shared.send_if_modified(|it| {
             refused = it.backlog.take_refused(lane);
             it.working.take_if(|_| it.backlog.is_empty());
             refused.is_some()
         });
-        refused
+        refused.map_or(Flushed::Done, |(why, results)| Flushed::Refused(why, results))
     }
 
     /// Waits until the cluster refuses a result of a lane.
@@ -103,33 +136,108 @@ async fn until(shared: &watch::Sender<Shared>, holds: impl Fn(&Backlog) -> bool)
     let _ = shared.subscribe().wait_for(|it| holds(&it.backlog)).await;
 }
 
-async fn run(options: InstanceOptions, state: Arc<SavedState>, shared: watch::Sender<Shared>) {
-    // Halved by a refusal, to find the message that causes it, or the size that the cluster's limits allow.
-    let mut count_max = usize::MAX;
-    loop {
-        until(&shared, |it| it.ready() > 0).await;
-        linger(&shared).await;
-        let is_current = options.workers_are_current.load(Ordering::Relaxed);
+/// The task of a committer.
+struct Task {
+    options: InstanceOptions,
+    state: Arc<SavedState>,
+    shared: watch::Sender<Shared>,
+    /// Halved by a refusal, to find the message that causes it, or the size that the cluster's limits allow.
+    count_max: usize,
+    /// None: no quota is in the way.
+    starved: Option<Starved>,
+}
+
+struct Starved {
+    retrying: Retrying,
+    backoff: Backoff,
+    /// Like [`Task::count_max`], for results that free space.
+    freeing_max: usize,
+    /// When a result that needs space was tried last.
+    tried_at: Instant,
+}
+
+impl Task {
+    async fn run(mut self) {
+        loop {
+            until(&self.shared, |it| it.ready() > 0).await;
+            linger(&self.shared).await;
+            let mut freeing = 0;
+            if let Some(starved) = &self.starved {
+                self.shared.send_if_modified(|it| {
+                    freeing = it.backlog.prioritize().min(starved.freeing_max);
+                    false
+                });
+                // Downstream state gets freed space first: it must take the outputs of firings before those can be deleted.
+                let InstanceOptions { flow, process, .. } = &self.options;
+                if freeing == 0
+                    && starved.tried_at.elapsed() < YIELD_MAX
+                    && flow.with(|flow| flow.has_unfinished_outputs(*process))
+                {
+                    sleep(STARVED_POLL).await;
+                    continue;
+                }
+            }
+            self.commit(freeing).await;
+        }
+    }
+
+    /// Commits the oldest results; that many with the reserve, unless `freeing` is 0.
+    async fn commit(&mut self, freeing: usize) {
+        let is_current = self.options.workers_are_current.load(Ordering::Relaxed);
         let (area, mut taken) = (if is_current { Area::Commits } else { Area::Marks }, Vec::new());
-        shared.send_if_modified(|it| {
-            taken = it.backlog.take(count_max, area);
+        self.shared.send_if_modified(|it| {
+            taken = it.backlog.take(if freeing > 0 { freeing } else { self.count_max }, area);
             false
         });
         if taken.iter().any(|it| it.save.is_some())
-            && let Err(error) = state.commit(&options.store, &taken, area).await
+            && let Err(error) =
+                self.state.commit(&self.options.store.with_reserve(freeing > 0), &taken, area).await
         {
-            count_max = (taken.len() / 2).max(1);
-            let why = format!("its key or state cannot be stored: {error}").into();
-            shared.send_modify(|it| it.backlog.refuse(taken, why));
-            continue;
+            return self.refused(taken, freeing > 0, &error).await;
         }
-        count_max = count_max.saturating_add(count_max / 4 + 1);
         let lanes: Vec<_> = taken.iter().map(|it| it.lane).collect();
-        report(&options, taken);
-        shared.send_modify(|it| {
+        report(&self.options, taken);
+        self.shared.send_modify(|it| {
             it.backlog.reported(lanes);
             it.working.take_if(|_| it.backlog.is_empty());
+            it.is_starved &= freeing > 0 && !it.backlog.is_empty();
+            self.starved.take_if(|_| !it.is_starved);
         });
+        if freeing == 0 {
+            self.count_max = self.count_max.saturating_add(self.count_max / 4 + 1);
+        }
+    }
+
+    async fn refused(&mut self, taken: Vec<Done>, is_freeing: bool, error: &Error) {
+        let (half, is_quota) = (taken.len() / 2, error.reason() == Some(Reason::QuotaExceeded));
+        let why = (!is_quota).then(|| format!("its key or state cannot be stored: {error}").into());
+        self.shared.send_modify(|it| {
+            it.backlog.refuse(taken, why);
+            it.is_starved |= is_quota;
+        });
+        match &mut self.starved {
+            Some(starved) if is_freeing => {
+                starved.freeing_max = if half > 0 { half } else { usize::MAX }
+            }
+            _ => self.count_max = half.max(1),
+        }
+        if !is_quota {
+            return;
+        }
+        let starved = self.starved.get_or_insert_with(|| Starved {
+            retrying: Retrying::default(),
+            backoff: Backoff::up_to(RETRY_MAX),
+            freeing_max: usize::MAX,
+            tried_at: Instant::now(),
+        });
+        if half == 0 {
+            starved
+                .retrying
+                .failed(&self.options.store.problems, format!("cannot write its state: {error}"));
+            self.state.sweep(&self.options.store).await;
+            starved.backoff.wait().await;
+            starved.tried_at = Instant::now();
+        }
     }
 }
 

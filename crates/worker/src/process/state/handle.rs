@@ -11,7 +11,7 @@ use crate::process::now_ms;
 #[derive(Debug, Default)]
 pub(crate) struct StateHandle {
     loaded: OnceLock<Weak<SavedState>>,
-    /// Cancelled by the host: no timer fires and no value expires from then on.
+    /// Cancelled by the host: no timer fires and no value expires from then on, and a source reads nothing new.
     pub(crate) hold: CancellationToken,
     /// Cancelled when no firing is in flight and none will follow.
     pub(crate) quiet: CancellationToken,

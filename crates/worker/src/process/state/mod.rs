@@ -3,6 +3,7 @@
 //! Handlers read and change the state in memory. One fenced transaction commits many messages: the last value of each changed
 //! key, `networks/NETWORK/state/PROCESS/KEY`, and a [deduplication record](record) with their ids and outputs. A redelivered
 //! message is not handled again: its stored outputs are resent. A record is deleted when its messages cannot come again.
+//! Messages that change nothing are recorded too: handled again, they would see the state of later ones.
 //!
 //! `tests/cluster/state_model.rs` shows why each of these rules is needed.
 
@@ -20,7 +21,10 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_client::Error;
-use quorate_core::mutation::{Mutation, planted};
+use quorate_core::{
+    internal::deployment::two_numbers,
+    mutation::{Mutation, planted},
+};
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -28,7 +32,7 @@ pub(crate) use self::handle::{StateHandle, StateStats};
 use self::record::{Fingerprint, Record};
 pub(super) use self::{
     backlog::Done,
-    committer::{Committer, report},
+    committer::{Committer, Flushed, report},
 };
 use super::{
     Failure,
@@ -40,13 +44,19 @@ use super::{
 use crate::{
     message::{Message, MessageId, Origin},
     problems::ProblemKind,
-    store::{Listing, ProcessStore},
+    store::{Listing, ProcessStore, read_prefix},
 };
 
 /// The largest value, and the most that one message may send: what an entry may have by default.
 const BYTES_MAX: usize = 1 << 20;
+/// Larger outputs of a message that changes nothing are not stored, if the value that it saw is smaller.
+const UNCHANGED_BYTES_MAX: usize = 256 << 10;
+/// About what an entry counts against a quota, beside its key and value.
+const ENTRY_BYTES: usize = 300;
 /// How many records a commit deletes beyond the number that it adds.
 const DELETES_EXTRA: usize = 16;
+/// How many a sweep deletes.
+const SWEEP_MAX: usize = 256;
 
 /// See the module. Shared by the instances of a process; each key belongs to one of them.
 #[derive(Debug, Default)]
@@ -83,6 +93,8 @@ pub(super) enum Counted {
     With(Arc<Outcome>),
     /// Its mark is corrupt. It is handled again for its outputs, and what it saves is discarded.
     OutputsUnknown,
+    /// It saw this value and changed nothing. It is handled again with that value, for its large outputs.
+    Saw(Option<Bytes>),
     /// It is not for the handler: see [`Timers::is_hidden`].
     Hidden,
 }
@@ -94,9 +106,12 @@ pub(super) struct Save {
     value: Option<Option<Bytes>>,
     previous: Option<Option<Bytes>>,
     timers: Effects,
-    outcome: Arc<Outcome>,
+    /// What its record holds.
+    counted: Counted,
     /// Its share of a transaction, in bytes.
     size: usize,
+    /// About how many bytes it adds to the store for good, which leaves out its record.
+    growth: isize,
 }
 
 impl SavedState {
@@ -136,6 +151,9 @@ impl SavedState {
         }
         let counted = saved.counted.get(&message.id.into());
         let counted = counted.filter(|_| !planted(Mutation::CountedTwice)).cloned();
+        if let Some(Counted::Saw(value)) = &counted {
+            return (counted.clone(), value.clone());
+        }
         let is_live = !saved.timers.is_expired(&message.key, now_ms);
         (counted, saved.values.get(&message.key).filter(|_| is_live).cloned())
     }
@@ -155,7 +173,13 @@ impl SavedState {
         let value = changes.value.or_else(|| saved.timers.is_expired(key, now_ms).then_some(None));
         let fires = saved.timers.fires(message);
         if value.is_none() && changes.timers.is_empty() && !fires {
-            return Ok((outcome.into(), None));
+            // An own message is never redelivered.
+            if message.hops == 0 && saved.timers.is_hidden(message) {
+                return Ok((outcome.into(), None));
+            }
+            if let Some(save) = saved.save_unchanged(message, &outcome) {
+                return Ok((outcome.into(), Some(save)));
+            }
         }
         let sizes = [value.iter().flatten().map(Bytes::len).sum(), outcome.size()];
         for (what, bytes) in ["its state", "its output"].into_iter().zip(sizes) {
@@ -174,9 +198,20 @@ impl SavedState {
         let outcome = Arc::new(outcome);
         // A firing's outputs are in its timer's entry. Its record only shows the commit to a successor that is loading.
         let stored = if fires { Arc::default() } else { outcome.clone() };
-        saved.counted.insert(message.id.into(), Counted::With(stored.clone()));
+        let counted = Counted::With(stored);
+        saved.counted.insert(message.id.into(), counted.clone());
+        let weight = |value: &Option<Option<Bytes>>| {
+            value
+                .iter()
+                .flatten()
+                .map(|it| ENTRY_BYTES + key.len() + it.len())
+                .sum::<usize>()
+                .cast_signed()
+        };
+        let growth =
+            weight(&value) - weight(&previous) + timers.added() * ENTRY_BYTES.cast_signed();
         let size = key.len() + sizes[0] + if fires { 0 } else { sizes[1] } + timers.size();
-        Ok((outcome, Some(Save { value, previous, timers, outcome: stored, size })))
+        Ok((outcome, Some(Save { value, previous, timers, counted, size, growth })))
     }
 
     /// Undoes the newest save of a key.
@@ -196,7 +231,7 @@ impl SavedState {
     /// Writes saves in one transaction, and deletes records that are no longer needed.
     ///
     /// # Errors
-    /// When it exceeds a limit of the cluster. The saves stay in memory.
+    /// When it exceeds a limit or a quota of the cluster. The saves stay in memory.
     async fn commit(&self, store: &ProcessStore, done: &[Done], area: Area) -> Result<(), Error> {
         let saves = || done.iter().filter_map(|it| Some((&it.work.message, it.save.as_ref()?)));
         let values: HashMap<_, _> =
@@ -220,9 +255,8 @@ impl SavedState {
             records.iter().for_each(|(name, record)| saved.track(*name, area, record));
             saved.records.take_forgotten(records.len() + DELETES_EXTRA)
         };
-        // After a refusal they stay in the store until the process next starts.
         changes.extend(forgotten.iter().map(|(name, it)| (it.area.key(store, *name).into(), None)));
-        let written = store.write("its state", |transaction| {
+        let written = store.try_write("its state", |transaction| {
             changes.iter().fold(transaction, |it, (key, value)| match value {
                 Some(value) => it.put(key.clone(), value.clone()),
                 None => it.delete(key.clone()),
@@ -231,7 +265,39 @@ impl SavedState {
         written.await.inspect_err(|_| {
             let mut saved = self.0.lock();
             records.iter().for_each(|(name, _)| drop(saved.records.remove(*name)));
+            saved.records.restore_forgotten(forgotten);
         })
+    }
+
+    /// Deletes the records of finished messages. Normally a later message shows that they are settled, but none may come
+    /// while a quota blocks the process.
+    async fn sweep(&self, store: &ProcessStore) {
+        let network = store.name.network.as_str();
+        let prefix = format!("networks/{network}/position/");
+        let positions = store.read(&prefix, || read_prefix(&store.client, &prefix)).await.entries;
+        let origins = positions.iter().filter_map(|it| {
+            Some(Origin::of_source(
+                network,
+                str::from_utf8(&it.suffix).ok()?,
+                0,
+                two_numbers(&it.value)?.0,
+            ))
+        });
+        let forgotten = {
+            let mut saved = self.0.lock();
+            let own = saved.timers.next_origin();
+            origins.chain([own]).for_each(|origin| saved.settle(origin));
+            saved.records.take_forgotten(SWEEP_MAX)
+        };
+        let keys = || forgotten.iter().map(|(name, it)| it.area.key(store, *name));
+        if !forgotten.is_empty()
+            && store
+                .write("its state", |it| keys().fold(it, |it, key| it.delete(key)))
+                .await
+                .is_err()
+        {
+            self.0.lock().records.restore_forgotten(forgotten);
+        }
     }
 
     pub(crate) fn expire_callers(&self) {
@@ -241,6 +307,23 @@ impl SavedState {
 }
 
 impl Saved {
+    /// Records a message that changed nothing by the value that it saw. None: its outputs are stored as usual.
+    fn save_unchanged(&mut self, message: &Message, outcome: &Outcome) -> Option<Save> {
+        let bytes = Some(outcome.size()).filter(|it| *it > UNCHANGED_BYTES_MAX)?;
+        let value = self.values.get(&message.key).cloned();
+        let size = Some(value.as_ref().map_or(0, Bytes::len)).filter(|it| *it < bytes)?;
+        let counted = Counted::Saw(value);
+        self.counted.insert(message.id.into(), counted.clone());
+        Some(Save {
+            value: None,
+            previous: None,
+            timers: Effects::default(),
+            counted,
+            size,
+            growth: 0,
+        })
+    }
+
     fn load_marks(&mut self, store: &ProcessStore, marks: Listing) {
         for entry in marks.entries {
             let id = MessageId::parse(&entry.suffix);
@@ -279,10 +362,12 @@ impl Saved {
     fn load(&mut self, name: MessageId, area: Area, record: Record) {
         self.track(name, area, &record);
         self.counted.extend(record.members.into_iter().map(|(id, it)| (id, Counted::With(it))));
+        self.counted.extend(record.seen.into_iter().map(|(id, it)| (id, Counted::Saw(it))));
     }
 
     fn track(&mut self, name: MessageId, area: Area, record: &Record) {
-        let members = record.members.iter().map(|(id, _)| *id).collect();
+        let members =
+            record.members.iter().map(|it| it.0).chain(record.seen.iter().map(|it| it.0)).collect();
         self.records.insert(name, record.origin, Stored { area, members }, Instant::now());
     }
 
@@ -329,10 +414,17 @@ impl Area {
         saves: impl Iterator<Item = (&'a Message, &'a Save)>,
     ) -> Vec<(MessageId, Record)> {
         let mut records = BTreeMap::new();
-        for (message, save) in saves {
+        // A mark can only hold outputs.
+        for (message, save) in
+            saves.filter(|it| self == Self::Commits || matches!(it.1.counted, Counted::With(_)))
+        {
             let (source, id) = (message.origin.source, (self == Self::Marks).then_some(message.id));
             let record = records.entry((source, id)).or_insert_with(|| Record::new(source));
-            record.add(message, save.outcome.clone());
+            match &save.counted {
+                Counted::With(outcome) => record.add(message, outcome.clone()),
+                Counted::Saw(value) => record.add_seen(message, value.clone()),
+                Counted::OutputsUnknown | Counted::Hidden => unreachable!("these are never saved"),
+            }
         }
         let random = || MessageId(u128::from(writer) << 96 | rand::random::<u128>() >> 32);
         records.into_iter().map(|((_, id), record)| (id.unwrap_or_else(random), record)).collect()

@@ -22,7 +22,7 @@ const FORMAT: u8 = 1;
 const FINGERPRINT_BYTES: usize = 10;
 
 /// An 80-bit hash of a message id. With a million ids remembered, a new message collides once in 10^18.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Fingerprint([u8; FINGERPRINT_BYTES]);
 
 impl From<MessageId> for Fingerprint {
@@ -39,6 +39,8 @@ pub(super) struct Record {
     /// That of its newest message: the record is needed until this is settled.
     pub(super) origin: Origin,
     pub(super) members: Vec<(Fingerprint, Arc<Outcome>)>,
+    /// Members whose outputs are not stored, with the value that each saw. They follow [`Packed`], where release 0.2 does not look.
+    pub(super) seen: Vec<(Fingerprint, Option<Bytes>)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -77,7 +79,11 @@ impl From<StoredOutcome> for Arc<Outcome> {
 
 impl Record {
     pub(super) fn new(source: u64) -> Self {
-        Self { origin: Origin { source, number: 0, settled: 0 }, members: Vec::new() }
+        Self {
+            origin: Origin { source, number: 0, settled: 0 },
+            members: Vec::new(),
+            seen: Vec::new(),
+        }
     }
 
     pub(super) fn add(&mut self, message: &Message, outcome: Arc<Outcome>) {
@@ -85,9 +91,14 @@ impl Record {
         self.members.push((message.id.into(), outcome));
     }
 
+    pub(super) fn add_seen(&mut self, message: &Message, value: Option<Bytes>) {
+        self.origin.number = self.origin.number.max(message.origin.number);
+        self.seen.push((message.id.into(), value));
+    }
+
     pub(super) fn packed(&self) -> Bytes {
         let outcomes = self.members.iter().map(|(_, outcome)| &**outcome).enumerate();
-        encode(&Packed {
+        let packed = Packed {
             format: FORMAT,
             source: self.origin.source,
             number: self.origin.number,
@@ -96,12 +107,14 @@ impl Record {
                 .filter(|(_, it)| **it != Outcome::default())
                 .map(|(at, it)| (at, it.into()))
                 .collect(),
-        })
+        };
+        encode(&(packed, &self.seen))
     }
 
     /// None: it is corrupt, or of a later format.
     pub(super) fn from_packed(bytes: &[u8]) -> Option<Self> {
-        let packed = decode(bytes).filter(|it: &Packed| it.format == FORMAT)?;
+        let decoded = decode(bytes).or_else(|| Some((decode(bytes)?, Vec::new())));
+        let (packed, seen) = decoded.filter(|(it, _): &(Packed, _)| it.format == FORMAT)?;
         let (fingerprints, []) = packed.fingerprints.as_chunks() else { return None };
         let nothing = Arc::<Outcome>::default();
         let mut members: Vec<_> =
@@ -110,7 +123,7 @@ impl Record {
             members.get_mut(at)?.1 = outcome.into();
         }
         let origin = Origin { source: packed.source, number: packed.number, settled: 0 };
-        Some(Self { origin, members })
+        Some(Self { origin, members, seen })
     }
 
     /// The mark of a record that has one member.
@@ -123,7 +136,7 @@ impl Record {
     pub(super) fn from_mark(id: MessageId, bytes: &[u8]) -> Option<Self> {
         let Mark { source, number, outcome, .. } = decode(bytes)?;
         let origin = Origin { source, number, settled: 0 };
-        Some(Self { origin, members: vec![(id.into(), outcome.into())] })
+        Some(Self { origin, members: vec![(id.into(), outcome.into())], seen: Vec::new() })
     }
 }
 
@@ -153,7 +166,10 @@ mod tests {
             record.add(&message(id.into(), 1_000 - id, 0), outcome);
         }
         assert_eq!(record.origin.number, 1_000);
-        assert!(record.packed().len() < 10_050);
+        record.add_seen(&message(1_000, 1, 0), Some("v".into()));
+        assert!(record.packed().len() < 10_060);
+        let header = quorate_core::internal::deployment::counted_up_to(&record.packed());
+        assert_eq!(header, Some((1, 1_000)));
         assert_eq!(Record::from_packed(&record.packed()), Some(record));
     }
 

@@ -234,6 +234,11 @@ impl Timers {
         Some((None, Message { id, key, data: Bytes::new(), origin, hops: 0 }))
     }
 
+    /// The origin of the next own message, which tells what is settled.
+    pub(super) fn next_origin(&self) -> Origin {
+        self.origin(self.last + 1)
+    }
+
     fn origin(&self, number: u64) -> Origin {
         let oldest = self.flights.first_key_value().map_or(number, |(oldest, _)| *oldest);
         Origin { source: self.source, number, settled: oldest - 1 }
@@ -274,6 +279,15 @@ impl Effects {
     /// The entries that it writes or deletes. Equal ones in one commit are written once.
     pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
         self.slots.iter().map(|it| it.slot)
+    }
+
+    /// How many timers it sets, less those that it ends.
+    pub(super) fn added(&self) -> isize {
+        let is_set = |it: &SlotChange| it.entry.is_some() && it.firing.is_none();
+        self.slots
+            .iter()
+            .map(|it| isize::from(is_set(it)) - isize::from(it.previous.is_some()))
+            .sum()
     }
 
     /// Its share of a transaction, in bytes.

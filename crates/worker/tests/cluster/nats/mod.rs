@@ -1,6 +1,7 @@
 //! The JetStream source and sink, against a `nats-server` that each test starts.
 
 mod access;
+mod clustered;
 mod reshard;
 mod sink;
 mod source;
@@ -8,6 +9,7 @@ mod source;
 use std::{
     collections::BTreeMap,
     fs,
+    path::PathBuf,
     process::{Child, Command, Stdio},
 };
 
@@ -28,6 +30,7 @@ use crate::{
 
 /// A server on loopback, which keeps its port and its files across restarts.
 struct Server {
+    program: PathBuf,
     process: Option<Child>,
     port: ReservedPort,
     folder: TempDir,
@@ -45,7 +48,7 @@ impl Server {
         let (port, folder) = (ReservedPort::new().unwrap(), tempfile::tempdir().unwrap());
         let base = format!("listen: \"{}\"\njetstream {{ store_dir: \".\" }}", port.address());
         fs::write(folder.path().join("server.conf"), format!("{base}\n{config}\n")).unwrap();
-        Some(Self { process: None, port, folder, options: ConnectOptions::new(), client: None })
+        Some(Self { program: "nats-server".into(), process: None, port, folder, options: ConnectOptions::new(), client: None })
     }
 
     /// A running one with the stream `IN`, for the subjects `in.*`.
@@ -61,7 +64,7 @@ impl Server {
     }
 
     async fn start(&mut self) {
-        let mut command = Command::new("nats-server");
+        let mut command = Command::new(&self.program);
         command.args(["--config", "server.conf"]).current_dir(self.folder.path());
         self.process = Some(command.stderr(Stdio::null()).spawn().unwrap());
         let connect = || self.options.clone().request_timeout(None).connect(self.url());

@@ -177,3 +177,37 @@ async fn a_stream_that_deletes_what_is_read_is_left_alone() {
     assert_eq!(server.state("IN").await["messages"], 3);
     rig.cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_position_is_fixed_at_the_first_run() {
+    for (start, first) in [("'new'", 10), ("4", 3), ("'2020-01-01T00:00:00Z'", 0), ("2100-01-01T00:00:00Z", 10)] {
+        let Some(server) = Server::with_input("").await else { return };
+        server.feed("in.a", 0..10).await;
+        let mut rig = Rig::with_file(server.source(&format!("source.start = {start}"))).await;
+        rig.apply("", &["input", "sink"]).await;
+        rig.reaches_offset(10).await;
+        rig.cluster.stop("w1").await;
+        server.feed("in.a", 10..20).await;
+        rig.worker("w2");
+        rig.reaches_offset(20).await;
+        assert_eq!((rig.numbers(), rig.alert(SKIPPED).await), (Vec::from_iter(first..20), None), "{start}");
+        rig.cluster.end().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_envelope_has_subject_and_headers_and_the_lag_counts_what_waits() {
+    let Some(server) = Server::with_input("").await else { return };
+    let rig = Rig::with_file(server.source("source.envelope = true\nkey_field = 'subject'")).await;
+    rig.set_down(true);
+    server.publish("in.a", [("k".into(), r#"{"n": 1}"#.into())]).await;
+    server.feed("in.b", 1..2_000).await;
+    rig.apply("", &["input", "sink"]).await;
+    crate::lag::reports(&rig, quorate_worker::internal::Lag::Messages(2_000)).await;
+    rig.set_down(false);
+    rig.reaches_offset(2_000).await;
+    let first = rig.controls.delivered.lock()[0].clone();
+    let expected = json!({ "subject": "in.a", "headers": { "Message-Key": "k" }, "sequence": 1, "data": { "n": 1 } });
+    assert_eq!((&first.key[..], serde_json::from_slice::<Value>(&first.data).unwrap()), (&b"in.a"[..], expected));
+    rig.cluster.end().await;
+}

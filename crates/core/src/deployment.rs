@@ -1,0 +1,198 @@
+//! The entries below `networks/NETWORK/` through which the leader, workers and commands change a running network.
+//!
+//! | key | written by | content |
+//! | --- | --- | --- |
+//! | `deploy/pending` | an apply that must drain first | a [`Deployment`] |
+//! | `suspend/lock` | the leader, or a command under its session | [`DRAIN`] or [`STOP`] |
+//! | `suspend/journal` | a command | its unfinished change of saved state |
+//! | `suspend/pause` | an operator | anything; workers drain while it exists |
+//! | `suspended/WORKER` | that worker | the revision of the order that it has obeyed, or `draining IN_FLIGHT HANDLED` |
+//! | `sent/SOURCE` | that source | `NUMBER BOUND`: while its stored number is `NUMBER`, it has sent nothing beyond `BOUND` |
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    codec,
+    definition::NetworkOptions,
+    id::Revision,
+    key::Key,
+    level::WITH_DEPLOYMENTS,
+    name::Name,
+    record::{Entry, NetworkSpec, Record, Versioned},
+    state::State,
+};
+
+/// The value of the lock while messages in flight finish.
+pub const DRAIN: &str = "drain";
+/// The value of the lock while nothing may run.
+pub const STOP: &str = "stop";
+
+/// An accepted definition that is not in force.
+///
+/// It is stored as a line of text and a body. Apply reads only the line, whose format is fixed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Deployment {
+    /// The leader applies it once the network has drained.
+    Pending(Box<PendingDefinition>),
+    /// The cluster rejected it then, for this reason.
+    Failed(String),
+}
+
+/// What an apply has asked for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PendingDefinition {
+    /// As it was sent.
+    pub spec: NetworkSpec,
+    /// None: the stored options stay.
+    pub options: Option<NetworkOptions>,
+    /// Whether to switch without a drain.
+    pub force: bool,
+}
+
+impl PendingDefinition {
+    /// See the fields.
+    #[must_use]
+    pub fn new(spec: NetworkSpec, options: Option<NetworkOptions>, force: bool) -> Self {
+        Self { spec, options, force }
+    }
+}
+
+impl Deployment {
+    /// The value of its entry.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        match self {
+            Self::Pending(pending) => {
+                let pool = pending.spec.policy.pool.as_ref().map_or("", Name::as_str);
+                [format!("pending {pool}\n").into_bytes(), codec::encode(pending)].concat()
+            }
+            Self::Failed(why) => format!("failed\n{why}").into_bytes(),
+        }
+    }
+
+    /// None: it is corrupt, or uses another pool than the one that its writer was authorized for.
+    #[must_use]
+    pub fn decode(value: &[u8]) -> Option<Self> {
+        if let Some(why) = value.strip_prefix(b"failed\n") {
+            return Some(Self::Failed(String::from_utf8_lossy(why).into_owned()));
+        }
+        let body = value.strip_prefix(b"pending ")?.splitn(2, |byte| *byte == b'\n').nth(1)?;
+        let pending: Box<PendingDefinition> = codec::decode(body).ok()?;
+        (pending.spec.policy.pool == pool_of(value)).then_some(Self::Pending(pending))
+    }
+}
+
+/// The pool that a stored deployment names in its first line.
+pub(crate) fn pool_of(value: &[u8]) -> Option<Name> {
+    let name = value.strip_prefix(b"pending ")?.split(|byte| *byte == b'\n').next()?;
+    Name::new(str::from_utf8(name).ok()?).ok()
+}
+
+/// An entry in the state.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Found<'a> {
+    /// Its value and session.
+    pub entry: &'a Entry,
+    /// The revision of its last change.
+    pub modified: Revision,
+}
+
+impl<'a> Found<'a> {
+    fn of(record: &'a Versioned<Record>) -> Option<Self> {
+        let Record::Entry(entry) = &record.value else { return None };
+        Some(Self { entry, modified: record.modified })
+    }
+}
+
+/// The entry with this key.
+#[must_use]
+pub fn find(state: &State, key: String) -> Option<Found<'_>> {
+    Found::of(state.get(&Key::entry(key))?)
+}
+
+/// The entries below a prefix, each with the rest of its key.
+pub fn below(state: &State, prefix: String) -> impl Iterator<Item = (&[u8], Found<'_>)> {
+    let start = Key::entry(prefix);
+    state.records.range(start.clone()..).map_while(move |(key, record)| {
+        Some((key.bytes.strip_prefix(&start.bytes[..])?, Found::of(record)?))
+    })
+}
+
+/// Whether every member that can lead carries out deployments.
+#[must_use]
+pub fn has_deployments(state: &State) -> bool {
+    state.level() >= WITH_DEPLOYMENTS
+}
+
+/// The prefix of the keys that are deleted with their network.
+#[must_use]
+pub fn deploy_prefix(network: &Name) -> String {
+    format!("networks/{network}/deploy/")
+}
+
+/// The key of a network's [`Deployment`].
+#[must_use]
+pub fn pending_key(network: &Name) -> String {
+    deploy_prefix(network) + "pending"
+}
+
+/// The prefix of the keys that give orders to workers.
+#[must_use]
+pub fn orders_prefix(network: &Name) -> String {
+    format!("networks/{network}/suspend/")
+}
+
+/// The key of a network's lock.
+#[must_use]
+pub fn lock_key(network: &Name) -> String {
+    orders_prefix(network) + "lock"
+}
+
+/// The key of a network's journal.
+#[must_use]
+pub fn journal_key(network: &Name) -> String {
+    orders_prefix(network) + "journal"
+}
+
+/// The key that exists while a network is paused.
+#[must_use]
+pub fn pause_key(network: &Name) -> String {
+    orders_prefix(network) + "pause"
+}
+
+/// Followed by a worker's name, the key of its confirmation.
+#[must_use]
+pub fn confirmations_prefix(network: &Name) -> String {
+    format!("networks/{network}/suspended/")
+}
+
+/// Identifies a source in messages and deduplication records. The highest bit is that of callers.
+#[must_use]
+pub fn source_id(network: &str, process: &str) -> u64 {
+    xxh3_64(format!("{network}/{process}").as_bytes()) & (u64::MAX >> 1)
+}
+
+/// The source of a record in `commits/`, and the number of its newest message.
+#[must_use]
+pub fn counted_up_to(record: &[u8]) -> Option<(u64, u64)> {
+    let ((_format, source, number), _): ((u8, u64, u64), _) = codec::decode_part(record).ok()?;
+    Some((source, number))
+}
+
+/// The first two numbers of an entry in `position/` or `sent/`.
+#[must_use]
+pub fn two_numbers(value: &[u8]) -> Option<(u64, u64)> {
+    let mut parts = value.split(|byte| *byte == b' ');
+    let mut number = || str::from_utf8(parts.next()?).ok()?.parse().ok();
+    Some((number()?, number()?))
+}
+
+/// Whether an entry in `timers/` holds the unfinished outputs of a firing.
+#[must_use]
+pub fn has_fired(timer: &[u8]) -> bool {
+    timer.first() == Some(&1)
+}

@@ -1,0 +1,125 @@
+//! Which changes drain, and the leader's steps.
+
+use quorate_core::{
+    Level, Process, ProcessEdge,
+    definition::{EdgeShare, NetworkOptions},
+    fixtures::{accept, empty_state, name},
+};
+
+use super::*;
+
+/// Edges are `a>b`, or `a=b` if they are keyed. An upper-case id has another component.
+fn definition(edges: &str) -> PendingDefinition {
+    let id = |text: &str| name(&text.to_lowercase());
+    let ids: std::collections::BTreeSet<_> = edges.matches(char::is_alphabetic).collect();
+    let (mut options, mut connections) = (NetworkOptions::default(), Vec::new());
+    for edge in edges.split(' ') {
+        let (from, to) = (id(&edge[..1]), id(&edge[2..]));
+        if edge.contains('=') {
+            options.connections.entry(from.clone()).or_default().entry(to.clone()).or_default().share = EdgeShare::Key;
+        }
+        connections.push(ProcessEdge { from, to, rate: 1 });
+    }
+    let processes = ids.into_iter().map(|it| Process::new(id(it), it)).collect();
+    let spec = NetworkSpec { processes, connections, policy: Default::default(), connection: Default::default() };
+    PendingDefinition::new(spec, Some(options), false)
+}
+
+fn with_network(edges: &str) -> State {
+    let mut state = empty_state();
+    accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+    let Ok(Planned::Change(command, _)) = plan(&state, &Strategies::builtin(), &name("n"), definition(edges)) else {
+        panic!("no plan");
+    };
+    accept(&mut state, &command);
+    state
+}
+
+fn set(state: &mut State, key: &str, value: &str) {
+    accept(state, &write(Vec::new(), vec![put(format!("networks/n/{key}"), value.into())]));
+}
+
+/// The reasons of the leader's steps until it waits.
+fn run(state: &mut State) -> Vec<&'static str> {
+    let waited = Waited { is_settled: true, is_overdue: false };
+    std::iter::from_fn(|| {
+        let (command, reason) = match next_step(state, &Strategies::builtin(), &name("n"), waited)? {
+            Step::Write(command, reason) => (command, reason),
+            Step::Switch(command, _) => (command, "switches"),
+        };
+        accept(state, &command);
+        Some(reason)
+    })
+    .collect()
+}
+
+fn submit(state: &mut State, wanted: &PendingDefinition) {
+    let Ok(Route::Pending(Some(command))) = route(state, &name("n"), wanted) else { panic!("not pending") };
+    accept(state, &command);
+}
+
+/// A source that was killed with messages in flight.
+fn with_leftovers() -> State {
+    let mut state = with_network("a>b");
+    set(&mut state, "position/a", "5 0 5");
+    set(&mut state, "sent/a", "5 261");
+    state
+}
+
+#[test]
+fn only_changes_of_paths_and_of_the_code_before_state_drain() {
+    for (before, after, drains) in [
+        ("a>b", "a>b a>c", false),
+        ("a>b", "a>b c>b", false),
+        ("a>b b>s", "a>b b>S", false),
+        ("a>b b>c", "a>B B>c", false),
+        ("a>b b>s", "a>B B>s", true),
+        ("a>b", "a>x x>b", true),
+        ("a>b a>c", "a>b", true),
+        ("a>b", "a=b", true),
+        ("a=b", "a=b a=c", true),
+        ("a=b", "a=b c>b", true),
+    ] {
+        let mut state = with_network(before);
+        set(&mut state, "commits/s/0", "");
+        assert_eq!(affects_messages(&state, &name("n"), &definition(after)), drains, "{before} to {after}");
+    }
+    let mut state = with_network("a>b b>s");
+    set(&mut state, "commits/s/0", "");
+    set(&mut state, "problems/process_stuck/b/w", "");
+    assert!(!affects_messages(&state, &name("n"), &definition("a>B B>s")), "the change may be the cure");
+}
+
+#[test]
+fn the_leader_switches_only_when_nothing_is_left() {
+    let mut state = with_leftovers();
+    submit(&mut state, &definition("a>x x>b"));
+    assert_eq!(run(&mut state), ["drains for a deployment"]);
+    set(&mut state, "sent/a", "5 0");
+    set(&mut state, "timers/b/0", "\u{1}");
+    assert!(run(&mut state).is_empty() && status(&state, &name("n")).waits_for.contains("process b"));
+    set(&mut state, "timers/b/0", "\0");
+    let steps = ["has drained, and stops", "switches", "is deployed", "resumes after a deployment"];
+    assert_eq!(run(&mut state), steps);
+    assert_eq!(status(&state, &name("n")), Default::default());
+}
+
+#[test]
+fn a_definition_that_is_rejected_when_it_is_due_resumes_the_network() {
+    let (mut state, mut wanted) = (with_leftovers(), definition("a>x x>b"));
+    (wanted.force, wanted.spec.policy.partitions) = (true, 9);
+    submit(&mut state, &wanted);
+    assert_eq!(run(&mut state), ["stops for a forced deployment", "was not deployed", "resumes after a deployment"]);
+    assert!(status(&state, &name("n")).failure.contains("policy.partitions"));
+    submit(&mut state, &definition("a>b"));
+    assert_eq!(run(&mut state), ["is deployed"]);
+}
+
+#[test]
+fn deleting_a_network_ends_its_deployment() {
+    let mut state = with_leftovers();
+    submit(&mut state, &definition("a>x x>b"));
+    run(&mut state);
+    accept(&mut state, &Command::DeleteNetwork { name: name("n") });
+    assert!(!is_active(&state, &name("n")));
+}

@@ -1,0 +1,78 @@
+//! Applies networks, and logs what their users should know about it.
+
+use quorate_client::{
+    Client, Response,
+    definition::{AppliedDefinition, NetworkDefinition},
+    internal::{Waited, await_switch, is_outdated, state_warnings, submit, submit_once},
+};
+use quorate_core::Name;
+
+use crate::{error::Trouble, network::AppliedNetwork, runtime::InRuntime};
+
+/// Waits for as long as the drain makes progress.
+pub(crate) async fn apply(
+    client: InRuntime<Client>,
+    name: Name,
+    definition: NetworkDefinition,
+    force: bool,
+) -> Result<AppliedNetwork, Trouble> {
+    let before = current(&client, &name).await;
+    let mut applied = submit(&client, &name, &definition, force).await?;
+    finish(&client, before, &definition, &mut applied).await?;
+    Ok(AppliedNetwork::new(&applied))
+}
+
+/// Waits for no drain: the worker that starts next may be needed for it.
+pub(crate) async fn apply_once(
+    client: InRuntime<Client>,
+    name: Name,
+    definition: NetworkDefinition,
+    rollback: bool,
+) -> Result<(), Trouble> {
+    let before = current(&client, &name).await;
+    match submit_once(&client, &name, &definition, rollback).await? {
+        Some(mut applied) if applied.value.is_pending => drop(tokio::spawn(async move {
+            if let Err(trouble) = finish(&client, before, &definition, &mut applied).await {
+                tracing::warn!("{}", trouble.message);
+            }
+        })),
+        Some(mut applied) => finish(&client, before, &definition, &mut applied).await?,
+        None if is_outdated(&client, &name, &definition).await => tracing::warn!(
+            "network {name} has been changed since this version of it was applied, and stays as it is; to go back to this \
+             version, start once with QUORATE_ROLLBACK=1"
+        ),
+        None => {}
+    }
+    Ok(())
+}
+
+/// Only for warnings: there may be none yet, and the apply reports any other error.
+async fn current(client: &Client, name: &Name) -> Option<NetworkDefinition> {
+    Some(client.get_definition(name).or_in_steps().await.ok()?.value)
+}
+
+async fn finish(
+    client: &Client,
+    before: Option<NetworkDefinition>,
+    definition: &NetworkDefinition,
+    applied: &mut Response<AppliedDefinition>,
+) -> Result<(), Trouble> {
+    let name = applied.value.network.name.clone();
+    let report = |what: &str| tracing::info!("the change of network {name} waits for {what}");
+    match await_switch(client, definition, applied, report).await? {
+        Waited::Failed(why) => {
+            return Err(Trouble::new("Rejected", format!("network {name} was not changed: {why}")));
+        }
+        Waited::Stalled(what) => tracing::warn!(
+            "the change of network {name} stays pending, and waits for {what}; `apply_network(network, force=True)` switches \
+             now, and state may then count those messages twice"
+        ),
+        _ => {}
+    }
+    let mut warnings = Vec::from_iter(applied.value.warning.clone());
+    if let Some(before) = before.filter(|_| !applied.value.is_pending) {
+        warnings.extend(state_warnings(client, &name, &before, definition).await);
+    }
+    warnings.iter().for_each(|text| tracing::warn!("{text}"));
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! A changed definition waits for the messages in flight, also for those that a lost worker has left.
+
+use std::time::Duration;
+
+use quorate_client::internal::{deployment_status, submit_once};
+
+use crate::{
+    name,
+    rig::{Rig, until},
+};
+
+const BEFORE: [&str; 3] = ["log", "count", "sink"];
+const AFTER: [&str; 4] = ["log", "pass", "count", "sink"];
+
+/// 300 messages are counted, and wait for the sink.
+async fn with_backlog(stages: &[&str]) -> Rig {
+    let rig = Rig::start().await;
+    rig.set_down(true);
+    rig.feed(0..300);
+    rig.apply("", stages).await;
+    rig.reaches("state/", 300).await;
+    rig
+}
+
+async fn waits_for(rig: &Rig, text: &str) {
+    let status = async || deployment_status(&rig.cluster.client, &name("net")).await.unwrap().unwrap();
+    until(text, async || status().await.waits_for.contains(text)).await;
+}
+
+async fn processes(rig: &Rig) -> usize {
+    rig.cluster.client.get_definition(&name("net")).await.unwrap().value.spec.processes.len()
+}
+
+/// Lets the sink work, and checks that 400 messages arrive once each.
+async fn ends_exactly(rig: Rig, process_count: usize) {
+    rig.set_down(false);
+    rig.deployed().await;
+    rig.feed(300..400);
+    rig.reaches("position/", 400).await;
+    let found = (rig.sum("state/").await, rig.distinct_ids(), rig.letters().await.len());
+    assert_eq!((found, processes(&rig).await), ((400, 400, 0), process_count));
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_is_inserted_under_a_backlog_by_a_caller_with_a_short_deadline() {
+    let rig = with_backlog(&BEFORE).await;
+    let call = rig.cluster.client.apply_network(&name("net"), Rig::definition("", &AFTER).spec);
+    call.timeout(Duration::from_secs(5)).await.unwrap();
+    waits_for(&rig, "finish 300 messages in flight (process sink: ").await;
+    rig.alerts("deployment_stalled/net", "the database is down").await;
+    assert_eq!(processes(&rig).await, 3);
+    ends_exactly(rig, 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_stopped_or_killed_worker_left_is_finished_under_the_old_definition() {
+    for (source, is_killed) in [("log", false), ("log", true), ("posts", false)] {
+        let mut rig = with_backlog(&[source, "count", "sink"]).await;
+        if is_killed { rig.cluster.kill("w1").await } else { rig.cluster.stop("w1").await }
+        rig.submit(&[source, "pass", "count", "sink"]).await;
+        waits_for(&rig, "left unfinished: start a worker").await;
+        rig.worker("w2");
+        ends_exactly(rig, 4).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deduplication_records_show_what_a_worker_of_0_2_left() {
+    let mut rig = with_backlog(&BEFORE).await;
+    rig.cluster.kill("w1").await;
+    rig.cluster.client.delete("networks/net/sent/log").await.unwrap();
+    rig.submit(&AFTER).await;
+    waits_for(&rig, "process log left unfinished").await;
+    rig.worker("w2");
+    ends_exactly(rig, 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_redelivers_under_the_old_definition_after_a_kill() {
+    let mut rig = Rig::start().await;
+    rig.set_down(true);
+    rig.apply("", &["pass1", "count", "sink"]).await;
+    let (caller, mut sent) = (rig.caller("pass1").await, Vec::new());
+    for number in 0..50 {
+        sent.push(caller.send("k", number.to_string()).await.unwrap());
+    }
+    rig.reaches("state/", 50).await;
+    rig.cluster.kill("w1").await;
+    rig.worker("w2");
+    rig.submit(&["pass1", "pass2", "count", "sink"]).await;
+    rig.set_down(false);
+    for one in sent {
+        one.finished().await.unwrap();
+    }
+    rig.deployed().await;
+    assert_eq!((rig.sum("state/").await, rig.distinct_ids()), (50, 50));
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_former_definition_cancels_a_deployment() {
+    let rig = with_backlog(&BEFORE).await;
+    rig.submit(&AFTER).await;
+    waits_for(&rig, "in flight").await;
+    rig.apply("", &BEFORE).await;
+    ends_exactly(rig, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn force_removes_a_stuck_sink_without_dead_letters() {
+    let rig = with_backlog(&BEFORE).await;
+    let call = rig.cluster.client.apply_definition(&name("net"), Rig::definition("", &BEFORE[..2]));
+    assert!(!call.force().await.unwrap().value.is_pending);
+    rig.reaches("position/", 300).await;
+    assert_eq!((rig.sum("state/").await, rig.letters().await.len()), (300, 0));
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_finished_network_without_workers_changes_at_once() {
+    let mut rig = with_backlog(&BEFORE).await;
+    rig.set_down(false);
+    rig.reaches("position/", 300).await;
+    rig.cluster.stop("w1").await;
+    let applied = submit_once(&rig.cluster.client, &name("net"), &Rig::definition("", &AFTER), false).await;
+    assert!(!applied.unwrap().unwrap().value.is_pending);
+    rig.worker("w2");
+    ends_exactly(rig, 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_saved_nothing_does_not_see_later_state() {
+    let mut rig = Rig::start().await;
+    rig.set_down(true);
+    rig.controls.input.lock().extend(["order", "large", "delivery+"].map(String::from));
+    rig.apply("", &["log", "stock", "sink"]).await;
+    rig.reaches("state/", 10).await;
+    rig.cluster.kill("w1").await;
+    rig.set_down(false);
+    rig.worker("w2");
+    rig.reaches("position/", 3).await;
+    let sizes: Vec<_> = rig.controls.delivered.lock().iter().map(|it| it.data.len()).collect();
+    assert_eq!((rig.sum("state/").await, sizes), (10, vec!["declined".len(), 2 << 20, 9]));
+    rig.cluster.end().await;
+}
