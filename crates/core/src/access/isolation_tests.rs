@@ -178,7 +178,10 @@ fn a_pending_definition_needs_the_permissions_that_applying_it_needs() {
         spec.policy.pool = pool.map(name);
         let value = Deployment::Pending(PendingDefinition::new(spec, None, false).into()).encode();
         let entry = crate::Entry { value: value.into(), session: None };
-        crate::fixtures::put(crate::Key::entry(pending_key(&name("n"))), crate::Record::Entry(entry))
+        crate::fixtures::put(
+            crate::Key::entry(pending_key(&name("n"))),
+            crate::Record::Entry(entry),
+        )
     };
     assert!(is_denied(&with_pool(&["write networks:n"]), "alice", &pending(None)));
     let admin = with_pool(&["admin networks:n"]);

@@ -254,7 +254,9 @@ fn a_fenced_write_of_a_worker_may_use_the_reserve_for_the_data_of_networks() {
     accept(&mut state, &Command::AssignPartitions { grants });
     let epoch = state.partition(&partition("n/0")).unwrap().epoch.unwrap();
     let fenced = |key: String| {
-        let Command::Transaction(mut transaction) = guarded(owner.session, key) else { unreachable!() };
+        let Command::Transaction(mut transaction) = guarded(owner.session, key) else {
+            unreachable!()
+        };
         transaction.guards.push(Guard::Partition { id: partition("n/0"), epoch });
         Command::Transaction(transaction)
     };

@@ -4,6 +4,7 @@
 //! It gives messages up only when it ends, or is denied access. It works again once access is restored.
 
 mod access;
+mod stranded;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -240,6 +241,9 @@ impl Caller {
             oldest: Arc::default(),
             waiters: BTreeMap::new(),
             done: DoneNumbers::default(),
+            client: client.clone(),
+            owned: 0,
+            stranded: None,
         };
         // What is handed in before anybody is known waits there.
         work.wire();
@@ -331,6 +335,10 @@ struct Work {
     oldest: Arc<AtomicU64>,
     waiters: BTreeMap<u64, Waiter>,
     done: DoneNumbers,
+    client: Client,
+    /// How many shards of the process have an owner.
+    owned: usize,
+    stranded: Option<AbortOnDropHandle<()>>,
 }
 
 impl Work {
@@ -379,6 +387,14 @@ impl Work {
         let outlets = Shard::all(self.shards).map(outlet).collect();
         let wiring = Wiring { instances: 1, outlets, ..Wiring::default() };
         self.flow.with(|flow| flow.wire(self.id, &wiring));
+        let owned = wiring.outlets.iter().filter(|it| it.owner.is_some()).count();
+        let has_lost_one = owned < std::mem::replace(&mut self.owned, owned);
+        if owned == wiring.outlets.len() || self.waiters.is_empty() {
+            self.stranded = None;
+        } else if has_lost_one && self.stranded.is_none() {
+            let announce = stranded::announce(self.client.clone(), self.to.clone(), self.run);
+            self.stranded = Some(AbortOnDropHandle::new(tokio::spawn(announce)));
+        }
         let peers = wiring.outlets.into_iter().filter_map(|outlet| {
             let (peer, _) = outlet.owner?;
             let address = self.directory.address(&peer)?.to_owned();

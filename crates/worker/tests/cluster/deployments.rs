@@ -23,7 +23,8 @@ async fn with_backlog(stages: &[&str]) -> Rig {
 }
 
 async fn waits_for(rig: &Rig, text: &str) {
-    let status = async || deployment_status(&rig.cluster.client, &name("net")).await.unwrap().unwrap();
+    let status =
+        async || deployment_status(&rig.cluster.client, &name("net")).await.unwrap().unwrap();
     until(text, async || status().await.waits_for.contains(text)).await;
 }
 
@@ -57,7 +58,11 @@ async fn a_step_is_inserted_under_a_backlog_by_a_caller_with_a_short_deadline() 
 async fn what_a_stopped_or_killed_worker_left_is_finished_under_the_old_definition() {
     for (source, is_killed) in [("log", false), ("log", true), ("posts", false)] {
         let mut rig = with_backlog(&[source, "count", "sink"]).await;
-        if is_killed { rig.cluster.kill("w1").await } else { rig.cluster.stop("w1").await }
+        if is_killed {
+            rig.cluster.kill("w1").await
+        } else {
+            rig.cluster.stop("w1").await
+        }
         rig.submit(&[source, "pass", "count", "sink"]).await;
         waits_for(&rig, "left unfinished: start a worker").await;
         rig.worker("w2");
@@ -87,8 +92,9 @@ async fn a_caller_redelivers_under_the_old_definition_after_a_kill() {
     }
     rig.reaches("state/", 50).await;
     rig.cluster.kill("w1").await;
-    rig.worker("w2");
     rig.submit(&["pass1", "pass2", "count", "sink"]).await;
+    waits_for(&rig, "process pass1 left unfinished").await;
+    rig.worker("w2");
     rig.set_down(false);
     for one in sent {
         one.finished().await.unwrap();
@@ -123,7 +129,8 @@ async fn a_finished_network_without_workers_changes_at_once() {
     rig.set_down(false);
     rig.reaches("position/", 300).await;
     rig.cluster.stop("w1").await;
-    let applied = submit_once(&rig.cluster.client, &name("net"), &Rig::definition("", &AFTER), false).await;
+    let applied =
+        submit_once(&rig.cluster.client, &name("net"), &Rig::definition("", &AFTER), false).await;
     assert!(!applied.unwrap().unwrap().value.is_pending);
     rig.worker("w2");
     ends_exactly(rig, 4).await;

@@ -35,7 +35,8 @@ async fn files_report_their_unread_bytes_under_backpressure() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn growing_lag_raises_an_alert_that_names_the_hot_key() {
-    let (mut rig, mut file) = (Rig::without_workers().await, tempfile::NamedTempFile::new().unwrap());
+    let (mut rig, mut file) =
+        (Rig::without_workers().await, tempfile::NamedTempFile::new().unwrap());
     rig.file = format!("[input]\nsource.follow = '{}'\n", file.path().display());
     rig.worker("w1");
     rig.apply("", &["input", "key", "slow"]).await;

@@ -33,7 +33,8 @@ async fn timers_free_the_quota_that_their_process_waits_for() {
     rig.feed(0..800);
     rig.apply("", &["log", "own", "session", "key", "count", "sink"]).await;
     rig.reaches("state/count/", 800).await;
-    let sessions = || rig.cluster.client.count(quorate_client::entries("networks/net/state/session/"));
+    let sessions =
+        || rig.cluster.client.count(quorate_client::entries("networks/net/state/session/"));
     until("no session is left", async || sessions().await.unwrap().value == 0).await;
     assert_eq!((rig.sum("state/count/").await, rig.letters().await.len()), (800, 0));
     rig.cluster.end().await;

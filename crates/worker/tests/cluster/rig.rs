@@ -11,8 +11,15 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_client::{definition::NetworkDefinition, internal::submit, network_file::{Format, parse_definition}};
-use quorate_node::{network::{Planned, plan_apply}, plan::Strategies};
+use quorate_client::{
+    definition::NetworkDefinition,
+    internal::submit,
+    network_file::{Format, parse_definition},
+};
+use quorate_node::{
+    network::{Planned, plan_apply},
+    plan::Strategies,
+};
 use quorate_worker::{
     BatchOptions, BatchProcess, Caller, CallerOptions, Components, Failure, Message, Output,
     Process, Record, Source, internal::DeadLetter,
@@ -173,22 +180,27 @@ impl Rig {
     }
 
     pub(crate) async fn apply(&self, policy: &str, stages: &[&str]) {
-        let call = self.cluster.client.apply_definition(&name("net"), Self::definition(policy, stages));
+        let call =
+            self.cluster.client.apply_definition(&name("net"), Self::definition(policy, stages));
         assert!(!call.await.unwrap().value.is_pending);
     }
 
     /// Applies a change that must wait for a drain.
     pub(crate) async fn submit(&self, stages: &[&str]) {
-        let applied = submit(&self.cluster.client, &name("net"), &Self::definition("", stages), false).await;
+        let applied =
+            submit(&self.cluster.client, &name("net"), &Self::definition("", stages), false).await;
         assert!(applied.unwrap().value.is_pending);
     }
 
     /// Switches at once, as a cluster below feature level 9 does.
     pub(crate) async fn apply_undrained(&self, stages: &[&str]) {
-        let (coordinator, spec) = (self.cluster.node.coordinator(), Self::definition("", stages).spec);
-        let planned = plan_apply(&coordinator.view().state, &Strategies::builtin(), &name("net"), spec);
+        let (coordinator, spec) =
+            (self.cluster.node.coordinator(), Self::definition("", stages).spec);
+        let planned =
+            plan_apply(&coordinator.view().state, &Strategies::builtin(), &name("net"), spec);
         let Planned::Change(command, _) = planned.unwrap() else { panic!("no change") };
-        let committed = coordinator.propose(command, Instant::now() + Duration::from_secs(30)).await;
+        let committed =
+            coordinator.propose(command, Instant::now() + Duration::from_secs(30)).await;
         committed.unwrap().outcome.result.unwrap();
     }
 

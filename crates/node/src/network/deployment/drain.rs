@@ -78,16 +78,18 @@ pub(super) fn waits_for(state: &State, name: &Name) -> Option<String> {
         ));
     }
     let process = unfinished(state, name).filter(|_| drains)?;
-    let mut partitions = state.all_in::<Partition>(name).map(|(_, it)| it);
-    let runs = partitions.any(|it| {
-        it.owner.is_some() && it.processes.iter().any(|it| logical_id(&it.id) == process)
-    });
-    let remedy = if runs {
+    let remedy = if runs(state, name, process) {
         ""
     } else {
         ": start a worker that has the components of the current definition"
     };
     Some(format!("the messages that an earlier run of process {process} left unfinished{remedy}"))
+}
+
+/// Whether every shard of a process has an owner.
+fn runs(state: &State, name: &Name, process: &str) -> bool {
+    let mut unowned = state.all_in::<Partition>(name).filter(|(_, it)| it.owner.is_none());
+    !unowned.any(|(_, it)| it.processes.iter().any(|it| logical_id(&it.id) == process))
 }
 
 /// The first reason why messages cannot finish, in parentheses.
@@ -124,7 +126,9 @@ pub(super) fn unfinished<'a>(state: &'a State, name: &Name) -> Option<&'a str> {
             });
             bound > Some(number)
         });
+        let has_callers = below(state, key("status/caller", process) + "/").next().is_some();
         is_ahead
+            || has_callers && !runs(state, name, process)
             || below(state, key("spilled", process) + "/").next().is_some()
             || below(state, key("timers", process) + "/").any(|(_, it)| has_fired(&it.entry.value))
     })

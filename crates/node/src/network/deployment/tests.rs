@@ -16,19 +16,32 @@ fn definition(edges: &str) -> PendingDefinition {
     for edge in edges.split(' ') {
         let (from, to) = (id(&edge[..1]), id(&edge[2..]));
         if edge.contains('=') {
-            options.connections.entry(from.clone()).or_default().entry(to.clone()).or_default().share = EdgeShare::Key;
+            options
+                .connections
+                .entry(from.clone())
+                .or_default()
+                .entry(to.clone())
+                .or_default()
+                .share = EdgeShare::Key;
         }
         connections.push(ProcessEdge { from, to, rate: 1 });
     }
     let processes = ids.into_iter().map(|it| Process::new(id(it), it)).collect();
-    let spec = NetworkSpec { processes, connections, policy: Default::default(), connection: Default::default() };
+    let spec = NetworkSpec {
+        processes,
+        connections,
+        policy: Default::default(),
+        connection: Default::default(),
+    };
     PendingDefinition::new(spec, Some(options), false)
 }
 
 fn with_network(edges: &str) -> State {
     let mut state = empty_state();
     accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
-    let Ok(Planned::Change(command, _)) = plan(&state, &Strategies::builtin(), &name("n"), definition(edges)) else {
+    let Ok(Planned::Change(command, _)) =
+        plan(&state, &Strategies::builtin(), &name("n"), definition(edges))
+    else {
         panic!("no plan");
     };
     accept(&mut state, &command);
@@ -43,7 +56,8 @@ fn set(state: &mut State, key: &str, value: &str) {
 fn run(state: &mut State) -> Vec<&'static str> {
     let waited = Waited { is_settled: true, is_overdue: false };
     std::iter::from_fn(|| {
-        let (command, reason) = match next_step(state, &Strategies::builtin(), &name("n"), waited)? {
+        let (command, reason) = match next_step(state, &Strategies::builtin(), &name("n"), waited)?
+        {
             Step::Write(command, reason) => (command, reason),
             Step::Switch(command, _) => (command, "switches"),
         };
@@ -54,7 +68,9 @@ fn run(state: &mut State) -> Vec<&'static str> {
 }
 
 fn submit(state: &mut State, wanted: &PendingDefinition) {
-    let Ok(Route::Pending(Some(command))) = route(state, &name("n"), wanted) else { panic!("not pending") };
+    let Ok(Route::Pending(Some(command))) = route(state, &name("n"), wanted) else {
+        panic!("not pending")
+    };
     accept(state, &command);
 }
 
@@ -82,12 +98,19 @@ fn only_changes_of_paths_and_of_the_code_before_state_drain() {
     ] {
         let mut state = with_network(before);
         set(&mut state, "commits/s/0", "");
-        assert_eq!(affects_messages(&state, &name("n"), &definition(after)), drains, "{before} to {after}");
+        assert_eq!(
+            affects_messages(&state, &name("n"), &definition(after)),
+            drains,
+            "{before} to {after}"
+        );
     }
     let mut state = with_network("a>b b>s");
     set(&mut state, "commits/s/0", "");
     set(&mut state, "problems/process_stuck/b/w", "");
-    assert!(!affects_messages(&state, &name("n"), &definition("a>B B>s")), "the change may be the cure");
+    assert!(
+        !affects_messages(&state, &name("n"), &definition("a>B B>s")),
+        "the change may be the cure"
+    );
 }
 
 #[test]
@@ -97,7 +120,9 @@ fn the_leader_switches_only_when_nothing_is_left() {
     assert_eq!(run(&mut state), ["drains for a deployment"]);
     set(&mut state, "sent/a", "5 0");
     set(&mut state, "timers/b/0", "\u{1}");
-    assert!(run(&mut state).is_empty() && status(&state, &name("n")).waits_for.contains("process b"));
+    assert!(
+        run(&mut state).is_empty() && status(&state, &name("n")).waits_for.contains("process b")
+    );
     set(&mut state, "timers/b/0", "\0");
     let steps = ["has drained, and stops", "switches", "is deployed", "resumes after a deployment"];
     assert_eq!(run(&mut state), steps);
@@ -109,7 +134,10 @@ fn a_definition_that_is_rejected_when_it_is_due_resumes_the_network() {
     let (mut state, mut wanted) = (with_leftovers(), definition("a>x x>b"));
     (wanted.force, wanted.spec.policy.partitions) = (true, 9);
     submit(&mut state, &wanted);
-    assert_eq!(run(&mut state), ["stops for a forced deployment", "was not deployed", "resumes after a deployment"]);
+    assert_eq!(
+        run(&mut state),
+        ["stops for a forced deployment", "was not deployed", "resumes after a deployment"]
+    );
     assert!(status(&state, &name("n")).failure.contains("policy.partitions"));
     submit(&mut state, &definition("a>b"));
     assert_eq!(run(&mut state), ["is deployed"]);

@@ -10,7 +10,9 @@ use crate::rig::{Rig, until};
 
 /// The servers, with a stream of three replicas. None: the test is skipped.
 async fn cluster(stream: &str, config: &Value) -> Option<(Vec<Server>, [ReservedPort; 3])> {
-    let Some(program) = std::env::var_os("QUORATE_NATS_2_10").map(PathBuf::from).filter(|it| it.is_file()) else {
+    let Some(program) =
+        std::env::var_os("QUORATE_NATS_2_10").map(PathBuf::from).filter(|it| it.is_file())
+    else {
         quorate_skip::dependency("QUORATE_NATS_2_10 names no server (see .ci/install-tools)");
         return None;
     };
@@ -26,8 +28,12 @@ async fn cluster(stream: &str, config: &Value) -> Option<(Vec<Server>, [Reserved
         servers.push(server);
     }
     until("the stream exists", async || {
-        let request = servers[0].client().request(format!("$JS.API.STREAM.CREATE.{stream}"), config.to_string().into());
-        let Ok(Ok(response)) = tokio::time::timeout(Duration::from_secs(3), request).await else { return false };
+        let request = servers[0]
+            .client()
+            .request(format!("$JS.API.STREAM.CREATE.{stream}"), config.to_string().into());
+        let Ok(Ok(response)) = tokio::time::timeout(Duration::from_secs(3), request).await else {
+            return false;
+        };
         serde_json::from_slice::<Value>(&response.payload).unwrap()["error"].is_null()
     })
     .await;

@@ -48,7 +48,14 @@ impl Server {
         let (port, folder) = (ReservedPort::new().unwrap(), tempfile::tempdir().unwrap());
         let base = format!("listen: \"{}\"\njetstream {{ store_dir: \".\" }}", port.address());
         fs::write(folder.path().join("server.conf"), format!("{base}\n{config}\n")).unwrap();
-        Some(Self { program: "nats-server".into(), process: None, port, folder, options: ConnectOptions::new(), client: None })
+        Some(Self {
+            program: "nats-server".into(),
+            process: None,
+            port,
+            folder,
+            options: ConnectOptions::new(),
+            client: None,
+        })
     }
 
     /// A running one with the stream `IN`, for the subjects `in.*`.

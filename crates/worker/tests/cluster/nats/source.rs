@@ -180,7 +180,9 @@ async fn a_stream_that_deletes_what_is_read_is_left_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_position_is_fixed_at_the_first_run() {
-    for (start, first) in [("'new'", 10), ("4", 3), ("'2020-01-01T00:00:00Z'", 0), ("2100-01-01T00:00:00Z", 10)] {
+    for (start, first) in
+        [("'new'", 10), ("4", 3), ("'2020-01-01T00:00:00Z'", 0), ("2100-01-01T00:00:00Z", 10)]
+    {
         let Some(server) = Server::with_input("").await else { return };
         server.feed("in.a", 0..10).await;
         let mut rig = Rig::with_file(server.source(&format!("source.start = {start}"))).await;
@@ -190,7 +192,11 @@ async fn a_start_position_is_fixed_at_the_first_run() {
         server.feed("in.a", 10..20).await;
         rig.worker("w2");
         rig.reaches_offset(20).await;
-        assert_eq!((rig.numbers(), rig.alert(SKIPPED).await), (Vec::from_iter(first..20), None), "{start}");
+        assert_eq!(
+            (rig.numbers(), rig.alert(SKIPPED).await),
+            (Vec::from_iter(first..20), None),
+            "{start}"
+        );
         rig.cluster.end().await;
     }
 }
@@ -208,6 +214,9 @@ async fn an_envelope_has_subject_and_headers_and_the_lag_counts_what_waits() {
     rig.reaches_offset(2_000).await;
     let first = rig.controls.delivered.lock()[0].clone();
     let expected = json!({ "subject": "in.a", "headers": { "Message-Key": "k" }, "sequence": 1, "data": { "n": 1 } });
-    assert_eq!((&first.key[..], serde_json::from_slice::<Value>(&first.data).unwrap()), (&b"in.a"[..], expected));
+    assert_eq!(
+        (&first.key[..], serde_json::from_slice::<Value>(&first.data).unwrap()),
+        (&b"in.a"[..], expected)
+    );
     rig.cluster.end().await;
 }
