@@ -76,7 +76,9 @@ def generate(seed: int) -> Scenario:
         for name, inputs in TOPOLOGIES[topology].items()
     )
     # A keeper's result depends on the order of its messages, and on which of them arrive.
-    nodes = tuple(_keeper(rng, it) if has_keys and source.loses == "never" and _has_one_order(it, nodes) else it for it in nodes)
+    nodes = tuple(
+        _keeper(rng, it) if has_keys and source.loses == "never" and _has_one_order(it, nodes) else it for it in nodes
+    )
     nodes += tuple(_collector(rng, it) for it in nodes if it.has_timers or it.rule)
     detour = first_detour = rng.choice(_detours(source, nodes)) if rng.random() < 0.4 else ""
     count = rng.choice((0, 1, 1, 2, 2, 2, 3)) if source.is_live else 1

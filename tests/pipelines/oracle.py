@@ -116,7 +116,7 @@ def check(scenario: Scenario, observed: Observed) -> list[Violation]:
 def _bounds(
     scenario: Scenario, observed: Observed, message: Message, states: dict[str, dict[str, str | None]]
 ) -> Iterator[tuple[Node, int, int]]:
-    """The least and the most distinct copies of a message that each node handles successfully. Advances the keepers' `states`."""
+    """The least and most distinct copies of a message that each node handles successfully. Advances the keepers' `states`."""
     failed = [it.node for it in observed.failed if number_of(it.data) == message.number]
     retried = [it.node for it in observed.retried if number_of(it.data) == message.number]
     poison = message.poison

@@ -227,7 +227,13 @@ impl Client {
     }
 
     /// For `quorate.run`.
-    fn apply_once(&self, py: Python<'_>, of: &str, text: &str, rollback: bool) -> PyResult<Py<PyAny>> {
+    fn apply_once(
+        &self,
+        py: Python<'_>,
+        of: &str,
+        text: &str,
+        rollback: bool,
+    ) -> PyResult<Py<PyAny>> {
         let read = AppliedNetwork::read(text, false);
         let read = read.map_err(|trouble| trouble.into_exception(py))?;
         self.face.run(py, deploy::apply_once(self.client.clone(), name(of)?, read, rollback))

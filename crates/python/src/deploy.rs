@@ -7,11 +7,11 @@ use quorate_client::{
 };
 use quorate_core::Name;
 
-use crate::{error::Trouble, network::AppliedNetwork, runtime::InRuntime};
+use crate::{error::Trouble, network::AppliedNetwork};
 
 /// Waits for as long as the drain makes progress.
 pub(crate) async fn apply(
-    client: InRuntime<Client>,
+    client: Client,
     name: Name,
     definition: NetworkDefinition,
     force: bool,
@@ -24,7 +24,7 @@ pub(crate) async fn apply(
 
 /// Waits for no drain: the worker that starts next may be needed for it.
 pub(crate) async fn apply_once(
-    client: InRuntime<Client>,
+    client: Client,
     name: Name,
     definition: NetworkDefinition,
     rollback: bool,

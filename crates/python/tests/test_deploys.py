@@ -128,7 +128,9 @@ def test_rolling_deploys_with_kills_equal_the_serial_run(quorate_cluster, client
     finally:
         feeder.done.set()
         feeder.join()
-    eventually("the end", lambda: position() == feeder.count and not cli("--output", "json", "kv", "list", "networks/shop/timers/"))
+    eventually(
+        "the end", lambda: position() == feeder.count and not cli("--output", "json", "kv", "list", "networks/shop/timers/")
+    )
     stock = {key: int(value) for key, value in saved(client, "shop", "stock").items()}
     shipped = {key: sorted(map(int, value.split())) for key, value in saved(client, "shop", "shipped").items()}
     assert (stock, shipped) == serial_run(feeder.count)

@@ -102,13 +102,16 @@ async fn an_idle_cluster_replaces_a_leader_that_accepts_no_connections() {
 
 #[tokio::test(start_paused = true)]
 async fn the_member_that_reaches_all_takes_over_and_stays() {
-    for (members, is_blocked) in [(3, false), (3, true), (5, false), (5, true)] {
+    for (members, cut) in [3, 5].into_iter().flat_map(|it| [(it, "both"), (it, "to"), (it, "from")])
+    {
         let (cluster, leader, others) = start(members, 3).await;
-        if is_blocked {
-            cluster.network().block(others[0], leader);
-        } else {
-            cluster.network().partition(&[leader], &others[..1]);
+        match cut {
+            "to" => cluster.network().block(others[0], leader),
+            "from" => cluster.network().block(leader, others[0]),
+            _ => cluster.network().partition(&[leader], &others[..1]),
         }
+        // The log of the member that is cut off is behind.
+        write(&cluster, others[1], 1, SECOND).await;
         sleep(10 * SECOND).await;
         serves_within(&cluster, &Vec::from_iter(cluster.members()), SECOND).await;
         let after = term(&cluster, leader);

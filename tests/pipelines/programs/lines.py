@@ -22,7 +22,10 @@ def forward(message: dict[str, Any]) -> dict[str, Any]:
     if fault:
         return {"retry" if fault == "retry" else "failed": message["id"], "why": "injected fault"}
     config = json.loads(os.environ["QUORATE_CONFIG"])
-    reply: dict[str, Any] = {"done": message["id"], "out": [{"data": data, "key": key if config["assigns_keys"] else message["key"]}]}
+    reply: dict[str, Any] = {
+        "done": message["id"],
+        "out": [{"data": data, "key": key if config["assigns_keys"] else message["key"]}],
+    }
     if sys.argv[1] == "keeper":
         state, is_accepted = decide(config["rule"], number, message.get("state", ""))
         if state != message.get("state", ""):

@@ -241,13 +241,18 @@ impl Peer for PeerService {
         let serving = self.admitted(request.header)?;
         let candidate = sender(request.header);
         let request = wire::vote_request(request)?;
-        let answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
+        let mut answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
             Some(refusal) => {
                 serving.leaderless.note(candidate);
                 refusal
             }
             None => serving.raft.pre_vote(request).await.map_err(stopped)?,
         };
+        // A candidate that is shown a longer log backs off for three election timeouts. A voter that is cut off from
+        // its leader has to ask more often than that for a takeover.
+        if super::leading_term(&serving.raft).is_some() {
+            answer.last_log_id = None;
+        }
         Ok(wire::to_vote_response(&answer))
     }
 

@@ -11,6 +11,7 @@ mod replay;
 mod rewind;
 mod run;
 mod spill;
+mod waiting;
 
 use std::{
     fmt,

@@ -2,7 +2,6 @@
 
 use std::{
     collections::VecDeque,
-    future::{Future, poll_fn},
     pin::pin,
     sync::{
         Arc,
@@ -25,6 +24,7 @@ use super::{
     position::StoredPosition,
     replay::{BOUND_AHEAD_MIN, Replay},
     spill::Spilled,
+    waiting::counted,
 };
 use crate::{
     backoff::Backoff,
@@ -71,34 +71,6 @@ pub(crate) struct SourceOptions {
     pub(crate) hold: CancellationToken,
     /// How long it had something to hand in and no room for it, in microseconds.
     pub(crate) held_us: Arc<AtomicU64>,
-}
-
-/// Counts how long somebody waits, also when the wait is given up.
-struct Held<'a> {
-    since: Option<Instant>,
-    held_us: &'a AtomicU64,
-}
-
-impl Drop for Held<'_> {
-    fn drop(&mut self) {
-        if let Some(since) = self.since {
-            let micros = u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX);
-            self.held_us.fetch_add(micros, Ordering::Relaxed);
-        }
-    }
-}
-
-/// Waits, and counts how long that takes, if at all.
-async fn counted<T>(waiting: impl Future<Output = T>, held_us: &AtomicU64) -> T {
-    let (mut waiting, mut held) = (pin!(waiting), Held { since: None, held_us });
-    poll_fn(|context| {
-        let polled = waiting.as_mut().poll(context);
-        if polled.is_pending() {
-            held.since.get_or_insert_with(Instant::now);
-        }
-        polled
-    })
-    .await
 }
 
 struct Running {
@@ -262,36 +234,36 @@ impl Running {
             let can_store = self.can_store();
             let source = self.source.as_mut().expect("it was opened above");
             tokio::select! {
-                            // In this order, so that a source that always has a message asks for room once for each.
-                            biased;
-                            () = sleep_until(self.write_at), if can_store => self.store().await,
-                            () = &mut check => check.as_mut().reset(self.check().await),
-                            () = &mut held, if !is_held => is_held = true,
-                            item = counted(async { source.next().await }, &waited_us), if wants_next => match item {
-                                Ok(item) => {
-                                    if item.is_none() {
-             self.replay.bound = 0;
-            }
-                                    (has_ended, self.ready) = (item.is_none(), item);
-                                    backoff.reset();
-                                }
-                                Err(failure) if failure.kind == FailureKind::Final => return Err(failure),
-                                Err(failure) => {
-                                    context.problems.note(ProblemKind::Source, format!("the source fails: {failure}"));
-                                    waited_us.store(0, Ordering::Relaxed);
-                                    retry_at = Some(Instant::now() + backoff.next_delay());
-                                }
-                            },
-                            news = counted(flow.root(process, wants_room), if wants_room { &held_us } else { &never }) => {
-                                let Some(news) = news else { return Ok(()) };
-                                self.take_in(news.events);
-                                if let Some(item) = self.ready.take_if(|_| news.has_room && wants_room) {
-                                    self.take(item).await;
-                                }
-                            }
-                            () = async { sleep_until(retry_at.unwrap_or_else(Instant::now)).await }, if retry_at.is_some() => retry_at = None,
-                            Ok(()) = stop.changed() => {}
+                // In this order, so that a source that always has a message asks for room once for each.
+                biased;
+                () = sleep_until(self.write_at), if can_store => self.store().await,
+                () = &mut check => check.as_mut().reset(self.check().await),
+                () = &mut held, if !is_held => is_held = true,
+                item = counted(async { source.next().await }, &waited_us), if wants_next => match item {
+                    Ok(item) => {
+                        if item.is_none() {
+                            self.replay.bound = 0;
                         }
+                        (has_ended, self.ready) = (item.is_none(), item);
+                        backoff.reset();
+                    }
+                    Err(failure) if failure.kind == FailureKind::Final => return Err(failure),
+                    Err(failure) => {
+                        context.problems.note(ProblemKind::Source, format!("the source fails: {failure}"));
+                        waited_us.store(0, Ordering::Relaxed);
+                        retry_at = Some(Instant::now() + backoff.next_delay());
+                    }
+                },
+                news = counted(flow.root(process, wants_room), if wants_room { &held_us } else { &never }) => {
+                    let Some(news) = news else { return Ok(()) };
+                    self.take_in(news.events);
+                    if let Some(item) = self.ready.take_if(|_| news.has_room && wants_room) {
+                        self.take(item).await;
+                    }
+                }
+                () = async { sleep_until(retry_at.unwrap_or_else(Instant::now)).await }, if retry_at.is_some() => retry_at = None,
+                Ok(()) = stop.changed() => {}
+            }
         }
     }
 
