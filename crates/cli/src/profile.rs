@@ -11,6 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use quorate_core::internal::invisible_character;
 use serde::Deserialize;
 
 use crate::{args::Global, failure::Failure};
@@ -67,7 +68,10 @@ fn default_path() -> Option<PathBuf> {
 
 fn apply(global: &mut Global, path: &Path, text: &str) -> Result<(), Failure> {
     let wrong = |why: String| Failure::usage(format!("the profile {}: {why}", path.display()));
-    let profile: Profile = toml::from_str(text).map_err(|error| wrong(error.to_string()))?;
+    let profile: Profile = toml::from_str(text).map_err(|error| {
+        let remark = error.span().and_then(|span| invisible_character(text, span.start));
+        wrong(error.to_string() + &remark.unwrap_or_default())
+    })?;
     if global.has_default_endpoints() && !profile.endpoints.is_empty() {
         let parsed = profile.endpoints.iter().map(|text| crate::args::endpoint(text));
         global.endpoints =

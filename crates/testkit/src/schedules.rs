@@ -17,6 +17,8 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// A cluster, its leader and the followers.
 async fn start(members: u64, seed: u64) -> (SimCluster, MemberId, Vec<MemberId>) {
+    let filter = tracing_subscriber::EnvFilter::from_default_env();
+    let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
     let options = SimOptions { members, seed, ..SimOptions::default() };
     let cluster = SimCluster::start(options).await.unwrap();
     let leader = cluster.leader(10 * SECOND).await.unwrap();
@@ -104,6 +106,7 @@ async fn an_idle_cluster_replaces_a_leader_that_accepts_no_connections() {
 async fn the_member_that_reaches_all_takes_over_and_stays() {
     for (members, cut) in [3, 5].into_iter().flat_map(|it| [(it, "both"), (it, "to"), (it, "from")])
     {
+        println!("{members} members, cut {cut}");
         let (cluster, leader, others) = start(members, 3).await;
         match cut {
             "to" => cluster.network().block(others[0], leader),

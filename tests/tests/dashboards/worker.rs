@@ -60,6 +60,9 @@ pub(crate) async fn scraped(endpoint: &str) -> Result<String> {
     }));
     let text = timeout(PATIENCE, async {
         client.apply_network(&Name::new("messages")?, network()?).await?;
+        for (source, lag) in [("file", "10 bytes"), ("stream", "1 messages")] {
+            client.put(format!("networks/messages/status/lag/{source}/w"), lag).await?;
+        }
         let address = told.await?;
         loop {
             let text = get(address).await?;

@@ -7,7 +7,7 @@ use quorate_client::{
     Error, NetworkNumbers, SupposedWorker,
     definition::{NetworkDefinition, NetworkOptions, options_key},
     flow_options::NotApplied,
-    internal::{STALLED_AFTER, Waited, await_switch, state_warnings, submit},
+    internal::{STALLED_AFTER, Waited, await_switch, deployment_status, state_warnings, submit},
     network_file::{self, FileError},
 };
 use quorate_core::{
@@ -136,6 +136,7 @@ async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> 
     let client = context.client()?;
     // Only for warnings: there may be none yet, and the apply reports any other error.
     let before = client.get_definition(&name).or_in_steps().await;
+    let status = deployment_status(&client, &name).await.ok().flatten().unwrap_or_default();
     let applied = submit(&client, &name, &definition, force).await;
     let mut applied = applied.map_err(|NotApplied { error, options_stay, .. }| {
         if let Some(why) = options_stay {
@@ -143,6 +144,16 @@ async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> 
         }
         context.explain(&error)
     })?;
+    if status.pending_revision > 0 && applied.value.outcome == ApplyOutcome::Unchanged {
+        let revision = status.pending_revision;
+        output::note(&format!(
+            "cancelling the change that has been pending since revision {revision}"
+        ));
+    } else if force && applied.value.is_pending {
+        output::note(
+            "warning: switching without a drain; saved state may count the messages in flight twice",
+        );
+    }
     let waited = await_switch(&client, &definition, &mut applied, state::note_wait).await;
     switched(context, &name, waited)?;
     if let Some(warning) = &applied.value.warning {

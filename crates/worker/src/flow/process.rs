@@ -59,6 +59,8 @@ pub(super) struct Process {
     pub(super) is_moving: bool,
     /// Whether it takes nothing from callers, because its network is being suspended.
     pub(super) holds_callers: bool,
+    /// Each of its instances that waits for a quota has a clone.
+    pub(super) starved: Arc<()>,
     pub(super) run: RunId,
     pub(super) epoch: Epoch,
     /// By receiver.
@@ -173,6 +175,7 @@ impl Process {
             sender,
             is_moving: false,
             holds_callers: false,
+            starved: Arc::default(),
             run,
             epoch: Epoch::default(),
             outlets: BTreeMap::new(),

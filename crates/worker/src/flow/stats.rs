@@ -1,6 +1,6 @@
 //! What a flow has done and what is in it, for whoever watches over it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use quorate_core::{EdgeThroughput, Name};
@@ -66,6 +66,17 @@ impl Flow {
     /// Whether a process has sent something that is not finished.
     pub(crate) fn has_unfinished_outputs(&self, process: ProcessId) -> bool {
         self.outlets_of(process).any(|outlet| outlet.unfinished_count() > 0)
+    }
+
+    /// Marks a process as waiting for a quota, for as long as the result lives.
+    pub(crate) fn starve(&self, process: ProcessId) -> Option<Arc<()>> {
+        Some(self.processes.get(process.place).filter(|it| it.run == process.run)?.starved.clone())
+    }
+
+    /// Whether a process of a network waits for a quota here.
+    pub(crate) fn is_starved(&self, network: &Name) -> bool {
+        let mut all = self.processes.iter().map(|(_, it)| it);
+        all.any(|it| it.name.network == *network && Arc::strong_count(&it.starved) > 1)
     }
 
     /// About how many messages of a network are in flight here, and how many its processes have handled.

@@ -130,14 +130,11 @@ impl Incarnation {
         });
         let problems = Problems::default();
         let publisher = tokio::spawn(publish(problems.clone(), client.clone(), own.clone()));
+        let suspensions =
+            Suspensions::new(client.clone(), own.clone(), flow.clone(), problems.clone());
         let mut incarnation = Self {
             loads: Loads::new(client.clone(), own.clone(), flow.clone(), limits.load_interval),
-            suspensions: Suspensions::new(
-                client.clone(),
-                own.clone(),
-                flow.clone(),
-                problems.clone(),
-            ),
+            suspensions,
             own,
             client: client.clone(),
             limits,
@@ -435,6 +432,9 @@ impl Incarnation {
         let id = flow.with(|flow| {
             let id = flow.start(name.clone(), RunId(rand::random()));
             wire(flow, id);
+            if self.suspensions.is_paused(&network) {
+                flow.hold_callers(id);
+            }
             id
         });
         let (setup, partition) = ((view.setup, known), partition.clone());

@@ -105,6 +105,31 @@ async fn a_caller_redelivers_under_the_old_definition_after_a_kill() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pause_holds_a_caller_while_workers_restart() {
+    let mut rig = Rig::start().await;
+    rig.apply("", &["pass1", "count", "sink"]).await;
+    let caller = rig.caller("pass1").await;
+    caller.send("k", "0").await.unwrap().finished().await.unwrap();
+    rig.cluster.client.put("networks/net/suspend/pause", "").await.unwrap();
+    let drained = async |rig: &Rig| {
+        let status = async || deployment_status(&rig.cluster.client, &name("net")).await.unwrap();
+        until("it is drained", async || status().await.unwrap().waits_for.is_empty()).await;
+    };
+    drained(&rig).await;
+    let held = tokio::spawn(async move { caller.send("k", "1").await.unwrap().finished().await });
+    for pair in ["w1", "w2", "w3", "w4", "w5", "w6"].windows(2) {
+        rig.worker(pair[1]);
+        rig.cluster.stop(pair[0]).await;
+        drained(&rig).await;
+    }
+    assert_eq!((rig.sum("state/").await, held.is_finished()), (1, false));
+    rig.cluster.client.delete("networks/net/suspend/pause").await.unwrap();
+    held.await.unwrap().unwrap();
+    assert_eq!(rig.sum("state/").await, 2);
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_former_definition_cancels_a_deployment() {
     let rig = with_backlog(&BEFORE).await;
     rig.submit(&AFTER).await;

@@ -2,7 +2,12 @@
 
 use std::{num::NonZeroU64, sync::atomic::Ordering};
 
-use crate::rig::{Rig, until};
+use quorate_client::internal::deployment_status;
+
+use crate::{
+    name,
+    rig::{Rig, until},
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_waits_for_the_quota_and_counts_each_message_once() {
@@ -36,6 +41,22 @@ async fn timers_free_the_quota_that_their_process_waits_for() {
     let sessions =
         || rig.cluster.client.count(quorate_client::entries("networks/net/state/session/"));
     until("no session is left", async || sessions().await.unwrap().value == 0).await;
+    assert_eq!((rig.sum("state/count/").await, rig.letters().await.len()), (800, 0));
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_lets_timers_free_the_quota() {
+    let rig = Rig::start().await;
+    rig.feed(0..800);
+    rig.cluster.client.set_quota("networks/net/", NonZeroU64::new(64 << 10)).await.unwrap();
+    rig.apply("", &["log", "own", "session", "key", "count", "sink"]).await;
+    until("a session has ended", async || rig.sum("state/count/").await > 0).await;
+    rig.cluster.client.put("networks/net/suspend/pause", "").await.unwrap();
+    let status = async || deployment_status(&rig.cluster.client, &name("net")).await.unwrap();
+    until("it is drained", async || status().await.unwrap().waits_for.is_empty()).await;
+    rig.cluster.client.delete("networks/net/suspend/pause").await.unwrap();
+    rig.reaches("state/count/", 800).await;
     assert_eq!((rig.sum("state/count/").await, rig.letters().await.len()), (800, 0));
     rig.cluster.end().await;
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{Client, Error};
+use quorate_client::{Client, Error, internal::deployment_status};
 use quorate_core::{Name, internal::logical_id};
 use quorate_worker::{Caller, internal::reported_problems};
 use tokio::time::sleep;
@@ -62,9 +62,18 @@ async fn cause(
             names.join(", ")
         ));
     }
+    let status = deployment_status(client, network).await?.unwrap_or_default();
+    if status.paused {
+        return Ok(format!(
+            "network {network}, which is paused (see `quorate network resume {network}`)"
+        ));
+    }
     let problems = reported_problems(client, network).await?;
     Ok(match problems.iter().find(|problem| problem.is_blocking) {
         Some(problem) => format!("process {}: {}", problem.process, problem.cause),
+        None if status.pending_revision > 0 => {
+            format!("a change of network {network}, which drains")
+        }
         None => format!(
             "process {process} or a process downstream of it (see `quorate network top {network}`)"
         ),

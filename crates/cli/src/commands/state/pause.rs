@@ -35,8 +35,11 @@ pub(in crate::commands) async fn pause(context: &Context, name: &Name) -> Result
             let message = format!(
                 "network {name} is paused but not drained: no progress for {seconds} s while waiting for {what}"
             );
-            let failure =
-                Failure::new(Exit::Unknown, message).hint("workers older than 0.3 ignore a pause");
+            let mut failure = Failure::new(Exit::Unknown, message);
+            // Such a worker reports no number.
+            if what.ends_with("finish the messages in flight") {
+                failure = failure.hint("workers older than 0.3 ignore a pause");
+            }
             Err(failure.hint(format!("`quorate network resume {name}` ends it")).into())
         }
         Waited::Failed(why) => {

@@ -45,7 +45,7 @@ export function diagnose({ partitions, throughput, connections, problems, deadLe
   const isFailing = (id) => problems.some((it) => it.kind === "dead_letters_growing" && it.process === id);
   const findings = [
     ...placementFindings(partitions, connections),
-    ...(orders.includes("pause") ? [finding("paused", [], "sources, timers and callers wait for `quorate network resume`", "the network")] : []),
+    ...(orders.includes("pause") ? [finding("paused", [], "sources, timers and callers wait for `quorate network resume NAME`", "the network")] : []),
     ...(orders.includes("lock") ? [finding("suspended", [], "sources are held until the change is complete", "the network")] : []),
     ...problems.map(({ kind, process, cause }) => finding(Object.hasOwn(KINDS, kind) ? kind : "other", [process], cause)),
     ...[...discarded].map(([id, amount]) => finding("dead_letter_overflow", [id], `${count(amount, "failed message")} discarded: the dead-letter queue was full`)),

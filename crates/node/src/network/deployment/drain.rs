@@ -134,6 +134,15 @@ pub(super) fn unfinished<'a>(state: &'a State, name: &Name) -> Option<&'a str> {
     })
 }
 
+/// Whether saved state remembers messages that no source with an offset has sent.
+pub(super) fn may_have_callers(state: &State, name: &Name) -> bool {
+    let mut senders = highest_counted(state, name);
+    for (process, _) in below(state, format!("networks/{name}/position/")) {
+        senders.remove(&source_id(name.as_str(), &String::from_utf8_lossy(process)));
+    }
+    !senders.is_empty()
+}
+
 /// By source, the highest number of a message that any saved state has counted.
 fn highest_counted(state: &State, name: &Name) -> BTreeMap<u64, u64> {
     let records = below(state, format!("networks/{name}/commits/"));

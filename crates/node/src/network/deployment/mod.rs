@@ -97,7 +97,12 @@ pub(crate) fn route(
     let before = deployment(state, name);
     if before.is_none() {
         let workers: Vec<_> = live_workers(state, &network.spec).collect();
-        let is_at_rest = || workers.is_empty() && unfinished(state, name).is_none();
+        let is_at_rest = || {
+            // Callers need a moment to announce their unfinished messages. The leader waits for that.
+            workers.is_empty()
+                && unfinished(state, name).is_none()
+                && !drain::may_have_callers(state, name)
+        };
         if !affects_messages(state, name, wanted)
             || is_at_rest()
             || drain::is_paused_and_drained(state, name) && is_too_large(state, wanted)
@@ -203,6 +208,10 @@ pub(crate) fn next_step(
         None => return order(DRAIN, "drains for a deployment"),
         Some(true) if waited.is_settled && has_obeyed() => {
             return order(STOP, "has drained, and stops");
+        }
+        // A timer that frees a quota may fire after its worker's confirmation. Only now is the store final.
+        Some(false) if !wanted.force && has_obeyed() && unfinished(state, name).is_some() => {
+            return order(DRAIN, "drains again for a deployment");
         }
         Some(false) if wanted.force && waited.is_overdue || has_obeyed() => {}
         Some(_) => return None,

@@ -130,6 +130,16 @@ fn the_leader_switches_only_when_nothing_is_left() {
 }
 
 #[test]
+fn a_firing_that_was_stopped_in_flight_is_drained() {
+    let mut state = with_leftovers();
+    submit(&mut state, &definition("a>x x>b"));
+    set(&mut state, "sent/a", "5 0");
+    set(&mut state, "timers/b/0", "\u{1}");
+    set(&mut state, "suspend/lock", STOP);
+    assert_eq!(run(&mut state), ["drains again for a deployment"]);
+}
+
+#[test]
 fn a_definition_that_is_rejected_when_it_is_due_resumes_the_network() {
     let (mut state, mut wanted) = (with_leftovers(), definition("a>x x>b"));
     (wanted.force, wanted.spec.policy.partitions) = (true, 9);

@@ -134,8 +134,9 @@ impl Backlog {
 
     /// Moves the results to the front that a full quota must not block, and returns their number. Each key keeps its order.
     ///
-    /// They are the runs of a key's results that free space, or that end in a firing and take none, and then the oldest
-    /// results as far as they take none.
+    /// They are the runs of a key's results that free space, or that end in a firing and never grow, and then the oldest
+    /// results as far as they take none. A run that saves and then forgets must wait: it leaves its firing's outputs in the
+    /// store, in the space that downstream state needs to take them.
     pub(super) fn prioritize(&mut self) -> usize {
         // By key: the growth since the end of its last run, and the positions since then.
         let (mut open, mut order) = (HashMap::<_, (isize, Vec<_>)>::new(), Vec::new());
@@ -144,7 +145,8 @@ impl Backlog {
             let (sum, run) = open.entry(&one.work.message.key).or_default();
             *sum += growth(one);
             run.push(at);
-            if *sum < 0 || *sum == 0 && one.work.message.hops == 0 {
+            let never_grows = || run.iter().all(|at| growth(&self.waiting[*at]) <= 0);
+            if *sum < 0 || *sum == 0 && one.work.message.hops == 0 && never_grows() {
                 *sum = 0;
                 order.append(run);
             }

@@ -154,6 +154,8 @@ struct Starved {
     freeing_max: usize,
     /// When a result that needs space was tried last.
     tried_at: Instant,
+    /// Lets timers fire during a drain.
+    _starved: Option<Arc<()>>,
 }
 
 impl Task {
@@ -201,7 +203,9 @@ impl Task {
             it.backlog.reported(lanes);
             it.working.take_if(|_| it.backlog.is_empty());
             it.is_starved &= freeing > 0 && !it.backlog.is_empty();
-            self.starved.take_if(|_| !it.is_starved);
+            if self.starved.take_if(|_| !it.is_starved).is_some() {
+                self.count_max = usize::MAX;
+            }
         });
         if freeing == 0 {
             self.count_max = self.count_max.saturating_add(self.count_max / 4 + 1);
@@ -229,6 +233,7 @@ impl Task {
             backoff: Backoff::up_to(RETRY_MAX),
             freeing_max: usize::MAX,
             tried_at: Instant::now(),
+            _starved: self.options.flow.with(|flow| flow.starve(self.options.process)),
         });
         if half == 0 {
             starved

@@ -11,9 +11,10 @@ use crate::process::now_ms;
 #[derive(Debug, Default)]
 pub(crate) struct StateHandle {
     loaded: OnceLock<Weak<SavedState>>,
-    /// Cancelled by the host: no timer fires and no value expires from then on, and a source reads nothing new.
+    /// Cancelled by the host: a source reads nothing new from then on. No timer fires and no value expires, unless the network
+    /// waits for a quota.
     pub(crate) hold: CancellationToken,
-    /// Cancelled when no firing is in flight and none will follow.
+    /// Cancelled when timers are held and no firing is in flight.
     pub(crate) quiet: CancellationToken,
 }
 

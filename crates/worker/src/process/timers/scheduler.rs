@@ -50,7 +50,9 @@ async fn run(options: &InstanceOptions, state: &SavedState) {
     let InstanceOptions { flow, process, store, state_handle, .. } = options;
     let (earlier, mut swept) = (state.timers(|it| it.earlier.clone()), Instant::now());
     loop {
-        let (now, is_held) = (now_ms(), state_handle.hold.is_cancelled());
+        let (now, drains) = (now_ms(), state_handle.hold.is_cancelled());
+        // A drain would never end if it held the timers that free a full quota.
+        let is_held = drains && !flow.with(|flow| flow.is_starved(&store.name.network));
         if is_held && state.timers(|it| it.flights.is_empty()) {
             state_handle.quiet.cancel();
         }
@@ -66,7 +68,7 @@ async fn run(options: &InstanceOptions, state: &SavedState) {
                 None => return,
             },
             () = earlier.notified() => Vec::new(),
-            () = state_handle.hold.cancelled(), if !is_held => Vec::new(),
+            () = state_handle.hold.cancelled(), if !drains => Vec::new(),
             () = sleep(Duration::from_millis(next_ms.saturating_sub(now)).min(TICK)) => Vec::new(),
         };
         // A failure is a dead letter already, and nobody waits for an answer.
