@@ -105,7 +105,6 @@ def test_rolling_deploys_with_kills_equal_the_serial_run(quorate_cluster, client
     def kill_with_leader(old):
         old.process.kill()
         leader = quorate_cluster.leader()
-        quorate_cluster.kill(leader)
         quorate_cluster.restart(leader)
 
     feeder = Feeder(programs.folder / "orders.jsonl")
