@@ -90,6 +90,11 @@ impl Takeover {
         let voters: Vec<u64> = self.members.raft.voter_ids().collect();
         let is_better = reached.len() + cut_off.len() > voters.len();
         let may_lead = voters.contains(&self.members.me.get());
+        // Several voters may reach all. They take turns, since concurrent transfers split the vote.
+        let is_rival =
+            |id: &MemberId| *id < self.members.me && *id != leader && !cut_off.contains(id);
+        let before: u32 = voters.iter().map(|id| u32::from(is_rival(&MemberId(*id)))).sum();
+        sleep(limit / 4 * before).await;
         (is_better && may_lead && self.members.contact.leader() == Some(leader)).then_some(cut_off)
     }
 
