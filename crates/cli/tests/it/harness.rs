@@ -68,7 +68,9 @@ impl Ran {
     #[track_caller]
     pub(crate) fn fails(&self, code: i32, says: &[&str]) {
         assert_eq!(self.code, Some(code), "{self:?}");
-        assert!(self.stderr.starts_with("error: "), "{self:?}");
+        // A slow command shows its progress first.
+        let first = self.stderr.lines().find(|line| !line.starts_with("keys moved: "));
+        assert!(first.is_some_and(|line| line.starts_with("error: ")), "{self:?}");
         says.iter().for_each(|text| assert!(self.stderr.contains(text), "no {text:?}: {self:?}"));
     }
 }
