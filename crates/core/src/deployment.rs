@@ -5,7 +5,7 @@
 //! | `deploy/pending` | an apply that must drain first | a [`Deployment`] |
 //! | `suspend/lock` | the leader, or a command under its session | [`DRAIN`] or [`STOP`] |
 //! | `suspend/journal` | a command | its unfinished change of saved state |
-//! | `suspend/pause` | an operator | anything; workers drain while it exists |
+//! | `suspend/pause` | an operator, then the leader | anything, then [`DRAINED`]; workers drain while it exists |
 //! | `suspended/WORKER` | that worker | the revision of the order that it has obeyed, or `draining IN_FLIGHT HANDLED` |
 //! | `sent/SOURCE` | that source | `NUMBER BOUND`: while its stored number is `NUMBER`, it has sent nothing beyond `BOUND` |
 
@@ -27,6 +27,8 @@ use crate::{
 pub const DRAIN: &str = "drain";
 /// The value of the lock while nothing may run.
 pub const STOP: &str = "stop";
+/// The value of the pause key once no message is in flight. Until then, callers may have messages to redeliver.
+pub const DRAINED: &str = "drained";
 
 /// An accepted definition that is not in force.
 ///

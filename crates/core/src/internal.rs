@@ -33,7 +33,7 @@ pub use crate::{
 /// The entries through which a running network is changed.
 pub mod deployment {
     pub use crate::deployment::{
-        DRAIN, Deployment, Found, PendingDefinition, STOP, below, confirmations_prefix,
+        DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, below, confirmations_prefix,
         counted_up_to, deploy_prefix, find, has_deployments, has_fired, journal_key, lock_key,
         orders_prefix, pause_key, pending_key, source_id, two_numbers,
     };

@@ -113,14 +113,14 @@ pub(crate) fn at_released_level(
     prepare: fn() -> Result<Member>,
     mut compare: impl FnMut(&mut Member) -> Result<Vec<Broken>>,
 ) -> Result<Vec<Broken>> {
-    for _ in 0..10 {
+    for _ in 0..60 {
         let mut member = prepare()?;
         let broken = compare(&mut member)?;
         if broken.is_empty() || member.first_status()["level"] == release.level {
             return Ok(broken);
         }
     }
-    bail!("ten members raised their level before they had answered")
+    bail!("60 members raised their level before they had answered")
 }
 
 /// The commands before and after the restored member is started: `status` is the first of these.

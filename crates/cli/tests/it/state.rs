@@ -29,6 +29,12 @@ fn entries(cluster: &Cluster, prefix: &str) -> BTreeMap<String, String> {
     cluster.json(&["kv", "list", &prefix]).iter().map(entry).collect()
 }
 
+/// The keys of the network, without the reports that workers keep under their sessions and withdraw within a second.
+fn stored_keys(cluster: &Cluster) -> Vec<String> {
+    let is_report = |key: &str| key.starts_with("problems/") || key.starts_with("status/");
+    entries(cluster, "").into_keys().filter(|key| !is_report(key)).collect()
+}
+
 #[track_caller]
 fn await_state(cluster: &Cluster, process: &str, expected: &str) {
     let state = || entries(cluster, &format!("state/{process}/")).remove("");
@@ -101,7 +107,10 @@ fn a_running_source_is_rewound_and_a_running_process_is_reset() {
     run(cluster, "network rewind n tally").fails(1, &["never run as a source"]);
 
     assert!(row(cluster, "network delete n --with-state")["keys"].as_u64() >= Some(3));
-    assert_eq!(entries(cluster, ""), BTreeMap::new());
+    assert_eq!(stored_keys(cluster), [""; 0]);
+    eventually("the worker withdraws its reports", || {
+        entries(cluster, "").is_empty().then_some(())
+    });
     run(cluster, "network delete n --with-state").fails(3, &["no network n"]);
 }
 
@@ -119,8 +128,7 @@ fn a_rename_keeps_state_offset_and_the_order_of_dead_letters() {
     run(cluster, "network failed n --retry").text(0);
     append(cluster, "d\n");
     await_state(cluster, "sum", "abc123456d");
-    let left: Vec<_> =
-        entries(cluster, "").into_keys().filter(|it| !it.starts_with("problems/")).collect();
+    let left = stored_keys(cluster);
     assert!(!left.iter().any(|it| it.contains("/tally") || it.contains("/input")), "{left:?}");
 
     // The old file is applied again, so the old ids start from zero.

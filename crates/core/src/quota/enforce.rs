@@ -38,7 +38,7 @@ const MINIMAL_REPLY_BYTES: u64 = 4 << 10;
 struct Limit {
     bytes_max: u64,
     reserve: u64,
-    /// The reserve of [`Class::Spilled`].
+    /// The reserve of [`Class::Spilled`], and that of [`Class::Pending`].
     spilled: u64,
     /// Whether data may use the reserve.
     is_overdraft: bool,
@@ -131,17 +131,19 @@ impl State {
     fn fits(&self, limit: Limit, usage: Usage, growth: Usage) -> bool {
         let [after, growth] = [usage + growth, growth].map(|it| match self.level {
             level if level >= WITH_BOUNDED_SPILLS => it,
-            _ => it.counting(Class::Journal, Class::Spilled),
+            _ => it.counting(Class::Journal, Class::Spilled).counting(Class::Pending, Class::Data),
         });
+        let total = after.without(Class::Pending).total();
         Class::ALL.into_iter().filter(|class| growth.bytes(*class) > 0).all(|class| {
             let reserve = match class {
                 Class::Data if limit.is_overdraft => 0,
-                Class::Data => return after.total() <= limit.bytes_max,
+                Class::Data => return total <= limit.bytes_max,
+                Class::Pending => return after.bytes(class) <= limit.spilled,
                 Class::Spilled => limit.spilled,
                 Class::Journal => JOURNAL_RESERVE_BYTES,
                 Class::Control | Class::Locks | Class::Replies => limit.reserve,
             };
-            after.total() <= limit.bytes_max + limit.reserve || after.bytes(class) <= reserve
+            total <= limit.bytes_max + limit.reserve || after.bytes(class) <= reserve
         })
     }
 

@@ -246,6 +246,18 @@ fn no_key_name_is_exempt_from_a_quota() {
 }
 
 #[test]
+fn pending_definitions_have_a_reserve_and_take_no_space_from_data() {
+    for id in [prefix("networks/"), QuotaId::Store] {
+        let mut state = state_with(id, MIB);
+        let data = |at| write(format!("networks/n/state/{at}"), 100_000, None);
+        let pending = |at| write(format!("networks/n{at}/deploy/pending"), 1_000_000, None);
+        accept(&mut state, &pending(9));
+        assert_eq!(fill(&mut state, data), 10);
+        assert_eq!(fill(&mut state, pending), 3);
+    }
+}
+
+#[test]
 fn a_fenced_write_of_a_worker_may_use_the_reserve_for_the_data_of_networks() {
     let mut state = state_with(QuotaId::Store, MIB);
     let owner = register_worker(&mut state, "w");
@@ -274,6 +286,7 @@ fn level_8_keeps_its_exemptions() {
     assert_eq!(fill(&mut state, |at| write(format!("networks/n/suspend/{at}"), 1 << 20, None)), 3);
     let journal = |at| write(format!("networks/n{at:03}/suspend/journal"), 4_000, None);
     assert_eq!(fill(&mut state, journal), 244);
+    assert_eq!(fill(&mut state, |at| write(format!("networks/n{at}/deploy/pending"), 1, None)), 0);
     assert_eq!(reason(&mut state, &disk(1, 1)), Some(Reason::LevelTooLow));
 }
 

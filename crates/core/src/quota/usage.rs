@@ -41,11 +41,20 @@ pub(super) enum Class {
     Spilled,
     /// The orders that suspend a network, such as for a command that frees its state.
     Journal,
+    /// Definitions that wait for a drain. They count only against their reserve, so that they cannot block the drain.
+    Pending,
 }
 
 impl Class {
-    pub(super) const ALL: [Self; 6] =
-        [Self::Data, Self::Control, Self::Locks, Self::Replies, Self::Spilled, Self::Journal];
+    pub(super) const ALL: [Self; 7] = [
+        Self::Data,
+        Self::Control,
+        Self::Locks,
+        Self::Replies,
+        Self::Spilled,
+        Self::Journal,
+        Self::Pending,
+    ];
 }
 
 /// Bytes by class, or a change of them.
@@ -86,6 +95,12 @@ impl Usage {
         self
     }
 
+    /// The same, without the bytes of one class.
+    pub(super) fn without(mut self, class: Class) -> Self {
+        self.0[class as usize] = 0;
+        self
+    }
+
     fn of(class: Class, bytes: u64) -> Self {
         let mut usage = Self::default();
         usage.0[class as usize] = bytes.cast_signed();
@@ -101,6 +116,7 @@ impl Usage {
             {
                 Class::Journal
             }
+            b"/deploy/pending" => Class::Pending,
             // The second one only for level 8. From level 9 on, `enforce` gives it no reserve.
             it if it.starts_with(SPILLED) || it.starts_with(b"/suspend/") => Class::Spilled,
             _ => Class::Data,

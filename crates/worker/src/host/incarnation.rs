@@ -347,8 +347,8 @@ impl Incarnation {
         }
         let running = self.running.values().filter(|it| it.name.network == *network);
         let draining = running.filter(|_| self.suspensions.drains(network));
-        let is_paused = self.suspensions.is_paused(network);
-        let drained = draining.map(|it| it.quiesce(&self.surroundings.flow, is_paused)).collect();
+        let is_drained = self.suspensions.is_drained(network);
+        let drained = draining.map(|it| it.quiesce(&self.surroundings.flow, is_drained)).collect();
         self.suspensions.confirm(network, drained);
         if wanted.is_empty() && !self.owned.keys().any(|id| id.network == *network) {
             self.suspensions.forget(network);
@@ -432,7 +432,7 @@ impl Incarnation {
         let id = flow.with(|flow| {
             let id = flow.start(name.clone(), RunId(rand::random()));
             wire(flow, id);
-            if self.suspensions.is_paused(&network) {
+            if self.suspensions.is_drained(&network) {
                 flow.hold_callers(id);
             }
             id

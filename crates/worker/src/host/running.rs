@@ -272,7 +272,7 @@ impl Running {
     }
 
     /// Stops what starts messages here: the source, or timers and callers. The future waits until their messages are finished.
-    pub(super) fn quiesce(&self, flow: &SharedFlow, is_paused: bool) -> BoxFuture<'static, ()> {
+    pub(super) fn quiesce(&self, flow: &SharedFlow, is_drained: bool) -> BoxFuture<'static, ()> {
         self.state.hold.cancel();
         if self.is_source {
             let mut ended = self.ended.clone();
@@ -280,7 +280,7 @@ impl Running {
         }
         let (id, flow, state) = (self.id, flow.clone(), self.state.clone());
         let callers_until =
-            self.started_at + if is_paused { Duration::ZERO } else { REDELIVERY_MAX };
+            self.started_at + if is_drained { Duration::ZERO } else { REDELIVERY_MAX };
         let quiet = async move {
             sleep_until(callers_until).await;
             while !flow.with(|flow| flow.hold_callers(id)) {

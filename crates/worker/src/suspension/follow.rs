@@ -7,7 +7,7 @@ use quorate_client::{Client, Error, Start, WatchEvent, WatchOptions};
 use quorate_core::{
     Filter, Kind, Name, Revision,
     internal::deployment::{
-        DRAIN, confirmations_prefix, journal_key, lock_key, orders_prefix, pause_key,
+        DRAIN, DRAINED, confirmations_prefix, journal_key, lock_key, orders_prefix, pause_key,
     },
 };
 use tokio::{
@@ -52,8 +52,8 @@ impl Order {
     }
 }
 
-/// An order, with the task that read it.
-type Delivery = (Name, task::Id, Order);
+/// An order, and whether a pause has drained the network, with the task that read them.
+type Delivery = (Name, task::Id, (Order, bool));
 
 /// See the module.
 #[derive(Debug)]
@@ -72,6 +72,7 @@ struct Followed {
     process: ProcessName,
     /// None: not known yet, so nothing may start.
     order: Option<Order>,
+    is_drained: bool,
     follower: AbortOnDropHandle<()>,
     /// Confirms or reports the current order.
     response: Option<AbortOnDropHandle<()>>,
@@ -92,12 +93,14 @@ impl Suspensions {
     /// Waits until a network has another order. True: it runs again, and may have been changed. Cancel safe.
     pub(crate) async fn changed(&mut self) -> (Name, bool) {
         loop {
-            let (network, from, order) = self.orders.1.recv().await.expect("`self` has a sender");
+            let (network, from, (order, is_drained)) =
+                self.orders.1.recv().await.expect("`self` has a sender");
             let followed = self.networks.get_mut(&network);
             let Some(followed) = followed.filter(|it| it.follower.abort_handle().id() == from)
             else {
                 continue;
             };
+            followed.is_drained = is_drained;
             if followed.order.as_ref() != Some(&order) {
                 let has_ended = match (&followed.order, &order) {
                     (None, _) | (_, Order::Stop(_) | Order::Interrupted(_)) => false,
@@ -115,7 +118,13 @@ impl Suspensions {
         let followed = self.networks.entry(process.network.clone()).or_insert_with(|| {
             let task = follow(self.client.clone(), process.network.clone(), self.orders.0.clone());
             let follower = AbortOnDropHandle::new(tokio::spawn(task));
-            Followed { process: process.clone(), order: None, follower, response: None }
+            Followed {
+                process: process.clone(),
+                order: None,
+                is_drained: false,
+                follower,
+                response: None,
+            }
         });
         followed.order.as_ref().is_some_and(Order::allows)
     }
@@ -125,8 +134,9 @@ impl Suspensions {
         matches!(self.order(network), Some(Order::Drain(_) | Order::Pause(_)))
     }
 
-    pub(crate) fn is_paused(&self, network: &Name) -> bool {
-        matches!(self.order(network), Some(Order::Pause(_)))
+    /// Whether a pause has drained the network, so that no caller has anything to redeliver.
+    pub(crate) fn is_drained(&self, network: &Name) -> bool {
+        self.drains(network) && self.networks[network].is_drained
     }
 
     fn order(&self, network: &Name) -> Option<&Order> {
@@ -210,18 +220,18 @@ async fn forward(
     }
 }
 
-async fn read(client: &Client, network: &Name) -> Result<Order, Error> {
+async fn read(client: &Client, network: &Name) -> Result<(Order, bool), Error> {
     let prefix = orders_prefix(network);
     let found = read_prefix(client, &prefix).await?.entries;
     let entry = |key: String| found.iter().find(|it| it.suffix == key[prefix.len()..]);
-    Ok(match (entry(lock_key(network)), entry(journal_key(network))) {
-        (None, None) => {
-            entry(pause_key(network)).map_or(Order::Run, |it| Order::Pause(it.modified))
-        }
+    let pause = entry(pause_key(network));
+    let order = match (entry(lock_key(network)), entry(journal_key(network))) {
+        (None, None) => pause.map_or(Order::Run, |it| Order::Pause(it.modified)),
         (None, Some(journal)) => Order::Interrupted(Journal::decode(&journal.value)),
         (Some(lock), None) if lock.value == DRAIN => Order::Drain(lock.modified),
         (Some(lock), _) => Order::Stop(lock.modified),
-    })
+    };
+    Ok((order, pause.is_some_and(|it| it.value == DRAINED)))
 }
 
 /// A worker's response to one order.

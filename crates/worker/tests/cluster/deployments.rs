@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::internal::{deployment_status, submit_once};
+use quorate_client::internal::{Waited, await_pause, deployment_status, submit_once};
 
 use crate::{
     name,
@@ -100,6 +100,33 @@ async fn a_caller_redelivers_under_the_old_definition_after_a_kill() {
         one.finished().await.unwrap();
     }
     rig.deployed().await;
+    assert_eq!((rig.sum("state/").await, rig.distinct_ids()), (50, 50));
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_waits_for_what_a_caller_redelivers_after_a_kill() {
+    let mut rig = Rig::start().await;
+    rig.set_down(true);
+    rig.apply("", &["pass1", "count", "sink"]).await;
+    let (caller, mut sent) = (rig.caller("pass1").await, Vec::new());
+    for number in 0..50 {
+        sent.push(caller.send("k", number.to_string()).await.unwrap());
+    }
+    rig.reaches("state/", 50).await;
+    rig.cluster.client.put("networks/net/suspend/pause", "").await.unwrap();
+    waits_for(&rig, "messages in flight").await;
+    rig.cluster.kill("w1").await;
+    rig.worker("w2");
+    rig.set_down(false);
+    let paused = await_pause(&rig.cluster.client, &name("net"), |_| ()).await.unwrap();
+    assert!(matches!(paused, Waited::Done));
+    assert_eq!(rig.distinct_ids(), 50);
+    rig.apply("", &["pass1", "pass2", "count", "sink"]).await;
+    rig.cluster.client.delete("networks/net/suspend/pause").await.unwrap();
+    for one in sent {
+        one.finished().await.unwrap();
+    }
     assert_eq!((rig.sum("state/").await, rig.distinct_ids()), (50, 50));
     rig.cluster.end().await;
 }

@@ -30,6 +30,21 @@ async fn state_waits_for_the_quota_and_counts_each_message_once() {
     rig.cluster.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_is_inserted_into_a_network_at_its_quota() {
+    let rig = Rig::start().await;
+    rig.feed(0..5);
+    rig.apply("", &["log", "count", "sink"]).await;
+    rig.reaches("position/", 5).await;
+    rig.cluster.client.set_quota("networks/net/", NonZeroU64::new(1)).await.unwrap();
+    rig.apply("", &["log", "pass", "count", "sink"]).await;
+    rig.cluster.client.set_quota("networks/net/", None).await.unwrap();
+    rig.feed(5..15);
+    rig.reaches("position/", 15).await;
+    assert_eq!((rig.sum("state/").await, rig.letters().await.len()), (15, 0));
+    rig.cluster.end().await;
+}
+
 /// The sessions need ten times the quota, and the counter downstream needs space for the firings.
 #[tokio::test(flavor = "multi_thread")]
 async fn timers_free_the_quota_that_their_process_waits_for() {

@@ -7,8 +7,9 @@ use quorate_core::{
     component::names_components,
     internal::{
         deployment::{
-            DRAIN, Deployment, below, confirmations_prefix, counted_up_to, find, has_fired,
-            journal_key, lock_key, orders_prefix, pause_key, pending_key, source_id, two_numbers,
+            DRAIN, DRAINED, Deployment, Found, below, confirmations_prefix, counted_up_to, find,
+            has_deployments, has_fired, journal_key, lock_key, orders_prefix, pause_key,
+            pending_key, source_id, two_numbers,
         },
         logical_id,
     },
@@ -31,7 +32,9 @@ pub(crate) fn status(state: &State, name: &Name) -> v1::DeploymentStatus {
     let has_command = is_locked || find(state, journal_key(name)).is_some();
     let command = (has_command && status.pending_revision > 0)
         .then(|| "a command that changes the saved state to complete".to_owned());
-    status.waits_for = waits_for(state, name).or(command).unwrap_or_default();
+    let is_confirming = !has_command && unconfirmed_pause(state, name).is_some();
+    let leader = is_confirming.then(|| "the leader to confirm the pause".to_owned());
+    status.waits_for = waits_for(state, name).or(command).or(leader).unwrap_or_default();
     if status.pending_revision > 0 || !status.waits_for.is_empty() {
         status.progress_revision = progress(state, name).get();
     }
@@ -48,7 +51,13 @@ pub(crate) fn progress(state: &State, name: &Name) -> Revision {
 }
 
 pub(super) fn is_paused_and_drained(state: &State, name: &Name) -> bool {
-    find(state, pause_key(name)).is_some() && waits_for(state, name).is_none()
+    find(state, pause_key(name)).is_some_and(|it| it.entry.value == DRAINED)
+        && waits_for(state, name).is_none()
+}
+
+/// The pause key, if the leader has yet to mark it as drained.
+pub(super) fn unconfirmed_pause<'a>(state: &'a State, name: &Name) -> Option<Found<'a>> {
+    find(state, pause_key(name)).filter(|it| it.entry.value != DRAINED && has_deployments(state))
 }
 
 /// Completes "waiting for". None: there is no order, or it is obeyed.

@@ -30,8 +30,8 @@ use quorate_core::{
     internal::{
         PROTOCOL_LABEL,
         deployment::{
-            DRAIN, Deployment, Found, PendingDefinition, STOP, confirmations_prefix, find,
-            has_deployments, journal_key, lock_key, pending_key,
+            DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, confirmations_prefix, find,
+            has_deployments, journal_key, lock_key, pause_key, pending_key,
         },
     },
 };
@@ -173,6 +173,7 @@ pub(crate) fn plan(
 pub(crate) fn is_active(state: &State, name: &Name) -> bool {
     find(state, pending_key(name)).is_some_and(|it| it.entry.value.starts_with(b"pending"))
         || find(state, lock_key(name)).is_some_and(|it| it.entry.session.is_none())
+        || drain::unconfirmed_pause(state, name).is_some()
 }
 
 /// None: there is nothing to do but wait.
@@ -190,10 +191,13 @@ pub(crate) fn next_step(
     }
     let if_lock_stays = vec![unchanged(lock_key(name), lock.map(|it| it.modified))];
     let Some((Deployment::Pending(wanted), accepted)) = deployment(state, name) else {
+        if lock.is_none() {
+            return confirm_pause(state, name).filter(|_| waited.is_settled);
+        }
         let confirmations = KeyRange::Prefix(Kind::Entry, confirmations_prefix(name).into());
         let resume =
             write(if_lock_stays, vec![delete(single(lock_key(name))), delete(confirmations)]);
-        return lock.map(|_| Step::Write(resume, "resumes after a deployment"));
+        return Some(Step::Write(resume, "resumes after a deployment"));
     };
     let order = |value: &str, reason| {
         Some(Step::Write(
@@ -223,6 +227,17 @@ pub(crate) fn next_step(
             Step::Write(conclude(name, accepted, Some(rejection.message)), "was not deployed")
         }
     })
+}
+
+/// Marks a pause as drained. From then on, a process that starts accepts nothing from callers.
+fn confirm_pause(state: &State, name: &Name) -> Option<Step> {
+    let pause = drain::unconfirmed_pause(state, name)
+        .filter(|_| drain::waits_for(state, name).is_none())?;
+    let record = Record::Entry(Entry { value: DRAINED.into(), session: pause.entry.session });
+    let put = Operation::Put { key: Key::entry(pause_key(name)), record, return_previous: false };
+    let unchanged =
+        vec![unchanged(pause_key(name), Some(pause.modified)), unchanged(lock_key(name), None)];
+    Some(Step::Write(write(unchanged, vec![put]), "is paused and drained"))
 }
 
 /// Ends the deployment that was accepted at a revision, unless another has replaced it.

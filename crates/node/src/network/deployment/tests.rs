@@ -130,6 +130,17 @@ fn the_leader_switches_only_when_nothing_is_left() {
 }
 
 #[test]
+fn a_pause_is_confirmed_only_when_nothing_is_left() {
+    let mut state = with_leftovers();
+    set(&mut state, "suspend/pause", "");
+    assert!(run(&mut state).is_empty());
+    set(&mut state, "sent/a", "5 0");
+    assert_eq!(status(&state, &name("n")).waits_for, "the leader to confirm the pause");
+    assert_eq!(run(&mut state), ["is paused and drained"]);
+    assert!(status(&state, &name("n")).waits_for.is_empty() && !is_active(&state, &name("n")));
+}
+
+#[test]
 fn a_firing_that_was_stopped_in_flight_is_drained() {
     let mut state = with_leftovers();
     submit(&mut state, &definition("a>x x>b"));
