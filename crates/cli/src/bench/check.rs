@@ -1,10 +1,11 @@
-//! Whether what came back is right: revisions of writes, and what watchers were told.
+//! Correctness checks for benchmarks: the revisions of writes, and the events that watchers
+//! received.
 //!
-//! Pure. Every function counts violations; 0 is right.
+//! Pure functions. Each check returns the number of violations, so 0 means correct.
 
 use quorate_core::Revision;
 
-/// How many revisions of writes occur more than once, or are 0. Sorts them.
+/// Counts the revisions that are 0 or duplicate another. Sorts `revisions` in place.
 pub(crate) fn repeated(revisions: &mut [Revision]) -> u64 {
     revisions.sort_unstable();
     let zeros = revisions.iter().take_while(|revision| revision.get() == 0).count();
@@ -12,20 +13,20 @@ pub(crate) fn repeated(revisions: &mut [Revision]) -> u64 {
     (zeros + repeats) as u64
 }
 
-/// What one watcher was told: a fingerprint of (revision, sequence) in order, so that a million
-/// deliveries to a thousand watchers need not be kept.
+/// The history that one watcher received, as a fingerprint of the ordered (revision, sequence)
+/// pairs, so that a million deliveries to a thousand watchers need not be stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Story {
-    /// How many deliveries.
+    /// The number of deliveries.
     pub(crate) count: u64,
-    /// Deliveries whose revision was not after the one before, or whose value was not as written.
+    /// Deliveries whose revision did not increase, or whose value differed from the one written.
     pub(crate) wrong: u64,
     last: Revision,
     fingerprint: u64,
 }
 
 impl Story {
-    /// A delivery; no sequence: the value is not one that was written.
+    /// Records a delivery. `sequence` is `None` if the value is not one that was written.
     pub(crate) fn tell(&mut self, revision: Revision, sequence: Option<u64>) {
         if revision <= self.last || sequence.is_none() {
             self.wrong += 1;
@@ -39,7 +40,7 @@ impl Story {
         }
     }
 
-    /// The story of writes that were acknowledged at these revisions: `(revision, sequence)`.
+    /// Builds the expected history from the `(revision, sequence)` pairs of acknowledged writes.
     pub(crate) fn of(mut writes: Vec<(Revision, u64)>) -> Self {
         writes.sort_unstable();
         let mut story = Self::default();
@@ -47,8 +48,8 @@ impl Story {
         story
     }
 
-    /// How much of `told` differs from this story: missing or additional deliveries, those that
-    /// were wrong by themselves, or 1 when only the fingerprint shows it.
+    /// Counts how `told` deviates from this history: missing, extra and invalid deliveries, or 1 if
+    /// only the fingerprints differ.
     pub(crate) fn violations(&self, told: &Self) -> u64 {
         let counted = self.count.abs_diff(told.count) + told.wrong;
         if counted == 0 && self.fingerprint != told.fingerprint { 1 } else { counted }

@@ -1,6 +1,7 @@
-//! Clients that ask one request after another until the total is reached, and the clock.
+//! A closed-loop load generator: each client sends one timed request after another until the total
+//! is reached.
 //!
-//! The warm-up is the same work, done before the clock starts and not counted.
+//! The warm-up sends the same kind of requests before timing starts, and is not measured.
 
 use std::{
     sync::{
@@ -16,22 +17,22 @@ use tokio::{sync::Barrier, task::JoinSet, time::Instant};
 
 use crate::{args::BenchLoad, progress};
 
-/// The longest latency that is told apart from longer ones, microseconds.
+/// The upper bound of the latency histogram, in microseconds. Longer latencies saturate.
 pub(super) const LATENCY_US_MAX: u64 = 600_000_000;
-/// The most requests of a warm-up that was not asked for.
+/// The maximum number of warm-up requests when `--warmup` is not given.
 const WARMUP_MAX: u64 = 2_000;
 
-/// One client's work.
+/// The workload of one client.
 pub(super) trait Work: Send + 'static {
-    /// Makes the request of this number and checks its reply. Warm-ups have numbers from the total
-    /// on.
+    /// Sends request number `sequence` and checks its response. Warm-up requests are numbered from
+    /// the total upwards.
     fn request(&mut self, sequence: u64) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// What a drive found out.
+/// The results of a load run.
 #[derive(Debug)]
 pub(super) struct Driven<W> {
-    /// The clients' work, with whatever it collected.
+    /// Each client's workload, with the data that it collected.
     pub(super) works: Vec<W>,
     /// Latencies of the requests that succeeded, microseconds.
     pub(super) latencies: Histogram<u64>,
@@ -39,13 +40,13 @@ pub(super) struct Driven<W> {
     pub(super) errors: u64,
     /// The first failure.
     pub(super) first_error: Option<String>,
-    /// When the clock was started.
+    /// The start of the measurement, after the warm-up.
     pub(super) started: Instant,
-    /// How long it took.
+    /// The duration of the measurement.
     pub(super) elapsed: Duration,
 }
 
-/// What all clients of a drive share.
+/// The state shared by all clients of a run.
 struct Shared {
     total: u64,
     warmup: u64,
@@ -55,7 +56,7 @@ struct Shared {
     warm: Barrier,
 }
 
-/// What one client counted.
+/// The results of one client.
 struct Tally<W> {
     work: W,
     latencies: Histogram<u64>,
@@ -65,10 +66,10 @@ struct Tally<W> {
     ended: Instant,
 }
 
-/// Lets every work run as a client of its own.
+/// Runs each workload as a concurrent client and merges the results.
 ///
 /// # Errors
-/// When a client's task panicked.
+/// Fails if a client's task panicked.
 pub(super) async fn drive<W: Work>(
     what: &str,
     load: &BenchLoad,
@@ -148,12 +149,12 @@ fn merge<W>(tallies: Vec<Tally<W>>) -> Result<Driven<W>> {
     Ok(driven)
 }
 
-/// An empty histogram of latencies.
+/// Returns an empty latency histogram.
 pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("bounds that are constant and valid")
 }
 
-/// A duration in whole microseconds.
+/// Converts a duration to whole microseconds, saturating.
 pub(super) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! The connections that a measurement uses, and the keys that it writes.
+//! The connections that a benchmark uses, and the keys that it writes.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,29 +11,30 @@ use quorate_core::{Key, KeyRange, Kind, Revision};
 use super::payload::Payload;
 use crate::{args::BenchLoad, context::Context};
 
-/// How many connections there are unless it is said.
+/// The maximum number of connections when `--connections` is not given.
 const CONNECTIONS_DEFAULT: u32 = 16;
-/// How many keys are deleted by one command.
+/// The number of keys per delete request.
 const DELETED_AT_ONCE: usize = 500;
-/// How many keys are written at the same time before a measurement of reads.
+/// The number of concurrent writes when preloading the keys of a read benchmark.
 const PREPARED_AT_ONCE: usize = 64;
 
-/// Connections and keys.
+/// The connection pool and key set of a benchmark.
 #[derive(Debug)]
 pub(super) struct Fleet {
-    /// A client per connection. They begin at different coordinators, in turn.
+    /// One client per connection. Their first endpoints are assigned round-robin.
     clients: Vec<Client>,
     /// The keys, in key order.
     pub(super) keys: Vec<Key>,
-    /// What all keys begin with.
+    /// The common prefix of all keys.
     pub(super) prefix: Bytes,
 }
 
 impl Fleet {
-    /// Connections for this load, and its keys: new ones, unless it names a set.
+    /// Opens the connections for `load` and names its keys. The names are unique to this run unless
+    /// `load` names a key set.
     ///
     /// # Errors
-    /// When the cluster does not answer.
+    /// Fails if the cluster is unreachable.
     pub(super) async fn connect(context: &Context, load: &BenchLoad) -> Result<Self> {
         let wanted = load.connections.unwrap_or_else(|| load.clients.min(CONNECTIONS_DEFAULT));
         let config = match load.no_sessions {
@@ -53,23 +54,22 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// The cluster's revision now.
+    /// Reads the cluster's current revision.
     pub(super) async fn revision(&self, context: &Context) -> Result<Revision> {
         let answer = self.client(0).count(self.keys[0].clone()).await;
         Ok(answer.map_err(|error| context.explain(&error))?.revision())
     }
 
-    /// The connection of a client or watcher; they take turns.
+    /// Returns the connection for the client or watcher with this index, assigned round-robin.
     pub(super) fn client(&self, index: usize) -> &Client {
         &self.clients[index % self.clients.len()]
     }
 
-    /// How many connections there are.
     pub(super) fn connections(&self) -> usize {
         self.clients.len()
     }
 
-    /// Writes every key: the value of a key is the one of its index.
+    /// Writes every key, with the payload value of its index.
     pub(super) async fn prepare(&self, context: &Context, payload: &Payload) -> Result<()> {
         let put = |(index, key): (usize, &Key)| {
             self.client(index).put(key.clone(), payload.value(index as u64)).into_future()
@@ -97,7 +97,8 @@ impl Fleet {
     }
 }
 
-/// The same endpoints, beginning with another one.
+/// Returns `config` with its endpoints rotated left by `by`, so that clients start at different
+/// coordinators.
 pub(super) fn rotated(mut config: ClientConfig, by: usize) -> ClientConfig {
     let count = config.endpoints.len();
     config.endpoints.rotate_left(by % count);

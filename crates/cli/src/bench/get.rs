@@ -1,5 +1,5 @@
-//! `bench get`: reads. Every reply is the value that was written before the measurement, and a
-//! client never reads from before what it has read.
+//! `bench get`: measures reads. Checks that every response has the preloaded value, and that each
+//! client's read revisions are monotonic.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::{args::BenchGet, context::Context};
 /// Measures reads.
 ///
 /// # Errors
-/// When the cluster does not answer at all. Single failures are counted.
+/// Fails if the cluster is unreachable. Failures of individual requests are only counted.
 pub(crate) async fn get(context: &Context, args: &BenchGet) -> Result<Finished> {
     let load = &args.load;
     let fleet = Arc::new(Fleet::connect(context, load).await?);

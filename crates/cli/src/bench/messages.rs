@@ -1,4 +1,5 @@
-//! `bench messages`: messages from one worker to another, both in this process, over a link of their own. Each must arrive once.
+//! `bench messages`: measures messages between two workers in this process, over a dedicated link.
+//! Each message must arrive exactly once.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -32,23 +33,23 @@ use crate::{
     output::bench::{BenchMore, BenchReport},
 };
 
-/// How long nothing may arrive before it is given up.
+/// How long the benchmark waits without an arrival before it fails.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What a timer may be late, in microseconds.
+/// The tolerated timer delay, in microseconds.
 const TIMER_US: u64 = 2_000;
-/// A label that keeps the two workers, and their processes, apart.
+/// The label that pins the sources and the sink to different workers.
 pub(super) const LABEL: &str = "bench";
 
-/// What arrives.
+/// Statistics of the messages that the sink has received.
 #[derive(Debug)]
 struct Arrivals {
-    /// The time that all times count from.
+    /// The origin of all timestamps.
     began: Instant,
     total: u64,
     count: AtomicU64,
-    /// The sum of their numbers.
+    /// The sum of the received sequence numbers.
     sum: AtomicU64,
-    /// When the first one left, in microseconds, plus one.
+    /// The send time of the first message in microseconds, plus one. 0 until it is sent.
     first_us: AtomicU64,
     last_us: AtomicU64,
     latencies: Mutex<Histogram<u64>>,
@@ -58,7 +59,7 @@ struct Arrivals {
 /// Measures messages.
 ///
 /// # Errors
-/// When the cluster does not answer, or nothing arrives.
+/// Fails if the cluster is unreachable. A stall of deliveries is reported in `first_error`.
 pub(crate) async fn messages(context: &Context, args: &BenchMessages) -> Result<Finished> {
     if let Some(what) = args.pauses {
         return pauses(context, args, what).await;
@@ -130,7 +131,7 @@ fn start(
     (stop, tokio::spawn(run))
 }
 
-/// What the process runs that sends for this client.
+/// Returns the component name of a client's source process.
 fn source_component(client: u32) -> String {
     match client {
         0 => "bench-source".to_owned(),
@@ -138,7 +139,7 @@ fn source_component(client: u32) -> String {
     }
 }
 
-/// Sources and a sink, on different workers.
+/// Builds a network with one source per client and a sink on another worker.
 pub(super) fn spec(args: &BenchMessages) -> NetworkSpec {
     let name = |text: &str| Name::new(text).expect("a fixed text is a valid name");
     let process = |id: &str, component: &str, end: &str| Described {
@@ -172,7 +173,8 @@ impl Arrivals {
     fn report(&self, args: &BenchMessages) -> BenchReport {
         let count = self.count.load(Ordering::Relaxed);
         let sum = u128::from(self.sum.load(Ordering::Relaxed));
-        // Each of them once: their number alone would not tell one that is missing from one that came twice.
+        // The count alone would not detect a lost message offset by a duplicate, so check the sum
+        // too.
         let expected = u128::from(count) * u128::from(count.saturating_sub(1)) / 2;
         let is_whole = count == self.total && sum == expected;
         let first_us = self.first_us.load(Ordering::Relaxed).saturating_sub(1);
@@ -200,9 +202,10 @@ impl Arrivals {
     }
 }
 
-/// Hands in every message of one client, as fast as it may or is asked to.
+/// A source that emits one client's messages, at `--rate` or as fast as backpressure allows.
 struct Flood {
-    /// The number of the next one: each client has those that leave its own when divided by how many there are.
+    /// The next sequence number. Each client sends the numbers that equal its index modulo the
+    /// number of clients.
     next: u64,
     args: BenchMessages,
     data: Bytes,
@@ -210,10 +213,11 @@ struct Flood {
 }
 
 impl Flood {
-    /// When the next message leaves, in microseconds. One that could not leave in time counts as if it had.
+    /// Waits until the next message is due and returns its send time in microseconds. A late
+    /// message gets its scheduled time, which avoids coordinated omission.
     async fn leaves_us(&self) -> u64 {
         let Some(rate) = self.args.rate else { return self.arrivals.now_us() };
-        // The rate counts from when the first message could leave.
+        // The schedule starts when the first message is sent.
         let begins_us = match self.arrivals.first_us.load(Ordering::Relaxed) {
             0 => self.arrivals.now_us(),
             first_us => first_us - 1,
@@ -232,7 +236,7 @@ impl Source for Flood {
         }
         let leaves_us = self.leaves_us().await;
         let first = &self.arrivals.first_us;
-        // Only the first one says when it all began.
+        // Only the first message sets the start time.
         let _ = first.compare_exchange(0, leaves_us + 1, Ordering::Relaxed, Ordering::Relaxed);
         let key = [leaves_us.to_le_bytes(), self.next.to_le_bytes()].concat();
         self.next += u64::from(self.args.clients);
@@ -241,7 +245,7 @@ impl Source for Flood {
     }
 }
 
-/// Counts what arrives.
+/// Counts the received messages and records their latencies.
 struct Sink(Arc<Arrivals>);
 
 impl Process for Sink {

@@ -1,4 +1,4 @@
-//! Measurements that check every reply.
+//! Benchmarks that verify every response.
 //!
 //! ```text
 //! put, get, watch -> drive (clients, warm-up, clock) -> checks -> report
@@ -6,8 +6,8 @@
 //! messages        -> two workers, a network         -> checks -> report
 //! ```
 //!
-//! Owns the load and the checks. A measurement whose checks fail is a failed command, however fast
-//! it was.
+//! Owns load generation and the checks. If a check fails, the command fails, regardless of the
+//! measured performance.
 
 mod check;
 mod drive;
@@ -27,11 +27,11 @@ pub(crate) use self::{
 };
 use crate::output::bench::BenchReport;
 
-/// A finished measurement.
+/// The result of a benchmark.
 #[derive(Debug)]
 pub(crate) struct Finished {
-    /// What was measured.
+    /// The measurements.
     pub(crate) report: BenchReport,
-    /// The first thing that went wrong.
+    /// The first error or failed check.
     pub(crate) first_error: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! `bench messages --pauses`: for how long nothing arrives while the partition that receives goes to another worker.
+//! `bench messages --pauses`: measures the gap in deliveries while the receiving partition moves or
+//! fails over to another worker.
 
 use std::{
     collections::BTreeSet,
@@ -32,19 +33,19 @@ use crate::{
     output::bench::{BenchMore, BenchReport},
 };
 
-/// How often a message is sent.
+/// The interval between messages.
 const EVERY: Duration = Duration::from_millis(1);
-/// How many must arrive between two pauses.
+/// The number of messages that must arrive between two pauses.
 const BETWEEN: u64 = 300;
-/// How often partitions move, and how often a worker dies.
+/// The number of rounds with a partition move and, below, with a killed worker.
 const MOVES: u32 = 20;
 const KILLS: u32 = 3;
-/// After how long without a word a worker is dead.
+/// The workers' session TTL.
 const TTL: Duration = Duration::from_secs(2);
-/// How long nothing may arrive before it is given up.
+/// How long the benchmark waits without an arrival before it fails.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What was sent, what arrived, and for how long nothing did.
+/// Tracks the sent and received messages, and the longest gap between arrivals.
 #[derive(Debug)]
 struct Meter {
     began: Instant,
@@ -55,7 +56,8 @@ struct Meter {
     longest_us: AtomicU64,
 }
 
-/// A worker with a thread and a runtime of its own, so that it can be gone without a word. It ends when this is dropped.
+/// A worker on its own thread and runtime, so that it can be killed without a graceful shutdown.
+/// Dropping this value kills it.
 #[derive(Debug)]
 struct Running {
     name: Name,
@@ -65,7 +67,7 @@ struct Running {
 /// Measures pauses.
 ///
 /// # Errors
-/// When the cluster does not answer, or nothing arrives any more.
+/// Fails if the cluster is unreachable or deliveries stall.
 pub(crate) async fn pauses(
     context: &Context,
     args: &BenchMessages,
@@ -119,7 +121,7 @@ pub(crate) async fn pauses(
     Ok(Finished { report: meter.report(args, what, rounds, lost, &times), first_error })
 }
 
-/// The partition that receives, and its owner.
+/// Waits until the sink's partition has an owner, and returns both.
 async fn receiver(client: &Client, network: &Name) -> Result<(PartitionId, Name)> {
     let began = Instant::now();
     while began.elapsed() < PATIENCE {
@@ -174,7 +176,7 @@ fn start(
             });
         }
         runtime.shutdown_background();
-        // Without a runtime it gives nothing back.
+        // Dropped after the runtime has shut down, so the worker releases nothing.
         drop(life);
     })?;
     Ok(Running { name, _kill: kill })
@@ -194,7 +196,7 @@ impl Meter {
         Ok(())
     }
 
-    /// Sends nothing more. Gives how many messages never arrived.
+    /// Stops the source and waits for the messages in flight. Returns how many never arrived.
     async fn end(&self) -> u64 {
         self.is_over.store(true, Ordering::SeqCst);
         let began = Instant::now();
@@ -236,7 +238,7 @@ impl Meter {
     }
 }
 
-/// Numbers, one after the other, as long as they are wanted.
+/// A source that emits consecutive numbers until the benchmark ends.
 struct Steady {
     last: u64,
     meter: Arc<Meter>,
@@ -255,7 +257,7 @@ impl Source for Steady {
     }
 }
 
-/// Notes what arrives, and when.
+/// Records each received number and the gap since the previous arrival.
 struct Sink(Arc<Meter>);
 
 impl Process for Sink {

@@ -1,14 +1,14 @@
-//! What a measurement writes, so that whoever reads it back can tell whether it is right.
+//! Benchmark values that a reader can verify.
 //!
-//! A value is text: its sequence number as 16 hex digits, then a filler that does not compress
-//! well, cut to the size that was asked for. Pure.
+//! A value is text: its sequence number as 16 hex digits, then poorly compressible filler,
+//! truncated to the requested size. Pure.
 
 use bytes::{Bytes, BytesMut};
 
 /// How many bytes the sequence number takes.
 pub(crate) const SEQUENCE_BYTES: usize = 16;
 
-/// Makes values of one size, and checks them.
+/// A generator and validator of values of one size.
 #[derive(Debug, Clone)]
 pub(crate) struct Payload {
     filler: Bytes,
@@ -16,7 +16,7 @@ pub(crate) struct Payload {
 }
 
 impl Payload {
-    /// Values of `size` bytes.
+    /// Creates a generator of values of `size` bytes.
     pub(crate) fn new(size: u32) -> Self {
         let size = size as usize;
         // A linear congruential generator (Knuth, MMIX): the same filler every time.
@@ -30,7 +30,7 @@ impl Payload {
         Self { filler, size }
     }
 
-    /// The value of a sequence number.
+    /// Returns the value for a sequence number.
     pub(crate) fn value(&self, sequence: u64) -> Bytes {
         let mut value = BytesMut::with_capacity(self.size.max(SEQUENCE_BYTES));
         value.extend_from_slice(&hex(sequence));

@@ -1,4 +1,5 @@
-//! `bench put`: writes. Every reply's revision is its own, and a client's revisions grow.
+//! `bench put`: measures writes. Checks that every write gets a unique revision, and that each
+//! client's revisions increase.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use crate::{
 /// Measures writes.
 ///
 /// # Errors
-/// When the cluster does not answer at all. Single failures are counted.
+/// Fails if the cluster is unreachable. Failures of individual requests are only counted.
 pub(crate) async fn put(context: &Context, args: &BenchPut) -> Result<Finished> {
     let load = &args.load;
     let fleet = Arc::new(Fleet::connect(context, load).await?);
@@ -49,12 +50,12 @@ pub(super) struct Writer {
     client: Client,
     fleet: Arc<Fleet>,
     payload: Payload,
-    /// What was acknowledged: revision and sequence number, in the order of this client.
+    /// The revision and sequence number of each acknowledged write, in this client's order.
     pub(super) written: Vec<(Revision, u64)>,
 }
 
 impl Writer {
-    /// The writer of a client's number.
+    /// Creates the writer for the client with this index.
     pub(super) fn new(fleet: &Arc<Fleet>, payload: &Payload, index: usize) -> Self {
         Self {
             client: fleet.client(index).clone(),
@@ -80,14 +81,15 @@ impl Work for Writer {
     }
 }
 
-/// Which key a request uses: each once before any comes again, in a scattered order.
+/// Maps a sequence number to a key index, in a scattered order that uses every key once before any
+/// repeats.
 pub(super) fn spread(sequence: u64, keys: usize) -> usize {
     // A prime that is larger than any number of keys, so that the two have no common factor.
     const STEP: u128 = 2_654_435_761;
     usize::try_from(u128::from(sequence) * STEP % keys as u128).unwrap_or(0)
 }
 
-/// What a drive means.
+/// Builds the report of a load run.
 pub(super) fn report<W>(
     op: &'static str,
     load: &BenchLoad,
@@ -116,7 +118,7 @@ pub(super) fn report<W>(
     }
 }
 
-/// So many per second, to a tenth.
+/// Returns the rate per second, rounded to one decimal.
 #[expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 pub(super) fn rate(count: u64, seconds: f64) -> f64 {
     if seconds > 0.0 { (count as f64 / seconds * 10.0).round() / 10.0 } else { 0.0 }

@@ -1,8 +1,9 @@
-//! `bench watch`: deliveries. Every watcher gets every write, in order and exactly once.
+//! `bench watch`: measures watch deliveries. Checks that every watcher receives every write, in
+//! order and exactly once.
 //!
-//! Writers write; each value tells its sequence number. Watchers keep a fingerprint of what they
-//! were told, which is compared with what the writers were acknowledged. A last write, after all
-//! others, tells the watchers that they have everything.
+//! Each value carries its sequence number. Watchers keep a fingerprint of the events that they
+//! receive, which is compared with the acknowledged writes. A final sentinel write signals the end
+//! to the watchers.
 
 use std::{
     sync::{
@@ -37,16 +38,17 @@ use crate::{
     progress,
 };
 
-/// The sequence number of the last write.
+/// The sequence number of the sentinel write.
 const LAST: u64 = u64::MAX;
-/// How long watchers may be without any delivery before they are given up.
+/// How long the watchers may go without any delivery before the benchmark fails.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long all watchers may take to follow.
+/// The timeout for establishing all watches.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Watchers share so many histograms, so that thousands of them do not need one each.
+/// The number of histograms that the watchers share, so that thousands of them do not need one
+/// each.
 const SHARDS: usize = 16;
 
-/// What watchers and writers share.
+/// The state shared by watchers and writers.
 struct Board {
     payload: Payload,
     total: u64,
@@ -59,7 +61,7 @@ struct Board {
     delivered: AtomicU64,
 }
 
-/// What one watcher found out.
+/// The results of one watcher.
 struct Watched {
     story: Story,
     last_delivery: Instant,
@@ -69,7 +71,7 @@ struct Watched {
 /// Measures deliveries.
 ///
 /// # Errors
-/// When the cluster does not answer at all. Single failures are counted.
+/// Fails if the cluster is unreachable. Failures of individual requests are only counted.
 pub(crate) async fn watch(context: &Context, args: &BenchWatch) -> Result<Finished> {
     let load = &args.load;
     let fleet = Arc::new(Fleet::connect(context, load).await?);
@@ -116,7 +118,7 @@ pub(crate) async fn watch(context: &Context, args: &BenchWatch) -> Result<Finish
     Ok(Finished { report, first_error: driven.first_error })
 }
 
-/// Waits for all watchers, as long as there are deliveries.
+/// Waits for all watchers to finish. Fails if deliveries stall for `STALL_TIMEOUT`.
 async fn watchers_end(mut watchers: JoinSet<Watched>, board: &Board) -> Result<Vec<Watched>> {
     let mut watched = Vec::with_capacity(watchers.len());
     loop {
@@ -134,7 +136,7 @@ async fn watchers_end(mut watchers: JoinSet<Watched>, board: &Board) -> Result<V
     }
 }
 
-/// A writer that notes when it writes.
+/// A writer that records the send time of each write.
 struct TimedWriter {
     writer: Writer,
     board: Arc<Board>,
@@ -149,7 +151,7 @@ impl Work for TimedWriter {
     }
 }
 
-/// Follows until the last write.
+/// Runs one watcher until it receives the sentinel write.
 async fn watcher(fleet: Arc<Fleet>, board: Arc<Board>, index: usize, first: Revision) -> Watched {
     let filter = Filter { key_prefix: fleet.prefix.clone(), ..Filter::default() };
     let options = WatchOptions { start: Start::From(first), filter, ..WatchOptions::default() };
@@ -210,7 +212,7 @@ impl Board {
         self.sent_us.get(usize::try_from(sequence).ok()?)
     }
 
-    /// Takes a revision's changes. True after the last write.
+    /// Records the changes of one revision. Returns `true` on the sentinel write.
     fn take(
         &self,
         index: usize,
@@ -248,7 +250,7 @@ impl Board {
     }
 }
 
-/// A histogram stays usable when a task that held it panicked.
+/// Locks a histogram and ignores poisoning: it stays usable after a holder panicked.
 fn lock(shard: &Mutex<Histogram<u64>>) -> MutexGuard<'_, Histogram<u64>> {
     shard.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use quorate_worker::{Components, Failure, Message, Output, Process};
 
-/// Adds them.
+/// Registers the word count components.
 pub(crate) fn with_word_count(components: Components) -> Components {
     components
         .process("bench-split", || Split)
@@ -43,7 +43,7 @@ impl Process for Count {
     }
 }
 
-/// Saves nothing. Answers a message without a key with all counts, as JSON.
+/// A counter that saves no state. Responds to a message without a key with all counts, as JSON.
 #[derive(Default)]
 struct CountInMemory(HashMap<Bytes, u64>);
 

@@ -1,4 +1,4 @@
-//! `role`, `account` and `whoami`: who may do what.
+//! `role`, `account` and `whoami`: role-based access control.
 
 use std::{
     fs::OpenOptions,
@@ -24,7 +24,7 @@ use crate::{
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// Runs a command on roles.
+/// Runs a `role` subcommand.
 pub(super) async fn run_role(context: &Context, command: RoleCommand) -> Result<()> {
     let client = context.client()?;
     match command {
@@ -44,7 +44,7 @@ pub(super) async fn run_role(context: &Context, command: RoleCommand) -> Result<
     }
 }
 
-/// Runs a command on accounts.
+/// Runs an `account` subcommand.
 pub(super) async fn run_account(context: &Context, command: AccountCommand) -> Result<()> {
     let client = context.client()?;
     match command {
@@ -71,7 +71,7 @@ pub(super) async fn run_account(context: &Context, command: AccountCommand) -> R
     }
 }
 
-/// Says who the caller is.
+/// Prints the caller's account and permissions.
 pub(super) async fn whoami(context: &Context) -> Result<()> {
     let caller = context.client()?.who_am_i().await.map_err(|error| context.explain(&error))?;
     context.output.rows(&[CallerRow::new(&caller.value)])
@@ -84,7 +84,7 @@ where
     done(context, what, name, "changed", call).await
 }
 
-/// Makes a change, and says what was done at which revision.
+/// Executes `call`, and prints the action and its revision.
 async fn done<O>(context: &Context, what: &str, name: &str, done: &str, call: Call<O>) -> Result<()>
 where
     O: Operation<Output = ()>,
@@ -94,7 +94,8 @@ where
     context.output.one(&line, &json!({ "name": name, "revision": revision }))
 }
 
-/// Makes a token. It is in its file, or about to be printed, before the cluster knows it.
+/// Generates a token and registers its hash. With `file`, the token is saved before it is
+/// registered; otherwise it is printed afterwards.
 async fn add_token(
     context: &Context,
     account: &AccountName,
@@ -112,7 +113,8 @@ async fn add_token(
     let token = Token { sha256: secret.sha256(), ends_ms };
     if let Err(error) = context.client()?.add_token(account, id, token).await {
         if let Some(file) = file {
-            // It is worth nothing, unless it may have been added after all.
+            // Remove the useless token file, unless the outcome is unknown and the token may be
+            // valid.
             let is_known = error.kind() != quorate_client::ErrorKind::OutcomeUnknown;
             drop(is_known.then(|| std::fs::remove_file(file)));
         }
@@ -135,7 +137,7 @@ async fn add_token(
     }
 }
 
-/// Writes a file that only its owner can read. One that is there stays.
+/// Creates a file that only its owner can read. Fails instead of overwriting an existing file.
 fn write_new(file: &Path, text: &str) -> Result<()> {
     let refused =
         |error: io::Error| Failure::rejected(format!("cannot write {}: {error}", file.display()));

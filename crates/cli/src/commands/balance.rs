@@ -1,4 +1,4 @@
-//! `balance`.
+//! `balance`: rebalances partitions across workers, or shows the plan for it.
 
 use anyhow::Result;
 use serde_json::json;
@@ -12,7 +12,6 @@ use crate::{
     },
 };
 
-/// Runs the command.
 pub(super) async fn run(context: &Context, args: Balance) -> Result<()> {
     let client = context.client()?;
     if args.dry_run {

@@ -1,11 +1,11 @@
-//! `bench`: measures, shows the report, fails when a check failed.
+//! `bench`: runs a benchmark, prints its report, and fails if a check failed.
 
 use anyhow::Result;
 
 use super::Context;
 use crate::{args::BenchCommand, bench, failure::Failure};
 
-/// Runs a measurement.
+/// Runs a `bench` subcommand.
 pub(super) async fn run(context: &Context, command: BenchCommand) -> Result<()> {
     let finished = match &command {
         BenchCommand::Failover(args) => {

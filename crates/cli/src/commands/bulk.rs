@@ -15,11 +15,11 @@ const DELETED_KEYS_MAX: u32 = 10_000;
 const MOVED_KEYS_MAX: u32 = 1_000;
 const MOVED_BYTES_MAX: usize = 1 << 20;
 
-/// See the module.
+/// Deletes and moves key ranges in batches, and counts the progress.
 #[derive(Debug)]
 pub(super) struct Bulk {
     client: Client,
-    /// Fences every write.
+    /// The session that fences every write, if any.
     session: Option<SessionId>,
     /// How many keys were deleted or moved.
     pub(super) done: AtomicU64,
@@ -110,19 +110,21 @@ pub(super) fn bounds(start: Bytes, end: Bytes) -> KeyRange {
     KeyRange::Bounds { kind: Kind::Entry, start, end }
 }
 
-/// The first key after all that begin with a prefix. Empty if there is none.
+/// Returns the first key after all keys with this prefix, or an empty key if there is none.
 pub(super) fn prefix_end(prefix: &[u8]) -> Bytes {
     let Some(at) = prefix.iter().rposition(|byte| *byte != u8::MAX) else { return Bytes::new() };
     [&prefix[..at], &[prefix[at] + 1]].concat().into()
 }
 
-/// Includes both keys. The successor of the last one could exceed the key size.
+/// Adds deletes for `first..=last`. `last` is deleted separately, because its successor could
+/// exceed the key size limit.
 fn delete_between(with: TransactionBuilder, first: &Key, last: &Key) -> TransactionBuilder {
     let with = with.delete(last);
     if first == last { with } else { with.delete(bounds(first.bytes.clone(), last.bytes.clone())) }
 }
 
-/// The size to try after a transaction of `keys` was rejected.
+/// Returns the batch size to retry with after a transaction of `keys` keys exceeded a limit.
+/// Returns `error` for other failures, or if the batch cannot shrink.
 fn halved(keys: usize, error: Error) -> Result<u32, Error> {
     let half = u32::try_from(keys / 2).ok().filter(|half| *half > 0);
     half.filter(|_| error.reason() == Some(Reason::LimitExceeded)).ok_or(error)

@@ -1,4 +1,4 @@
-//! `certificate`: files, without a cluster.
+//! `certificate`: creates and renews certificate files, without contacting a cluster.
 
 use std::{
     fs,
@@ -20,10 +20,10 @@ use crate::{
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// The name of the authority's files.
+/// The file stem of the CA's certificate and key.
 const CA: &str = "ca";
 
-/// Runs a command on certificates.
+/// Runs a `certificate` subcommand.
 pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> {
     match command {
         CertificateCommand::Init { name, place, days } => {
@@ -65,9 +65,9 @@ fn serving(context: &Context, what: &'static str, args: ServingCertificate) -> R
     made.write(context, &place.dir)
 }
 
-/// A certificate to be made.
+/// The parameters of a certificate to issue.
 struct Made {
-    /// What its holder is, for people.
+    /// The kind of holder, for display.
     what: &'static str,
     purpose: Purpose,
     name: String,
@@ -112,7 +112,7 @@ fn authority(dir: &Path) -> Result<Authority> {
     Ok(Authority::of(issued).map_err(|why| wrong(format!("{certificate} and {key}: {why}")))?)
 }
 
-/// The names of all certificates in a directory but those of CAs.
+/// Lists the names of all non-CA certificates in a directory.
 fn all(dir: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for file in fs::read_dir(dir)? {
@@ -130,7 +130,7 @@ fn all(dir: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Writes nothing unless all new certificates are valid.
+/// Renews the named certificates. Writes nothing unless all new certificates are valid.
 fn renew(context: &Context, dir: &Path, names: &[String], days: u32) -> Result<()> {
     let read = |name: &String| {
         let pair = holder_pair(dir, name)?;

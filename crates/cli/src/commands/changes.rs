@@ -1,4 +1,4 @@
-//! The changes that the cluster keeps, one after the other.
+//! Replays the cluster's retained history of changes, in order.
 
 use std::time::Duration;
 
@@ -8,31 +8,31 @@ use quorate_core::{Filter, Key, KeyRange, Kind, Revision};
 
 use super::Context;
 
-/// How soon a stream without a change says that it is at its end.
+/// The interval of progress events, by which an idle stream shows that it has reached `end`.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Which changes.
+/// A selection of changes to replay.
 pub(super) struct Changes {
-    /// From this revision on; none: from the oldest that is kept.
+    /// The first revision. `None` starts at the oldest retained one.
     pub(super) from: Option<Revision>,
-    /// Up to this revision; none: for ever.
+    /// The last revision, inclusive. `None` follows indefinitely.
     pub(super) end: Option<Revision>,
-    /// Which records.
+    /// The records to include.
     pub(super) filter: Filter,
-    /// Whether changes come with the record before them.
+    /// Whether each change includes the previous record.
     pub(super) with_previous: bool,
 }
 
-/// The cluster's revision now.
+/// Reads the cluster's current revision.
 pub(super) async fn now(client: &Client) -> Result<Revision, Error> {
-    // Whoever may see anything may ask for that.
+    // Counting an empty range is allowed for any caller with some read permission.
     let nothing = Key::entry("\0").bytes;
     let nothing = KeyRange::Bounds { kind: Kind::Entry, start: nothing.clone(), end: nothing };
     Ok(client.count(nothing).await?.revision())
 }
 
 impl Changes {
-    /// Hands over every event until the end, or until that fails.
+    /// Passes every event up to `end` to `show`. Stops at the first error.
     pub(super) async fn each(
         &self,
         context: &Context,
@@ -48,7 +48,8 @@ impl Changes {
             let event = match stream.next().await {
                 Ok(event) => event,
                 Err(error) => match error.oldest().filter(|oldest| *oldest > from) {
-                    // Nobody said where to start, and nothing was shown that would have a gap after it.
+                    // No start was requested and nothing was shown yet, so skipping to the oldest
+                    // retained revision leaves no gap.
                     Some(oldest)
                         if self.from.is_none()
                             && !shown

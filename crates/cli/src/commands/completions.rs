@@ -1,4 +1,4 @@
-//! `completions`.
+//! `completions`: generates shell completion scripts.
 
 use anyhow::Result;
 use clap::CommandFactory;

@@ -1,4 +1,4 @@
-//! `config`: files, without a cluster.
+//! `config`: validates configuration files and prints a sample, without contacting a cluster.
 
 use std::{iter, path::Path};
 
@@ -13,10 +13,10 @@ use serde_json::json;
 use super::Context;
 use crate::{args::ConfigCommand, failure::Failure, output::note};
 
-/// A complete file, in which everything is explained.
+/// The complete, commented sample configuration.
 const DEFAULT: &str = include_str!("../../../../config/full.toml");
 
-/// Runs a command on configuration files.
+/// Runs a `config` subcommand.
 pub(super) fn run(context: &Context, command: ConfigCommand) -> Result<()> {
     match command {
         ConfigCommand::Check { files } => {
@@ -27,10 +27,10 @@ pub(super) fn run(context: &Context, command: ConfigCommand) -> Result<()> {
     }
 }
 
-/// Reads a coordinator's configuration, with the environment.
+/// Loads a coordinator's configuration, with overrides from the environment.
 ///
 /// # Errors
-/// A usage [`Failure`] that names the file.
+/// Fails with a usage [`Failure`] that names the file.
 pub(super) fn load(file: &Path) -> Result<ServerConfig, Failure> {
     ServerConfig::load(file).map_err(|error| match error {
         ConfigError::Read { .. } => Failure::usage(error.to_string()),
@@ -38,10 +38,11 @@ pub(super) fn load(file: &Path) -> Result<ServerConfig, Failure> {
     })
 }
 
-/// Reads a configuration for a command that needs `node.id`. `instead`: what to do with seeds.
+/// Loads a configuration for a command that needs `node.id`. `instead` is the hint to show if the
+/// file uses seeds.
 ///
 /// # Errors
-/// A usage [`Failure`] that names the file.
+/// Fails with a usage [`Failure`] that names the file.
 pub(super) fn load_with_id(file: &Path, instead: &str) -> Result<ServerConfig, Failure> {
     let server = load(file)?;
     if server.seeds.is_some() {

@@ -1,4 +1,4 @@
-//! `connection`.
+//! `connection`: lists, inspects, resets and reports on the connections between partitions.
 
 use anyhow::Result;
 use quorate_core::{ConnectionId, ConnectionObservation, ConnectionReport};
@@ -11,7 +11,7 @@ use crate::{
     output::connections::{row_of, text_of},
 };
 
-/// Runs a command on connections.
+/// Runs a `connection` subcommand.
 pub(super) async fn run(context: &Context, command: ConnectionCommand) -> Result<()> {
     match command {
         ConnectionCommand::List(args) => list(context, args).await,

@@ -1,4 +1,5 @@
-//! What the leader did to networks and partitions by itself, and why: with the numbers that it had.
+//! The leader's automatic decisions about networks and partitions, with their reasons and the
+//! figures behind them.
 
 use anyhow::Result;
 use quorate_client::{Client, WatchEvent};
@@ -12,12 +13,12 @@ use super::{
 };
 use crate::output::text;
 
-/// How many are shown, the newest ones.
+/// The number of most recent decisions to show.
 const SHOWN: usize = 5;
 /// The controllers that change where and how processes run.
 const CONTROLLERS: [&str; 3] = ["scaler", "partitioner", "balancer"];
 
-/// Something that was done.
+/// One decision of a controller.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Decision {
     revision: u64,
@@ -26,7 +27,7 @@ pub(super) struct Decision {
     reason: String,
 }
 
-/// What was done lately to the partitions that a filter takes, the newest last.
+/// Returns the most recent decisions about the partitions that match `filter`, oldest first.
 pub(super) async fn lately(
     context: &Context,
     client: &Client,
@@ -60,7 +61,7 @@ fn decision(event: &WatchEvent) -> Option<Decision> {
     })
 }
 
-/// For people. Empty: nothing was done.
+/// Formats the decisions for display. Returns an empty string if there are none.
 pub(super) fn text(decisions: &[Decision]) -> String {
     let line =
         |it: &Decision| format!("{}  {}: {}\n", it.time, it.by, text::cell(it.reason.as_bytes()));

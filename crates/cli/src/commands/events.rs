@@ -1,4 +1,4 @@
-//! `events`: what happened, as people want to hear it.
+//! `events`: shows the cluster's history as human-readable notices.
 
 use anyhow::Result;
 use quorate_client::WatchEvent;
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{args::Events, output::notices};
 
-/// Shows them.
+/// Prints the retained events, and with `--follow` also new ones.
 pub(super) async fn run(context: &Context, args: Events) -> Result<()> {
     let client = context.client()?;
     let end = match args.follow {

@@ -1,7 +1,8 @@
-//! `health`: what is not as it should be.
+//! `health`: shows the cluster's active alerts.
 //!
-//! Alerts are raised when something lasts. That a coordinator has stopped is shown at once: one that does
-//! not answer here is looked for by the leader, since this machine may be unable to reach it.
+//! The leader raises an alert only when a condition persists, but this command reports a stopped
+//! coordinator immediately. A member that is unreachable from here is checked with the leader
+//! first, since the problem may be this machine's connectivity.
 
 use std::{
     process::ExitCode,
@@ -18,13 +19,13 @@ use tokio::time::{Instant, sleep};
 use super::{Context, status::Survey};
 use crate::probe::Probe;
 
-/// The check of the leader that finds the same later.
+/// The name of the leader's health check that later raises the same alert.
 const UNHEARD: &str = "member_unheard";
-/// How long the leader may take to notice that a member is silent.
+/// How long the leader may take to detect that a member is unreachable.
 const NOTICED_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Shows the alerts, the worst first. Ends with 1 when one is critical.
+/// Prints the alerts, most severe first. Exits with 1 if any is critical.
 pub(super) async fn run(context: &Context) -> Result<ExitCode> {
     let listed = context.client()?.list_alerts().await;
     let found = listed.map_err(|error| context.explain(&error))?.value;
@@ -54,7 +55,7 @@ pub(super) async fn run(context: &Context) -> Result<ExitCode> {
     Ok(if critical { ExitCode::from(1) } else { ExitCode::SUCCESS })
 }
 
-/// Members that should run, but do not respond or have no leader.
+/// Returns the members that should be running, but do not respond or have no leader.
 fn silent(survey: &Survey) -> Vec<Member> {
     let should_run = |member: &&Member| match member.state {
         MemberState::Learner => !survey.stopped.contains(&member.id),
@@ -63,7 +64,7 @@ fn silent(survey: &Survey) -> Vec<Member> {
     survey.members.iter().filter(should_run).filter(|it| !survey.serves(it.id)).cloned().collect()
 }
 
-/// Those of them that the leader does not hear any more either.
+/// Returns those of the `silent` members with which the leader has also lost contact.
 async fn stopped(context: &Context, survey: &Survey, mut silent: Vec<Member>) -> Vec<Member> {
     let Some(leader) = survey.leader().filter(|_| !silent.is_empty()) else { return Vec::new() };
     if leader.term.is_none() {
@@ -78,7 +79,7 @@ async fn stopped(context: &Context, survey: &Survey, mut silent: Vec<Member>) ->
         let Some(contacts) = probe.contacts(context.global.timeout()).await else { break };
         silent.retain(|member| {
             let contact = contacts.iter().find(|contact| contact.id == member.id);
-            // A leader of the first release does not say whom it hears.
+            // A leader of the first release does not report its contacts.
             let lost = contact.is_none_or(|contact| contact.lost);
             if lost {
                 stopped.push(member.clone());
@@ -92,12 +93,12 @@ async fn stopped(context: &Context, survey: &Survey, mut silent: Vec<Member>) ->
     stopped
 }
 
-/// Whether the leader has heard a member since this command found it silent.
+/// Returns whether the leader has heard from a member since this command found it unreachable.
 fn was_heard(contact: &MemberContact, since: Duration) -> bool {
     contact.silent.is_some_and(|silent| silent < since)
 }
 
-/// The alert that the leader raises when it lasts.
+/// Builds the alert that the leader would raise if the member stayed unreachable.
 fn unheard(member: &Member, survey: &Survey) -> (AlertId, Alert) {
     let (severity, what) = match member.state {
         MemberState::Voter => (Severity::Critical, "voter"),

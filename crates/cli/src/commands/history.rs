@@ -1,4 +1,4 @@
-//! `history`: the changes that are kept, up to now.
+//! `history`: shows the retained changes up to the current revision.
 
 use anyhow::Result;
 use quorate_client::WatchEvent;
@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{args::History, output::events::line};
 
-/// Shows them.
 pub(super) async fn run(context: &Context, args: History) -> Result<()> {
     let client = context.client()?;
     let end = changes::now(&client).await.map_err(|error| context.explain(&error))?;

@@ -1,4 +1,4 @@
-//! `kv`: keys and values.
+//! `kv`: reads and writes the key-value store.
 
 use std::{
     fs,
@@ -26,7 +26,7 @@ use crate::{
     progress,
 };
 
-/// Runs a command of the group.
+/// Runs a `kv` subcommand.
 pub(super) async fn run(context: &Context, command: KvCommand) -> Result<()> {
     match command {
         KvCommand::Put(args) => put(context, args).await,
@@ -37,7 +37,7 @@ pub(super) async fn run(context: &Context, command: KvCommand) -> Result<()> {
     }
 }
 
-/// What `put` says.
+/// The output of `kv put`.
 struct PutRow {
     key: String,
     revision: u64,
@@ -107,7 +107,7 @@ async fn list(context: &Context, args: KvList) -> Result<()> {
     context.output.rows(&rows)
 }
 
-/// Reads page after page, as far as the limit goes.
+/// Reads keys and values page by page, up to `--limit`.
 async fn values(context: &Context, args: &KvList) -> Result<Vec<EntryRow>> {
     let call = context.client()?.range(entries(args.prefix.clone())).consistency(args.consistency);
     let limit = Limit::new(args.limit);
@@ -130,7 +130,7 @@ async fn next(
     pages.try_next().await.map_err(|error| context.explain(&error))
 }
 
-/// Reads page after page of keys, as far as the limit goes.
+/// Reads only the keys, page by page, up to `--limit`.
 async fn keys(context: &Context, args: &KvList) -> Result<Vec<EntryRow>> {
     let client = context.client()?;
     let (limit, prefix) = (Limit::new(args.limit), args.prefix.as_bytes());
@@ -157,20 +157,20 @@ async fn keys(context: &Context, args: &KvList) -> Result<Vec<EntryRow>> {
     }
 }
 
-/// Every entry after this one; where the prefix ends is for the caller to see.
+/// Returns the unbounded range after `last`. The caller must stop at the end of its prefix.
 fn after(last: &Key) -> KeyRange {
     let start = [&last.bytes[..], &[0]].concat().into();
     KeyRange::Bounds { kind: last.kind, start, end: Bytes::new() }
 }
 
-/// How many rows are wanted, and how many to ask for at a time.
+/// The total row limit and the page size of a listing.
 struct Limit {
     total: Option<u64>,
     page: u32,
 }
 
 impl Limit {
-    /// The largest page that is asked for; 0 would be the cluster's own limit.
+    /// The maximum page size to request. A limit of 0 would select the cluster's own.
     const PAGE_MAX: u64 = 1_000;
 
     fn new(total: Option<u64>) -> Self {

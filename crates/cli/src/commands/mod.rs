@@ -1,6 +1,6 @@
-//! What each command does: one file per group of commands.
+//! The implementations of the commands, one module per command group.
 //!
-//! A command asks the client library and hands what it gets to the output layer. It owns neither
+//! A command calls the client library and passes the result to the output layer. It owns neither
 //! parsing nor formatting.
 
 mod access;
@@ -55,10 +55,10 @@ use crate::{
     signals::until_stopped,
 };
 
-/// Runs the command, to the exit code of its success.
+/// Runs the command and returns its exit code.
 ///
 /// # Errors
-/// A [`Failure`] with its exit code, or anything local that failed.
+/// Fails with a [`Failure`], which carries an exit code, or with any local error.
 pub(crate) async fn run(mut cli: Cli) -> Result<ExitCode> {
     if cli.command.asks_coordinators() {
         profile::fill(&mut cli.global)?;
@@ -76,9 +76,9 @@ async fn dispatch(context: &Context, command: Command) -> Result<ExitCode> {
         return Err(Failure::usage(message.to_owned()).into());
     }
     let done = match command {
-        // Ends as the command that it runs.
+        // Exits with the code of the command that it runs.
         Command::Lock(args) => return lock::run(context, args).await,
-        // Ends with 1 when something is critical.
+        // Exits with 1 if an alert is critical.
         Command::Health => return health::run(context).await,
         Command::Dev(args) => dev::run(context, args).await,
         Command::Serve(args) => serve::run(args).await,

@@ -1,4 +1,4 @@
-//! `network` and `partition`.
+//! `network` and `partition`: manage dataflow networks and their partitions.
 
 use std::path::Path;
 
@@ -26,7 +26,7 @@ use crate::{
     output::{self, Format, cluster::NetworkRow, text},
 };
 
-/// Runs a command on networks.
+/// Runs a `network` subcommand.
 pub(super) async fn run(context: &Context, command: NetworkCommand) -> Result<()> {
     match command {
         NetworkCommand::Apply(args) => apply(context, args.file, args.force).await,
@@ -55,7 +55,7 @@ pub(super) async fn run(context: &Context, command: NetworkCommand) -> Result<()
     }
 }
 
-/// Runs a command on partitions.
+/// Runs a `partition` subcommand.
 pub(super) async fn run_partition(context: &Context, command: PartitionCommand) -> Result<()> {
     let network = match command {
         PartitionCommand::List { network, follow: Follow { watch: true } } => {
@@ -100,19 +100,19 @@ async fn move_partitions(context: &Context, ids: Vec<PartitionId>, to: Option<Na
     context.output.one(&line, &row)
 }
 
-/// What `apply` says: the network's row, what was done, and the revision.
+/// The output of `network apply`: the network's row, the outcome and the revision.
 #[derive(Serialize)]
 struct ApplyRow {
     #[serde(flatten)]
     network: NetworkRow,
     outcome: &'static str,
     revision: u64,
-    /// Whether workers were told something else of its processes and connections.
+    /// Whether the options that workers use for its processes and connections changed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     options_changed: bool,
 }
 
-/// The network of a file, with its name.
+/// Reads a network file, and returns the network's name and definition.
 pub(super) fn read(args: NetworkFile) -> Result<(Name, NetworkDefinition)> {
     let name = match args.name {
         Some(name) => name,
@@ -126,7 +126,7 @@ pub(super) fn read(args: NetworkFile) -> Result<(Name, NetworkDefinition)> {
     Ok((name, definition))
 }
 
-/// The hypothetical workers of a file.
+/// Reads a file of hypothetical workers.
 pub(super) fn read_workers(file: &Path) -> Result<Vec<SupposedWorker>> {
     Ok(network_file::read_workers(file).map_err(|error| refused(&error))?)
 }
@@ -134,7 +134,8 @@ pub(super) fn read_workers(file: &Path) -> Result<Vec<SupposedWorker>> {
 async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> {
     let (name, definition) = read(args)?;
     let client = context.client()?;
-    // Only for warnings: there may be none yet, and the apply reports any other error.
+    // Needed only for warnings, so errors are ignored: the network may not exist yet, and the apply
+    // reports any other error.
     let before = client.get_definition(&name).or_in_steps().await;
     let status = deployment_status(&client, &name).await.ok().flatten().unwrap_or_default();
     let applied = submit(&client, &name, &definition, force).await;
@@ -164,7 +165,7 @@ async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> 
             "warning: the cluster is below feature level 8, so the options were written separately",
         );
     }
-    // Advice about state that is half moved would mislead.
+    // Skip the state warnings while suspended: they would mislead if the state is half moved.
     if !state::warn_if_suspended(&client, &name).await
         && let Ok(before) = before
     {
@@ -191,7 +192,7 @@ async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> 
     context.output.one(&line, &ApplyRow { network, outcome, revision, options_changed })
 }
 
-/// Fails unless an accepted definition is in force.
+/// Fails unless the accepted definition has taken effect.
 fn switched(context: &Context, name: &Name, waited: Result<Waited, Error>) -> Result<()> {
     let pending = format!("the change of network {name} stays pending");
     match waited {
@@ -217,7 +218,7 @@ fn switched(context: &Context, name: &Name, waited: Result<Waited, Error>) -> Re
     }
 }
 
-/// The name of the network in a file, when none is given: the file's stem.
+/// Returns the default name of the network in a file: the file's stem.
 fn name_of(file: &Path) -> Result<Name> {
     let stem = file.file_stem().map(|stem| stem.to_string_lossy()).unwrap_or_default();
     Name::new(&stem).map_err(|error| {
@@ -280,7 +281,7 @@ async fn get(context: &Context, name: &Name) -> Result<()> {
     context.output.text(&format!("{numbers}{source}{shards}\n{processes}\n{edges}"))
 }
 
-/// A network's options. None: a direct write has made the entry invalid.
+/// Reads a network's options. Returns `None` if a direct write has made the entry invalid.
 async fn options(context: &Context, name: &Name) -> Result<Option<NetworkOptions>> {
     let call = context.client()?.get(options_key(name));
     let found = call.await.map_err(|error| context.explain(&error))?.value;
@@ -308,7 +309,7 @@ pub(super) struct DeletedRow {
     pub(super) name: String,
     pub(super) partitions: u32,
     pub(super) connections: u32,
-    /// With `--with-state`.
+    /// The number of deleted keys. Set only with `--with-state`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) keys: Option<u64>,
     pub(super) revision: u64,

@@ -1,4 +1,4 @@
-//! What would be done, and why things are as they are: nothing is changed.
+//! Read-only commands that show plans and explain the current partitioning and placement.
 
 use anyhow::Result;
 use quorate_client::{Consistency, FoundPartition};
@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// `network plan`.
+/// Runs `network plan`, a dry run of `network apply`.
 pub(super) async fn plan_network(context: &Context, args: NetworkPlan) -> Result<()> {
     let (name, definition) = network::read(args.apply)?;
     let workers = args.workers.map(|file| network::read_workers(&file)).transpose()?;
@@ -58,7 +58,7 @@ pub(super) async fn plan_network(context: &Context, args: NetworkPlan) -> Result
     context.output.text(&format!("{head}\n{}", network_text(&planned.plan)))
 }
 
-/// `network explain`.
+/// Runs `network explain`: shows how a network is partitioned, and the leader's recent decisions.
 pub(super) async fn explain_network(context: &Context, name: &Name) -> Result<()> {
     let client = context.client()?;
     let found = client.get_network(name).await.map_err(|error| context.explain(&error))?;
@@ -80,7 +80,7 @@ pub(super) async fn explain_network(context: &Context, name: &Name) -> Result<()
     context.output.text(&(explained + &decisions::text(&decisions)))
 }
 
-/// `network graph`.
+/// Runs `network graph`: prints a network as DOT or SVG.
 pub(super) async fn graph(context: &Context, args: NetworkGraph) -> Result<()> {
     let NetworkGraph { name, svg: as_picture, .. } = args;
     let client = context.client()?;
@@ -93,7 +93,7 @@ pub(super) async fn graph(context: &Context, args: NetworkGraph) -> Result<()> {
     context.output.text(&drawing)
 }
 
-/// The partitions that their network has.
+/// Iterates over the partitions that are not marked as deleted.
 fn alive(partitions: &[FoundPartition]) -> impl Iterator<Item = &FoundPartition> {
     partitions.iter().filter(|(_, found)| found.value.state != PartitionState::Deleted)
 }
@@ -105,12 +105,12 @@ fn places(partitions: &[FoundPartition]) -> Places {
     places.collect()
 }
 
-/// The load of each partition, by number.
+/// Returns the load of each live partition, in parts per million.
 fn loads(partitions: &[FoundPartition]) -> Vec<(PartitionId, u64)> {
     alive(partitions).map(|(id, found)| (id.clone(), found.value.load_ppm)).collect()
 }
 
-/// `partition explain`.
+/// Runs `partition explain`: shows why a partition is placed where it is.
 pub(super) async fn explain_partition(
     context: &Context,
     id: &PartitionId,
@@ -133,7 +133,7 @@ pub(super) async fn explain_partition(
     context.output.text(&(explanation_text(&explained) + &decisions::text(&decisions)))
 }
 
-/// `worker what-if-lost`.
+/// Runs `worker what-if-lost`: shows the plan for the loss of a worker.
 pub(super) async fn what_if_lost(context: &Context, name: &Name) -> Result<()> {
     let call = context.client()?.what_if_lost(name);
     let plan = call.await.map_err(|error| context.explain(&error))?.value;

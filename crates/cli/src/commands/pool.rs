@@ -1,4 +1,4 @@
-//! `pool` and `allocation`: what there is to share, and who has it.
+//! `pool` and `allocation`: resource pools and the allocations from them.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ struct ChangedPoolRow<'a> {
     revision: u64,
 }
 
-/// Runs a command on pools.
+/// Runs a `pool` subcommand.
 pub(super) async fn run(context: &Context, command: PoolCommand) -> Result<()> {
     match command {
         PoolCommand::Create(args) => create(context, args).await,
@@ -32,7 +32,7 @@ pub(super) async fn run(context: &Context, command: PoolCommand) -> Result<()> {
     }
 }
 
-/// Runs a command on allocations.
+/// Runs an `allocation` subcommand.
 pub(super) async fn run_allocation(context: &Context, command: AllocationCommand) -> Result<()> {
     match command {
         AllocationCommand::List { pool, follow: Follow { watch: true } } => {
@@ -72,7 +72,7 @@ async fn delete(context: &Context, name: &Name) -> Result<()> {
     context.output.one(&format!("pool {name} deleted at revision {}", row.revision), &row)
 }
 
-/// Page by page: what changes meanwhile may be in it or not.
+/// Lists allocations page by page. The result is not a snapshot: it may miss concurrent changes.
 async fn list_allocations(context: &Context, pool: Option<&Name>) -> Result<()> {
     let client = context.client()?;
     let mut found: Vec<FoundAllocation> = Vec::new();
@@ -85,7 +85,7 @@ async fn list_allocations(context: &Context, pool: Option<&Name>) -> Result<()> 
             break;
         }
     }
-    // Numbers as numbers, unlike keys.
+    // Sort the ids numerically, which differs from key order.
     found.sort_by(|a, b| a.id.cmp(&b.id));
     let row = |found: &FoundAllocation| AllocationRow::new(&found.id, &found.allocation.value);
     context.output.rows(&found.iter().map(row).collect::<Vec<_>>())

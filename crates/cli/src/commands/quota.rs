@@ -1,4 +1,4 @@
-//! `quota`.
+//! `quota`: lists and changes storage quotas.
 
 use std::num::NonZeroU64;
 
@@ -11,7 +11,7 @@ use crate::{
     output::{note, quotas::QuotaRow},
 };
 
-/// Runs a command on quotas.
+/// Runs a `quota` subcommand.
 pub(super) async fn run(context: &Context, command: QuotaCommand) -> Result<()> {
     match command {
         QuotaCommand::List => context.output.rows(&list(context).await?),

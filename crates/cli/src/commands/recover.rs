@@ -1,4 +1,5 @@
-//! `recover`: a stopped survivor becomes a new cluster. Also what the commands that work on a data directory share.
+//! `recover`: turns a stopped surviving member into a new cluster. Also has the helpers shared by
+//! the commands that work on a data directory.
 
 use std::{
     io::{self, BufRead as _},
@@ -28,7 +29,7 @@ struct RecoveredRow {
     set_aside: Option<PathBuf>,
 }
 
-/// Checks everything, asks, and replaces the data.
+/// Runs all checks, asks for confirmation, and replaces the data.
 pub(super) async fn run(context: &Context, args: Recover) -> Result<()> {
     let server = configuration(&args)?;
     let config = server.as_ref().map(|server| &server.config);
@@ -61,7 +62,8 @@ pub(super) async fn run(context: &Context, args: Recover) -> Result<()> {
     context.output.lines(&lines.join("\n"), &row)
 }
 
-/// The configuration that the coordinator would start with.
+/// Loads the configuration that the coordinator would start with. Returns `None` without
+/// `--config`.
 fn configuration(args: &Recover) -> Result<Option<ServerConfig>, Failure> {
     let Some(file) = &args.config else { return Ok(None) };
     let usage = |error| Failure::usage(format!("{}: {error}", file.display()));
@@ -75,7 +77,8 @@ fn configuration(args: &Recover) -> Result<Option<ServerConfig>, Failure> {
     Ok(Some(server))
 }
 
-/// The coordinator would refuse to start otherwise.
+/// Checks that the data directory matches the configuration. The coordinator would refuse to start
+/// otherwise.
 fn check_identity(survivor: &Survivor, server: &ServerConfig) -> Result<(), Failure> {
     let (found, name) = (survivor.identity(), server.config.cluster.name.as_str());
     let id = if server.seeds.is_some() { found.member_id } else { server.config.node.id };
@@ -140,7 +143,7 @@ fn confirm(survivor: &Survivor) -> Result<()> {
     Err(failure.hint("in a script, confirm with --yes").into())
 }
 
-/// How the cluster of one member grows again.
+/// Returns the instructions for growing a single-member cluster again.
 pub(super) fn next_steps(server: Option<&ServerConfig>) -> &'static str {
     match server.map(|server| server.seeds.is_some()) {
         Some(true) => {
@@ -163,7 +166,8 @@ pub(super) async fn open(dir: &Path) -> Result<Survivor, Failure> {
     Survivor::open(dir).await.map_err(|error| explain(dir, &error))
 }
 
-/// For released commands, whose users may change the owner afterwards.
+/// Warns if root is about to create files in another user's directory. Released commands only warn,
+/// since their users may change the owner afterwards.
 pub(super) fn warn_if_root(dir: &Path) {
     if let Some(message) = root_problem(dir) {
         output::note(&format!("warning: {message}: change their owner afterwards"));
@@ -178,7 +182,7 @@ fn root_problem(dir: &Path) -> Option<String> {
     })
 }
 
-/// What to do about a data directory that cannot be locked or read.
+/// Returns the hint for a data directory that cannot be locked or read.
 pub(super) fn remedy(error: &OpenError) -> &'static str {
     match error {
         OpenError::Locked { .. } => "stop the coordinator first",
@@ -192,7 +196,7 @@ fn explain(dir: &Path, error: &SurvivorError) -> Failure {
     let dir = dir.display();
     let failure = Failure::rejected(format!("{dir}: {error}"));
     match error {
-        // Its own text advises a rejoin, which needs a quorum.
+        // The error's own message advises a rejoin, which needs a quorum.
         SurvivorError::Open(open @ OpenError::Damaged(cause)) => {
             Failure::rejected(format!("{dir} is corrupt: {cause}")).hint(remedy(open))
         }

@@ -34,7 +34,7 @@ pub(super) async fn merge(context: &Context, ids: Vec<PartitionId>, dry_run: boo
     show(context, &done.value, Some(done.revision().get()))
 }
 
-/// `revision`: where it was done. None: it was not.
+/// Prints a split or merge. `revision` is the revision that applied it, or `None` for a dry run.
 fn show(context: &Context, reshaping: &Reshaping, revision: Option<u64>) -> Result<()> {
     if context.output.is_json() {
         let mut value = reshaping_json(reshaping);

@@ -1,4 +1,4 @@
-//! `network scale`.
+//! `network scale`: adjusts the parallelism of a network's processes.
 
 use anyhow::Result;
 use quorate_core::{Name, plan::ProcessScaling};

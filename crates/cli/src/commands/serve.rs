@@ -15,13 +15,14 @@ use crate::{
     signals::{StopSignal, end_within},
 };
 
-/// How long a stop may take. A failed disk can hold up the store for ever; what was acknowledged is safe by then.
+/// The shutdown timeout. A failed disk can block the store forever, and acknowledged writes are
+/// already durable.
 const END_MAX: Duration = Duration::from_secs(10);
 
-/// The command that brings a member back which must not take part any more.
+/// The command that brings back a member that may no longer participate, as errors spell it.
 const REJOIN: &str = "quorate member rejoin --config FILE";
 
-/// Runs a coordinator until it is asked to stop, or cannot go on.
+/// Runs a coordinator until shutdown is requested or a fatal error occurs.
 pub(super) async fn run(args: Serve) -> Result<()> {
     let mut server = load(&args.config)?;
     let config = &mut server.config;
@@ -76,7 +77,7 @@ pub(super) async fn run(args: Serve) -> Result<()> {
     }
 }
 
-/// Reads the certificates again whenever somebody asks for it by SIGHUP.
+/// Reloads the certificates on every SIGHUP.
 async fn renew_on_hangup(node: &Node) -> Result<Option<Fatal>> {
     let mut hangup = signal(SignalKind::hangup())?;
     while hangup.recv().await.is_some() {
@@ -85,8 +86,8 @@ async fn renew_on_hangup(node: &Node) -> Result<Option<Fatal>> {
     std::future::pending().await
 }
 
-/// Keeps the kernel from using huge pages, of which an allocator touches small parts: they would add a third
-/// to the memory of a coordinator.
+/// Disables transparent huge pages. The allocator touches only small parts of them, so they would
+/// add about 33% to a coordinator's memory.
 fn use_small_pages() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
@@ -100,7 +101,7 @@ pub(super) fn options_of(config: &Path, data_dir: Option<&Path>) -> String {
     format!("--config {}{}", quoted(config), data_dir.unwrap_or_default())
 }
 
-/// A path as a shell takes it.
+/// Quotes a path for a shell, if necessary.
 fn quoted(path: &Path) -> String {
     let path = path.display().to_string();
     let plain = |letter: char| letter.is_alphanumeric() || "/._-+:@%=,".contains(letter);

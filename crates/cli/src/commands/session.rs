@@ -1,4 +1,4 @@
-//! `session`.
+//! `session`: lists and evicts sessions (leases).
 
 use anyhow::Result;
 use quorate_client::{Error, Response, evictions::EvictedSession};
@@ -10,7 +10,7 @@ use crate::{
     output::sessions::SessionRow,
 };
 
-/// Runs a command on sessions.
+/// Runs a `session` subcommand.
 pub(super) async fn run(context: &Context, command: SessionCommand) -> Result<()> {
     match command {
         SessionCommand::List(Follow { watch: true }) => {

@@ -1,4 +1,4 @@
-//! `settings` and `maintenance`.
+//! `settings` and `maintenance`: read and change cluster-wide settings.
 
 use anyhow::Result;
 use quorate_client::Consistency;
@@ -14,7 +14,7 @@ use crate::{
     output::settings::SettingRow,
 };
 
-/// Runs a command on settings.
+/// Runs a `settings` subcommand.
 pub(super) async fn run(context: &Context, command: SettingsCommand) -> Result<()> {
     match command {
         SettingsCommand::List(Follow { watch: true }) => {
@@ -27,7 +27,7 @@ pub(super) async fn run(context: &Context, command: SettingsCommand) -> Result<(
     }
 }
 
-/// `maintenance`.
+/// Turns maintenance mode on or off through the `maintenance` setting.
 pub(super) async fn maintenance(context: &Context, switch: Switch) -> Result<()> {
     let name = Name::new("maintenance")?;
     match switch {
@@ -53,7 +53,7 @@ async fn get(context: &Context, name: &Name) -> Result<()> {
     show(context, name, Consistency::Linearizable).await
 }
 
-/// Shows a setting as of a time.
+/// Reads a setting with the given consistency, and prints it.
 async fn show(context: &Context, name: &Name, consistency: Consistency) -> Result<()> {
     let setting = known(name)?;
     let call = context.client()?.get(Key::setting(name)).consistency(consistency);
@@ -68,7 +68,7 @@ async fn show(context: &Context, name: &Name, consistency: Consistency) -> Resul
 
 async fn set(context: &Context, name: &Name, value: &str) -> Result<()> {
     let setting = known(name)?;
-    // A duration may have its unit.
+    // Durations may be given with a unit.
     let with_unit = duration::millis(value, 1).filter(|_| setting.name.contains("_ms"));
     let number = match with_unit {
         Some(millis) => setting.parse(&millis.to_string()),

@@ -31,12 +31,13 @@ use crate::{
     progress::while_running,
 };
 
-/// The file name of standard input and output.
+/// The file name that stands for standard input or output.
 const STANDARD: &str = "-";
-/// A backup is synced as it comes. All of it at the end would stall a coordinator on the same disk.
+/// The bytes written between two fsyncs of a backup. One large fsync at the end would stall a
+/// coordinator on the same disk.
 const UNSYNCED_BYTES_MAX: usize = 2 << 20;
 
-/// Runs a command of the group.
+/// Runs a `snapshot` subcommand.
 pub(super) async fn run(context: &Context, command: SnapshotCommand) -> Result<()> {
     match command {
         SnapshotCommand::Save(args) => save(context, args).await,
@@ -118,7 +119,8 @@ fn is_stdout(file: &Path) -> bool {
     [STANDARD, "/dev/stdout", "/dev/fd/1"].map(Path::new).contains(&file)
 }
 
-/// Whether a backup is written through the name, and must not replace it.
+/// Returns whether `file` is a stream, such as a pipe or device, which is written to and must not
+/// be replaced.
 fn is_stream(file: &Path) -> bool {
     let kind = file.metadata().map(|found| found.file_type());
     is_stdout(file)
@@ -126,10 +128,12 @@ fn is_stream(file: &Path) -> bool {
         || kind.is_ok_and(|kind| kind.is_fifo() || kind.is_char_device())
 }
 
-/// A stream cannot be read back, so the bytes are checked as they pass.
+/// Writes a backup to a stream. A stream cannot be read back, so the bytes are verified as they are
+/// written.
 async fn save_to_stream(context: &Context, args: &SnapshotSave) -> Result<Backup> {
     let file = &args.file;
-    // Not as the cause: a broken pipe ends other commands successfully, but here the backup is lost.
+    // Keep the IO error out of the cause chain: other commands treat a broken pipe as success, but
+    // here the backup is lost.
     let cannot = |error: &dyn std::fmt::Display| {
         Failure::rejected(format!("cannot write the backup to {}: {error}", file.display()))
     };
@@ -175,7 +179,7 @@ pub(super) async fn create_atomically<T>(
         Ok(written)
     });
     finished.inspect_err(|_| {
-        // The error says what happened; that a part of the file stays behind is no other.
+        // Best effort: report the original error even if the partial file cannot be removed.
         let _ = fs::remove_file(&part);
     })
 }
@@ -193,7 +197,7 @@ pub(super) fn refuse_existing(file: &Path, force: bool) -> Result<()> {
     Ok(())
 }
 
-/// Where a file is while it is not whole.
+/// Returns the temporary name of a file while it is incomplete.
 fn beside(file: &Path) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(".part");
@@ -228,7 +232,7 @@ pub(super) async fn read_back(part: &Path) -> Result<Backup> {
     })
 }
 
-/// Makes a new name durable.
+/// Fsyncs the parent directory, to make the file's new name durable.
 fn sync_folder(file: &Path) -> Result<()> {
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
     let folder = folder.unwrap_or(Path::new("."));

@@ -1,7 +1,7 @@
-//! Who owns what at each revision, and whether that may be.
+//! Tracks partition ownership at each revision and checks its invariants.
 //!
-//! Invariants: pure; told every change of workers and partitions in order, it knows what the cluster
-//! knows of them. What breaks a rule is counted at the revision at which it came about.
+//! Pure. Given every change of workers and partitions in order, the ledger mirrors the cluster's
+//! state of them. A violation is counted at the revision that caused it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,40 +13,41 @@ use quorate_core::{
     WorkerState,
 };
 
-/// What is known of workers and partitions.
+/// A mirror of the cluster's workers and partitions.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     workers: BTreeMap<Name, Arc<Worker>>,
     partitions: BTreeMap<Key, Arc<Partition>>,
-    /// What the partitions of each worker need together.
+    /// The total demand of each worker's partitions.
     used: BTreeMap<Name, Resources>,
     /// How many partitions have an owner.
     pub(super) owned: usize,
-    /// Partitions whose owner was lost and that have none since.
+    /// Partitions that lost their owner and have not been granted again.
     pub(super) orphans: BTreeSet<Key>,
     /// How many partitions were granted again after their owner was lost.
     pub(super) replaced: u64,
     /// How many revisions were checked.
     pub(super) revisions: u64,
-    /// How many rules were broken.
+    /// The number of invariant violations.
     pub(super) errors: u64,
-    /// The first one.
+    /// The description of the first violation.
     pub(super) first_error: Option<String>,
 }
 
-/// A partition that its owner is asked for.
+/// A request that an owner release a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ReleaseRequest {
-    /// Which.
+    /// The partition to release.
     pub(super) partition: PartitionId,
-    /// The ownership that is to end.
+    /// The epoch of the ownership to end.
     pub(super) epoch: Epoch,
-    /// Who has it.
+    /// The owner's session.
     pub(super) session: SessionId,
 }
 
 impl Ledger {
-    /// Takes all changes of one revision; None: the record is gone. Gives what owners are to release.
+    /// Applies all changes of one revision, where `None` is a deleted record. Returns the releases
+    /// requested from owners.
     pub(super) fn take(
         &mut self,
         revision: Revision,
@@ -71,13 +72,13 @@ impl Ledger {
         asked
     }
 
-    /// How many of these workers are down or gone.
+    /// Counts those of `workers` that are down or removed.
     pub(super) fn down(&self, workers: &BTreeSet<Name>) -> usize {
         let up = |name: &&Name| self.workers.get(*name).is_some_and(|it| it.session.is_some());
         workers.len() - workers.iter().filter(up).count()
     }
 
-    /// How many partitions these workers own.
+    /// Counts the partitions that `workers` own.
     pub(super) fn owned_by(&self, workers: &BTreeSet<Name>) -> usize {
         let owner = |it: &&Arc<Partition>| {
             it.owner.as_ref().is_some_and(|owner| workers.contains(&owner.worker))
@@ -133,7 +134,8 @@ impl Ledger {
         self.workers.get(worker).is_none_or(|worker| worker.state == WorkerState::Down)
     }
 
-    /// What a worker owns at the end of a revision.
+    /// Checks, at the end of a revision, that a worker with partitions is up and within its
+    /// capacity.
     fn check(&mut self, revision: Revision, worker: &Name) {
         let Some(used) = self.used.get(worker).filter(|used| !used.is_empty()) else { return };
         let Some(known) = self.workers.get(worker).filter(|known| known.session.is_some()) else {

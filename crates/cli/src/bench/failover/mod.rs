@@ -6,8 +6,9 @@
 //! one stream of workers and partitions -> ledger (pure): checks every revision, gives the requests for release
 //! ```
 //!
-//! The workers are sessions that share a few connections: they run nothing, so a request for release is
-//! met at once. Times are those at which this program was told of a change.
+//! The workers are simulated by sessions that share a few connections. They run nothing, so they
+//! release a partition as soon as that is requested. Times are taken when this program receives a
+//! change.
 
 mod ledger;
 mod plan;
@@ -27,8 +28,8 @@ use crate::{
 /// Measures failover.
 ///
 /// # Errors
-/// When the cluster refuses or does not answer, or nothing moves on for a while. Broken rules are
-/// counted.
+/// Fails if the cluster rejects a request or is unreachable, or if progress stalls. Invariant
+/// violations are only counted.
 pub(crate) async fn failover(
     context: &Context,
     args: &BenchFailover,
@@ -79,7 +80,7 @@ async fn measure(stage: &mut Stage<'_>, args: &BenchFailover) -> Result<Failover
     })
 }
 
-/// Those that die: spread evenly over all.
+/// Picks the workers to kill, spread evenly over all workers.
 fn victims(stage: &Stage<'_>, args: &BenchFailover) -> Result<BTreeSet<Name>> {
     let number = |at: u32| u64::from(at) * u64::from(args.workers) / u64::from(args.kill);
     let all = (0..args.kill).map(|at| u32::try_from(number(at)).unwrap_or(u32::MAX));

@@ -1,7 +1,7 @@
-//! What a measurement of failover creates: names, what networks ask for, what workers give.
+//! The fixture of the failover benchmark: names, the networks' demands and the workers' capacity.
 //!
-//! Invariants: the same numbers give the same networks; the workers that stay give at least half as
-//! much again as all partitions need, if no more than a quarter of them is lost.
+//! Invariants: the same parameters produce the same networks. If at most 25% of the workers are
+//! lost, the survivors have at least 1.5 times the capacity that all partitions need.
 
 use anyhow::Result;
 use quorate_client::WorkerProfile;
@@ -9,26 +9,26 @@ use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, PartitionPolicy, Process, ProcessEdge, Resources,
 };
 
-/// The most partitions of one network.
+/// The maximum number of partitions per network.
 const NETWORK_PARTITIONS_MAX: u32 = 10_000;
-/// Nobody listens there: nothing runs on these workers.
+/// A placeholder address without a listener, since these workers run nothing.
 const ADDRESS: &str = "localhost:1";
-/// Workers give so many times what partitions need.
+/// The ratio of the workers' total capacity to the partitions' total demand.
 const SPARE: u64 = 2;
 
-/// What is created under names of its own.
+/// The networks and workers that a run creates, under names unique to the run.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// What all names begin with.
+    /// The prefix of all names.
     run: String,
     /// Every network's name and specification.
     pub(super) networks: Vec<(Name, NetworkSpec)>,
-    /// What each worker says of itself.
+    /// The profile that each worker registers with.
     pub(super) profile: WorkerProfile,
 }
 
 impl Plan {
-    /// For so many workers and partitions.
+    /// Plans a run with the given numbers of workers and partitions.
     pub(super) fn new(run: String, workers: u32, partitions: u32) -> Result<Self> {
         let count = partitions.div_ceil(NETWORK_PARTITIONS_MAX);
         let mut networks = Vec::new();
@@ -49,20 +49,19 @@ impl Plan {
         Ok(Self { run, networks, profile })
     }
 
-    /// The name of a worker.
     pub(super) fn worker(&self, number: u32) -> Result<Name> {
         Ok(Name::new(&format!("{}-w{number}", self.run))?)
     }
 }
 
-/// A chain of processes, each a partition of its own.
+/// Builds a chain of `size` processes, with one partition per process.
 fn network(size: u32) -> Result<NetworkSpec> {
     let id = |number: u32| Name::new(&format!("p{number:05}"));
     let mut processes = Vec::new();
     let mut connections = Vec::new();
     for number in 0..size {
         let mut process = Process::new(id(number)?, "bench");
-        // Between one and three, in no regular order.
+        // Pseudo-random sizes from 100 to 300.
         let size = 100 + u64::from(number.wrapping_mul(0x9e37_79b9) >> 24) * 200 / 255;
         process.needs.set(Name::new(Resources::CPU_MILLIS)?, size);
         process.needs.set(Name::new(Resources::MEMORY_BYTES)?, size << 20);

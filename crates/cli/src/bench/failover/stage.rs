@@ -1,6 +1,6 @@
-//! The cluster as a measurement of failover sees it: workers' sessions, networks, and one stream.
+//! The cluster side of the failover benchmark: worker sessions, networks, and one change stream.
 //!
-//! Invariant: what owners are asked for while they live is released, so that nothing waits for them.
+//! Invariant: live owners honor every release request, so that the cluster never waits for them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,16 +25,16 @@ use crate::{
     args::BenchFailover, bench::fleet::rotated, context::Context, failure::Failure, progress,
 };
 
-/// So many calls are made at the same time.
+/// The maximum number of concurrent calls.
 const AT_ONCE: usize = 64;
-/// How long nothing may happen before the measurement is given up, beside the time to live.
+/// How long progress may stall, in addition to the session TTL, before the benchmark fails.
 const STALL: Duration = Duration::from_secs(120);
-/// How long a call may take: a network of ten thousand partitions is one change.
+/// The minimum call timeout. It is long because a network of 10,000 partitions is one change.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 type Releases = stream::FuturesUnordered<BoxFuture<'static, Result<(), Error>>>;
 
-/// See the module.
+/// The simulated workers of a run, and the watch that feeds its ledger.
 pub(super) struct Stage<'a> {
     context: &'a Context,
     plan: Plan,
@@ -44,12 +44,12 @@ pub(super) struct Stage<'a> {
     watch: Watch,
     ledger: Ledger,
     releases: Releases,
-    /// How long nothing may happen.
+    /// How long progress may stall before the benchmark fails.
     stall: Duration,
 }
 
 impl<'a> Stage<'a> {
-    /// Connects, and begins to follow from what there is now.
+    /// Connects, starts the watch and reads its initial snapshot.
     pub(super) async fn set(context: &'a Context, args: &BenchFailover) -> Result<Stage<'a>> {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let plan =
@@ -84,7 +84,8 @@ impl<'a> Stage<'a> {
         Ok(stage)
     }
 
-    /// Others' workers would take part of the partitions.
+    /// Fails if any partition already has an owner: other workers would take some of our
+    /// partitions.
     fn must_be_alone(&self) -> Result<()> {
         match self.ledger.owned {
             0 => Ok(()),
@@ -126,7 +127,8 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// Applies the networks, one after the other, and follows meanwhile: the history is not kept forever.
+    /// Applies the networks sequentially. Consumes the watch meanwhile, because history retention
+    /// is limited.
     pub(super) async fn apply(&mut self) -> Result<()> {
         let (context, client) = (self.context, self.clients[0].clone());
         let networks = self.plan.networks.clone();
@@ -149,7 +151,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// These stop showing that they are alive.
+    /// Stops the keep-alives of `workers`, so that their sessions expire.
     pub(super) fn abandon(&mut self, workers: &BTreeSet<Name>) {
         for worker in workers {
             if let Some(session) = self.sessions.get(worker) {
@@ -159,7 +161,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Follows until so much is counted. Gives the time at which it was seen.
+    /// Consumes the watch until `count` reaches `wanted`. Returns the time at which it did.
     pub(super) async fn until(
         &mut self,
         what: &str,
@@ -189,7 +191,8 @@ impl<'a> Stage<'a> {
         reached.with_context(|| what.clone())
     }
 
-    /// Takes one event, and sees to releases meanwhile. True: everything there was has been told.
+    /// Processes one watch event and drives pending releases meanwhile. Returns `true` at the end
+    /// of the snapshot.
     async fn step(&mut self) -> Result<bool> {
         loop {
             let event = tokio::select! {
@@ -224,7 +227,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Removes what was created.
+    /// Deletes the networks and workers that the run created.
     pub(super) async fn clear(&mut self) -> Result<()> {
         let explain = |error: Error| self.context.explain(&error);
         for (name, _) in &self.plan.networks {
@@ -236,7 +239,7 @@ impl<'a> Stage<'a> {
             }
         }
         let (alive, client) = (&self.alive, &self.clients[0]);
-        // What is theirs is nobody's at once.
+        // Leaving frees a worker's partitions immediately.
         let leave = |(name, session): (&Name, &Session)| {
             let id = Some(session.id()).filter(|id| alive.contains(id));
             let (left, session) = (client.leave_worker(name, id).into_future(), session.clone());

@@ -1,13 +1,14 @@
-//! `--watch` of lists: the list, and then each row that changes.
+//! `--watch` for list commands: prints the list, then each row that changes.
 //!
 //! ```text
 //! snapshot of the records that rows are made of -> the list, at one revision
 //! changes, revision by revision -> which rows they touch -> made again -> shown when they differ
 //! ```
 //!
-//! Invariants: built on the watch that misses nothing, so what is shown adds up to the list at every
-//! revision shown; when history was lost in between, the difference to a new snapshot is shown. A list
-//! is followed by whoever implements [`RecordList`] for it; must not know how rows look.
+//! Invariants: the underlying watch has no gaps, so the output adds up to the list at every
+//! revision shown. If history was lost in between, the difference to a new snapshot is shown. A
+//! list supports `--watch` by implementing [`RecordList`]. This module must not know how rows are
+//! formatted.
 
 mod rows;
 #[cfg(test)]
@@ -35,25 +36,24 @@ use crate::{
     signals::until_stopped,
 };
 
-/// The records that rows are made of.
+/// The local copy of the records from which rows are derived.
 pub(super) type Records = BTreeMap<Key, Arc<Versioned<Record>>>;
 
-/// A list whose rows can be made of records.
+/// A list whose rows are derived from records.
 pub(super) trait RecordList {
-    /// Names a row; their order is that of the list.
+    /// The key of a row. Its order is the order of the list.
     type Id: Ord + Clone;
-    /// A row.
     type Row: Row + PartialEq;
 
-    /// The records that are needed.
+    /// Returns the filter for the records that the rows depend on.
     fn filter(&self) -> Filter;
 
-    /// The rows that there may be without a record.
+    /// Returns the rows that can exist without a record.
     fn always(&self) -> Vec<Self::Id> {
         Vec::new()
     }
 
-    /// A record changes: notes what follows, and gives the rows that are touched.
+    /// Updates any derived state for a changed record, and returns the affected rows.
     fn change(
         &mut self,
         key: &Key,
@@ -61,11 +61,11 @@ pub(super) trait RecordList {
         after: Option<&Record>,
     ) -> Vec<Self::Id>;
 
-    /// A row. None: there is none any more.
+    /// Builds a row. Returns `None` if the row does not exist (any more).
     fn row(&self, id: &Self::Id, records: &Records) -> Option<Self::Row>;
 }
 
-/// A list as far as it was shown.
+/// A watched list, with the rows as last printed.
 struct ShownList<L: RecordList> {
     list: L,
     records: Records,
@@ -89,13 +89,13 @@ impl<L: RecordList> ShownList<L> {
         self.touched.extend(touched);
     }
 
-    /// Everything is to be told again.
+    /// Discards all records before a new snapshot, and marks their rows as affected.
     fn forget(&mut self) {
         let keys: Vec<Key> = self.records.keys().cloned().collect();
         keys.iter().for_each(|key| self.change(key, None));
     }
 
-    /// The rows that differ from what was shown.
+    /// Returns the rows that differ from what was printed, and records them as printed.
     fn differing(&mut self) -> Vec<(Mark, L::Row)>
     where
         L::Row: Clone,
@@ -122,10 +122,10 @@ impl<L: RecordList> ShownList<L> {
     }
 }
 
-/// Shows a list, and follows it until it is told to stop.
+/// Prints a list, then its changes until a stop signal arrives.
 ///
 /// # Errors
-/// When no coordinator answered for as long as `--timeout` says.
+/// Fails if no coordinator is reachable for the duration of `--timeout`.
 pub(super) async fn follow<L: RecordList>(context: &Context, list: L) -> Result<()>
 where
     L::Row: Clone + Serialize,
@@ -146,7 +146,7 @@ where
     });
     let mut followed = ShownList::new(list);
     let mut output: Option<Shown> = None;
-    // Between the beginning of a snapshot and its end, rows are not those of any revision.
+    // While a snapshot is incomplete, the rows do not correspond to any revision.
     let mut whole = false;
     loop {
         let event = watch.next().await.map_err(|error| context.explain(&error))?;

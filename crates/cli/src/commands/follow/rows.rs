@@ -1,4 +1,4 @@
-//! The lists that can be followed: of what records their rows are made. Pure.
+//! The lists that support `--watch`, and how their rows derive from records. Pure.
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
@@ -48,11 +48,11 @@ impl RecordList for Partitions {
 
 /// `connection list`.
 pub(in crate::commands) struct Connections {
-    /// Only of this network.
+    /// Selects only the connections of this network.
     pub(in crate::commands) network: Option<Name>,
-    /// Only those that begin or end there.
+    /// Selects only the connections that start or end at this partition.
     pub(in crate::commands) partition: Option<PartitionId>,
-    /// Only those in one of these states, None being pending; empty: in any.
+    /// Selects only these states, where `None` is pending. An empty list selects all.
     pub(in crate::commands) states: Vec<Option<ConnectionState>>,
 }
 
@@ -91,7 +91,7 @@ impl RecordList for Connections {
     }
 }
 
-/// `pool list`: with what is granted of each.
+/// `pool list`, with the granted amounts of each pool.
 pub(in crate::commands) struct Pools;
 
 impl RecordList for Pools {
@@ -113,7 +113,7 @@ impl RecordList for Pools {
     fn row(&self, name: &Name, records: &Records) -> Option<PoolRow> {
         let Record::Pool(pool) = &records.get(&Key::pool(name))?.value else { return None };
         let mut in_use = PoolUse::default();
-        // The first one there can be; the pool's own are together.
+        // The lowest possible allocation key of the pool. A pool's allocations are contiguous.
         let first = Key::allocation(&AllocationId { pool: name.clone(), number: 0, part: 0 });
         let all = records.range(first..).map_while(|(key, record)| match &record.value {
             Record::Allocation(it) if key.as_allocation()?.pool == *name => Some(it),
@@ -159,7 +159,7 @@ impl RecordList for Allocations {
     }
 }
 
-/// `network list`: in numbers, so connections count.
+/// `network list`. Its rows include connection counts, so connections are watched too.
 pub(in crate::commands) struct Networks;
 
 impl RecordList for Networks {
@@ -188,7 +188,7 @@ impl RecordList for Networks {
     }
 }
 
-/// `worker list`: with how much each owns, and its load.
+/// `worker list`, with each worker's partition count and load.
 #[derive(Default)]
 pub(in crate::commands) struct Workers {
     owned: BTreeMap<Name, u32>,
@@ -238,7 +238,7 @@ impl RecordList for Workers {
     }
 }
 
-/// `session list`: with how much each holds.
+/// `session list`, with the number of records that each session holds.
 #[derive(Default)]
 pub(in crate::commands) struct Sessions {
     held: BTreeMap<SessionId, u32>,
@@ -283,9 +283,9 @@ impl RecordList for Sessions {
 
 /// `kv list`.
 pub(in crate::commands) struct Entries {
-    /// What keys begin with.
+    /// The key prefix.
     pub(in crate::commands) prefix: String,
-    /// Whether values are left out.
+    /// Whether values are omitted.
     pub(in crate::commands) keys_only: bool,
 }
 
@@ -308,7 +308,7 @@ impl RecordList for Entries {
     }
 }
 
-/// `settings list`: those that are not set, too.
+/// `settings list`, including the settings that are not set.
 pub(in crate::commands) struct Settings;
 
 impl RecordList for Settings {

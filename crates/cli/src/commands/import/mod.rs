@@ -1,4 +1,4 @@
-//! `import etcd`: the keys of a running etcd as a backup.
+//! `import etcd`: copies the keys of a running etcd into a backup file.
 //!
 //! ```text
 //! etcd at one revision -> state -> FILE.part -> read back, compared with a second pass -> FILE
@@ -41,7 +41,7 @@ use crate::{
     progress::while_running,
 };
 
-/// Runs a command of the group.
+/// Runs an `import` subcommand.
 pub(super) async fn run(context: &Context, command: ImportCommand) -> Result<()> {
     let ImportCommand::Etcd(ImportEtcd { file, force, source }) = command;
     refuse_existing(&file, force)?;
@@ -60,7 +60,7 @@ pub(super) async fn run(context: &Context, command: ImportCommand) -> Result<()>
     context.output.lines(&report.text(), &report)
 }
 
-/// The first pass.
+/// The first pass: reads etcd's keys at `head` into a state.
 async fn copy(source: &mut Source, head: Head) -> Result<State> {
     let (done, mut entries) = (AtomicU64::new(0), Vec::new());
     let scan = source.scan(head, |found| {
@@ -69,13 +69,13 @@ async fn copy(source: &mut Source, head: Head) -> Result<State> {
         Ok(())
     });
     while_running("keys copied", &done, head.keys, scan).await?;
-    // A restore draws a new identity.
+    // A restore generates a new identity.
     let identity =
         Identity { cluster_id: ClusterId(head.cluster_id), restore_epoch: RestoreEpoch(0) };
     Ok(imported(identity, Revision(head.revision), entries))
 }
 
-/// None for a key with a lease: a restore ends all leases.
+/// Converts an etcd key. Returns `None` for a key with a lease, since a restore ends all leases.
 fn entry(found: &mvccpb::KeyValue) -> Result<Option<KeyValue>> {
     if found.lease != 0 {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! What an import has copied, and what its user must know before the restore.
+//! The summary of an import, and the warnings to consider before restoring it.
 
 use std::path::Path;
 
@@ -23,20 +23,20 @@ pub(super) struct Report {
     /// etcd's revision after the copy.
     latest_revision: u64,
     keys: u64,
-    /// Left out.
+    /// Keys that were skipped because they have a lease.
     leased_keys: u64,
-    /// Above the default of `key_bytes_max` or `value_bytes_max`.
+    /// Keys that exceed the default of `key_bytes_max` or `value_bytes_max`.
     keys_above_native_limits: u64,
-    /// Above the default of `limits.etcd_write_bytes_max`.
+    /// Keys that exceed the default of `limits.etcd_write_bytes_max`.
     keys_above_request_limit: u64,
-    /// Below `networks/`.
+    /// Keys with the prefix `networks/`.
     network_keys: u64,
-    /// What counts against the store's quota.
+    /// The bytes that count against the store's quota.
     quota_bytes: u64,
 }
 
 impl Report {
-    /// Of a verified backup of etcd at `copied`.
+    /// Summarizes a verified backup of etcd at `copied`. `latest` is etcd's head after the copy.
     pub(super) fn new(file: &Path, backup: &Backup, copied: Head, latest: Head) -> Self {
         let (state, settings) = (&backup.state, backup.state.settings());
         let mut report = Self {
@@ -60,7 +60,7 @@ impl Report {
         report
     }
 
-    /// The text for people.
+    /// Formats the human-readable summary.
     pub(super) fn text(&self) -> String {
         let Self { file, bytes, revision, .. } = self;
         let (keys, quota_mib) = (count(self.keys, "key"), self.quota_bytes.div_ceil(1 << 20));
@@ -75,7 +75,7 @@ impl Report {
         )
     }
 
-    /// What may need action, the most important last.
+    /// Returns the warnings that may need action, the most important last.
     pub(super) fn warnings(&self) -> Vec<String> {
         let about_keys = [
             (

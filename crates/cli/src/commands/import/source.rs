@@ -28,17 +28,18 @@ use crate::{
     failure::{Exit, Failure},
 };
 
-/// As a key, the lowest one. As the end of a range, no bound.
+/// The lowest key. As a range end, it means unbounded.
 const ZERO: Bytes = Bytes::from_static(&[0]);
-/// Keys of the first page, whose values may all be large.
+/// The key limit of the first page. It is small because all values may be large.
 const PAGE_KEYS_FIRST: usize = 8;
-/// etcd builds a page in memory, however large its values are.
+/// The maximum keys per page. etcd builds a page in memory, however large its values are.
 const PAGE_KEYS_MAX: usize = 1_000;
-/// The size that pages aim at.
+/// The target page size.
 const PAGE_BYTES: usize = 4 << 20;
 /// A larger page is refused, and requested again with fewer keys.
 const PAGE_BYTES_MAX: usize = 64 << 20;
-/// How often a page is requested. Each attempt asks for a quarter of the keys, and the last for one.
+/// The maximum attempts per page. Each retry asks for a quarter of the keys, so the last asks for
+/// one.
 const ATTEMPTS_MAX: u32 = 7;
 const BACKOFF: Duration = Duration::from_millis(250);
 
@@ -51,17 +52,16 @@ pub(super) struct Source {
     token: Option<AsciiMetadataValue>,
 }
 
-/// An etcd at one revision.
+/// etcd's identity and key count at one revision.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Head {
     pub(super) cluster_id: u64,
     pub(super) revision: u64,
-    /// How many keys it has.
     pub(super) keys: u64,
 }
 
 impl Source {
-    /// Prepares the connection, and logs in if there is a user.
+    /// Creates a lazy connection, and authenticates if a user is given.
     pub(super) async fn open(args: &EtcdSource, timeout: Duration) -> Result<Self> {
         let (address, login) = (args.from.address.clone(), login(args)?);
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
@@ -73,7 +73,7 @@ impl Source {
         Ok(source)
     }
 
-    /// Its present revision, read linearizably.
+    /// Reads etcd's current revision and key count, linearizably.
     pub(super) async fn head(&mut self) -> Result<Head> {
         let all =
             RangeRequest { key: ZERO, range_end: ZERO, count_only: true, ..Default::default() };
@@ -83,7 +83,7 @@ impl Source {
         Ok(Head { cluster_id: header.cluster_id, revision, keys })
     }
 
-    /// Visits every key at that revision, in key order.
+    /// Visits every key at the revision of `head`, in key order.
     pub(super) async fn scan(
         &mut self,
         head: Head,
@@ -125,7 +125,7 @@ impl Source {
         Ok(())
     }
 
-    /// Logs in again if the token has expired.
+    /// Sends a range request. Authenticates again and retries once if the token has expired.
     async fn range(&mut self, range: RangeRequest) -> Result<RangeResponse, Status> {
         match self.range_once(range.clone()).await {
             Err(status) if status.code() == Code::Unauthenticated && self.login.is_some() => {
@@ -220,12 +220,13 @@ fn is_denied(status: &Status) -> bool {
         || is(status, Error::AuthenticationFailed)
 }
 
-/// Whether a later or smaller request can succeed. Servers and proxies refuse a large page with various codes.
+/// Returns whether a later or smaller request can succeed. Servers and proxies reject a large page
+/// with various codes.
 fn may_pass(status: &Status) -> bool {
     !is(status, Error::Compacted) && !is_denied(status)
 }
 
-/// How many keys to ask for after a page of this size.
+/// Returns the key limit for the next page, given the size of the previous one.
 fn next_limit(keys: usize, bytes: usize) -> usize {
     let fitting = PAGE_BYTES.saturating_mul(keys) / bytes.max(1);
     fitting.min(keys * 2).clamp(1, PAGE_KEYS_MAX)

@@ -7,9 +7,10 @@
 //!                        | SIGINT, SIGTERM: passed on; the second: SIGKILL
 //! ```
 //!
-//! Invariants: nothing of the command's process group runs after the lock may have been given to
-//! another, unless the lock was broken by hand; the [guard](quorate_worker::guard) sees to that, whatever
-//! becomes of this process. The lock is not released before all of the group has ended.
+//! Invariants: no process of the command's group runs once the lock may have passed to another
+//! client, unless the lock was broken manually. The [guard](quorate_worker::guard), a supervisor
+//! process, enforces this even if this process hangs or dies. The lock is released only after the
+//! whole group has exited.
 
 mod terminal;
 
@@ -37,10 +38,10 @@ use crate::{
     signals::StopSignal,
 };
 
-/// What all locks' keys begin with.
+/// The key prefix of all locks.
 const PREFIX: &str = "lock/";
 
-/// Runs it.
+/// Acquires the lock, runs the command, and returns the command's exit code.
 pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     let mut stop = StopSignal::install().context("cannot handle signals")?;
     let client = context.client()?;
@@ -48,7 +49,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     let options = SessionOptions { label, ..SessionOptions::new(args.ttl) };
     let session = client.open_session(options).await.map_err(|error| context.explain(&error))?;
     let result = under_lock(context, &session, &args, &mut stop).await;
-    // It ends by itself if this fails.
+    // If closing fails, the session expires after its TTL.
     if let Err(error) = session.close().await {
         tracing::debug!(%error, "cannot close the session");
     }
@@ -72,7 +73,7 @@ async fn under_lock(
     let terminal = Terminal::open()?;
     let ended = LockedCommand { args, guard, lock: &lock, terminal }.run(stop).await?;
     if let Err(error) = lock.release().await {
-        // The session is closed next, and the lock goes with it.
+        // Closing the session, which comes next, releases the lock too.
         tracing::debug!(%error, "cannot release the lock");
     }
     Ok(ended.how.exit_code())
@@ -123,7 +124,8 @@ fn start(args: &Args, lock: &Lock) -> std::io::Result<Guard> {
     })
 }
 
-/// On the boot clock, which is looked at first: whoever is held up in between gives less time.
+/// Returns the lease deadline on the boot clock. The clock is read first, so a stall between the
+/// two reads can only make the deadline earlier.
 fn valid_until(session: &Session) -> Duration {
     let now = BootClock.now();
     now + session.remaining()
@@ -138,7 +140,7 @@ struct LockedCommand<'a> {
 }
 
 impl LockedCommand<'_> {
-    /// Waits for the command's end. An error when it was stopped because the lock was lost.
+    /// Waits until the command exits. Fails if it was stopped because the lock was lost.
     async fn run(mut self, stop: &mut StopSignal) -> Result<Ended> {
         let session = self.lock.session();
         let mut tick = interval(Pace::of(session.ttl()).told_every);
@@ -178,7 +180,8 @@ impl LockedCommand<'_> {
         }
     }
 
-    /// The command's end, if the guard tells it.
+    /// Interprets an event from the supervisor. Returns the command's result, or `None` while it
+    /// runs.
     fn heard(&self, news: Option<News>, gone: Option<LockLoss>) -> Result<Option<Ended>> {
         let name = &self.args.name;
         let failure = match (news, gone) {
@@ -189,7 +192,8 @@ impl LockedCommand<'_> {
             }
             (_, Some(gone)) => lost(name.as_str(), gone),
             (Some(News::Ended(ended)), None) if !ended.ran_out => return Ok(Some(ended)),
-            // Not all that it started may have heard that it should end.
+            // The lease ran out. Some of the command's child processes may have missed the stop
+            // signal.
             (Some(News::Ended(_) | News::Late), None) => {
                 lost(name.as_str(), LockLoss::Session(SessionLoss::Unheard))
             }

@@ -1,4 +1,5 @@
-//! The terminal: only one process group at a time may read it, and Ctrl-C and Ctrl-Z go to that one.
+//! Job control for `lock`. Only the foreground process group may read the terminal, and Ctrl-C and
+//! Ctrl-Z go to that group.
 //!
 //! ```text
 //!   command reads -> is stopped by the terminal -> gets it, goes on
@@ -6,9 +7,9 @@
 //!   fg            -> this job goes on           -> the command gets it, goes on
 //! ```
 //!
-//! The command has a process group of its own, so it is given the terminal when it asks for it, as
-//! a shell does with its jobs. Until then Ctrl-C comes here and is passed on, and the rest of the job,
-//! such as a pager behind a pipe, keeps the terminal.
+//! The command runs in its own process group, and is moved to the foreground when it first uses the
+//! terminal, as a shell does with its jobs. Until then this process receives Ctrl-C and forwards
+//! it, and the rest of the job, such as a pager behind a pipe, keeps the terminal.
 
 use std::fs::File;
 
@@ -21,10 +22,10 @@ use rustix::{
 };
 use tokio::signal::unix::{Signal as Signals, SignalKind, signal};
 
-/// See the module.
+/// The controlling terminal, which is passed between this job and the command.
 #[derive(Debug)]
 pub(super) struct Terminal {
-    /// None: this process has none.
+    /// `None` if this process has no controlling terminal.
     device: Option<File>,
     continued: Signals,
     /// Whether this job was stopped because the command was.
@@ -32,10 +33,10 @@ pub(super) struct Terminal {
 }
 
 impl Terminal {
-    /// The one of this process.
+    /// Opens this process's controlling terminal, if it has one.
     ///
     /// # Errors
-    /// When signals cannot be handled.
+    /// Fails if the SIGCONT handler cannot be installed.
     pub(super) fn open() -> Result<Self> {
         let device = File::options().read(true).write(true).open("/dev/tty").ok();
         let continued = SignalKind::from_raw(Signal::CONT.as_raw());
@@ -43,7 +44,8 @@ impl Terminal {
         Ok(Self { device, continued, stopped: false })
     }
 
-    /// The command was stopped.
+    /// Handles a stop of the command by the signal `by`: gives it the terminal, or stops this job
+    /// too.
     pub(super) fn command_stopped(&mut self, guard: &Guard, by: Signal) {
         let Some(group) = guard.group() else { return };
         let wanted = matches!(by, Signal::TTIN | Signal::TTOU);
@@ -53,31 +55,32 @@ impl Terminal {
         } else if wanted && holder.is_some() || holder == Some(group) {
             self.take_from(group);
             self.stopped = true;
-            // All of the job, such as the script that has started it.
+            // Stop the whole job, including any script that started this process.
             let _ = kill_current_process_group(Signal::TSTP);
         }
-        // Else somebody else has stopped it and may let it go on.
+        // Otherwise another process stopped the command, and is left to resume it.
     }
 
-    /// Waits until this job goes on after it was stopped.
+    /// Waits until this job is resumed by SIGCONT.
     pub(super) async fn continued(&mut self) {
         self.continued.recv().await;
     }
 
-    /// This job goes on.
+    /// Resumes the command if this job was stopped together with it.
     pub(super) fn go_on(&mut self, guard: &Guard) {
         if let (true, Some(group)) = (std::mem::take(&mut self.stopped), guard.group()) {
-            // In the background it does without.
+            // If this job is in the background, the command resumes without the terminal.
             self.give(group);
             guard.signal(Signal::CONT);
         }
     }
 
-    /// The command that had this process group has ended; None: nobody knows how.
+    /// Reclaims the terminal after the command in `group` has exited. `how` is `None` if the exit
+    /// status is unknown.
     pub(super) fn command_ended(&self, group: Option<Pid>, how: Option<How>) {
         let had = group.is_some_and(|group| self.take_from(group));
         if had && how == Some(How::Signal(Signal::INT.as_raw())) {
-            // The Ctrl-C was meant for all of the job.
+            // The Ctrl-C was meant for the whole job.
             let _ = kill_current_process_group(Signal::INT);
         }
     }
@@ -86,18 +89,20 @@ impl Terminal {
         tcgetpgrp(self.device.as_ref()?).ok()
     }
 
-    /// Only if this job has it.
+    /// Moves `group` to the foreground, only if this job is in the foreground. Returns whether it
+    /// did.
     fn give(&self, group: Pid) -> bool {
         self.holder() == Some(getpgrp())
             && self.device.as_ref().is_some_and(|device| tcsetpgrp(device, group).is_ok())
     }
 
-    /// Only if the command has it.
+    /// Reclaims the terminal, only if `group` is in the foreground. Returns whether it did.
     fn take_from(&self, group: Pid) -> bool {
         let Some(device) = self.device.as_ref().filter(|_| self.holder() == Some(group)) else {
             return false;
         };
-        // Who takes it from the background is stopped for that, unless it blocks the signal.
+        // A background process that calls `tcsetpgrp` is stopped by SIGTTOU unless it blocks that
+        // signal.
         let mask = SigSet::from(Masked::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
         let taken = tcsetpgrp(device, getpgrp()).is_ok();
         if let Ok(before) = mask {

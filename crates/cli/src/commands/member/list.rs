@@ -1,7 +1,7 @@
-//! `member list`: shown once, or followed.
+//! `member list`, with and without `--watch`.
 //!
-//! Who leads and who votes is in no record, so a list that is followed is asked for again and again,
-//! and what differs is shown. Whatever begins and ends between two questions is not seen.
+//! No record stores the leader or the voters, so `--watch` polls the list and prints the
+//! differences. It misses states that begin and end between two polls.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,19 +18,19 @@ use crate::{
     signals::until_stopped,
 };
 
-/// How often a list that is followed is asked for.
+/// The polling interval of `--watch`.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
-/// Shows the members.
+/// Prints the members once.
 pub(super) async fn list(context: &Context) -> Result<()> {
     let (_, rows) = ask(context, &context.client()?).await?;
     context.output.rows(&rows)
 }
 
-/// Shows them, and then each that differs, until it is told to stop.
+/// Prints the members, then each change, until a stop signal arrives.
 ///
 /// # Errors
-/// When no coordinator answered for as long as `--timeout` says.
+/// Fails if no coordinator is reachable for the duration of `--timeout`.
 pub(super) async fn follow(context: &Context) -> Result<()> {
     until_stopped(show(context)).await
 }
@@ -49,7 +49,7 @@ async fn show(context: &Context) -> Result<()> {
     }
 }
 
-/// The members, as of a revision.
+/// Fetches the members and the revision of the response.
 async fn ask(context: &Context, client: &Client) -> Result<(Revision, Vec<MemberRow>)> {
     let answer = client.members().await.map_err(|error| context.explain(&error))?;
     let (revision, answer) = (answer.revision(), answer.value);
@@ -70,7 +70,7 @@ fn by_id(rows: Vec<MemberRow>) -> Rows {
     rows.into_iter().map(|row| (row.member_id, row)).collect()
 }
 
-/// What has come, changed and gone, by id.
+/// Returns the added, changed and removed members, sorted by id.
 fn differing(before: &Rows, now: &Rows) -> Vec<(Mark, MemberRow)> {
     let gone = before.iter().filter(|(id, _)| !now.contains_key(id));
     let gone = gone.map(|(_, row)| (Mark::Gone, row));

@@ -1,4 +1,4 @@
-//! `member`: who the coordinators are, who leads, and who comes and goes.
+//! `member`: lists the coordinators, transfers leadership and changes the membership.
 
 mod list;
 mod rejoin;
@@ -24,7 +24,7 @@ struct ShrunkRow {
     removed: Vec<u64>,
 }
 
-/// A member that was changed.
+/// The output of a membership change.
 #[derive(Serialize)]
 struct ChangedRow {
     member_id: u64,
@@ -44,7 +44,7 @@ impl From<Member> for ChangedRow {
     }
 }
 
-/// Runs a command of the group.
+/// Runs a `member` subcommand.
 pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<()> {
     match command {
         MemberCommand::List(Follow { watch: true }) => list::follow(context).await,

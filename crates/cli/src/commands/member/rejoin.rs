@@ -1,8 +1,8 @@
-//! `member rejoin`: a machine whose member lost its data comes back as a new member.
+//! `member rejoin`: brings back a machine whose member lost its data, as a new member.
 //!
-//! Each step is done once, however often the command is run: what was done is read from the
-//! cluster and from the note in the data directory. Nothing is deleted, and nothing is changed
-//! before the data directory is locked and known to be writable.
+//! Idempotent: the progress of earlier runs is read from the cluster and from the rejoin note in
+//! the data directory, so each step happens once. Nothing is deleted, and nothing is changed before
+//! the data directory is locked and known to be writable.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -24,7 +24,7 @@ use crate::{
     output,
 };
 
-/// How long a member that is taken for lost has to say that it lives.
+/// The timeout of the liveness probe of a member that is presumed lost.
 const LIVES_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Serialize)]
@@ -37,21 +37,21 @@ struct RejoinedRow {
     set_aside: Option<PathBuf>,
 }
 
-/// The machine that comes back.
+/// The rejoining machine, as its configuration and data directory describe it.
 struct Machine {
     dir: PathBuf,
     /// Client addresses of the other members in the configuration file.
     others: Vec<String>,
-    /// The member that it was.
+    /// The id of the member that lost its data.
     lost: MemberId,
     peer: String,
     client: String,
-    /// Whether an earlier run has made it another member.
+    /// The rejoin note, if an earlier run has already registered the machine as another member.
     noted: Option<Note>,
 }
 
-/// Removes the lost member, sets its data aside, adds a new one, waits and promotes. Asks the members in the
-/// configuration file unless the command line names others.
+/// Removes the lost member, archives its data, adds a new member and promotes it once it has caught
+/// up. Contacts the members in the configuration file, unless the command line gives endpoints.
 pub(super) async fn run(context: &Context, args: Rejoin) -> Result<()> {
     let machine = Machine::read(&args)?;
     let mut global = context.global.clone();
@@ -124,7 +124,8 @@ impl Machine {
         Ok(Self { dir, others, lost: config.node.id, peer, client, noted })
     }
 
-    /// Everything up to the point where the member can be started.
+    /// Performs all steps up to the point where the member can be started. Returns the rejoin note
+    /// and the path of the archived data.
     async fn begin(
         &self,
         context: &Context,
@@ -140,7 +141,7 @@ impl Machine {
                 format!("member {lost} has peer address {at}, but this configuration has {here}");
             return Err(Failure::usage(line).into());
         }
-        // Should an earlier run have lost its note, there is another one at this address.
+        // If an earlier run lost its note, the member that it added is also at this address.
         let here: Vec<_> = members.iter().filter(|it| it.peer_address == self.peer).collect();
         for member in &here {
             is_stopped(context, member).await?;
@@ -191,7 +192,7 @@ impl Machine {
         Ok((note, aside))
     }
 
-    /// Adds the member under its former id. None: the cluster has used that id.
+    /// Adds the member under its former id. Returns `None` if the cluster has used that id.
     async fn add_again(&self, context: &Context, client: &Client) -> Result<Option<MemberId>> {
         match client.add_member(Some(self.lost), &self.peer, &self.client).await {
             Ok(added) => Ok(Some(added.value.id)),
@@ -206,7 +207,8 @@ impl Machine {
     }
 }
 
-/// Whatever is in the directory, a member that answers has not lost its data.
+/// Fails if the member responds. A running member has not lost its data, whatever the directory
+/// contains.
 async fn is_stopped(context: &Context, member: &Member) -> Result<()> {
     let address = &member.client_address;
     let Ok(alone) = Client::secured(ClientConfig::new([address]), context.security.clone()) else {

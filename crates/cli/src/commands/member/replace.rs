@@ -1,4 +1,4 @@
-//! `member replace`: another machine takes the place of a member, which goes last.
+//! `member replace`: replaces a member with another machine. The old member is removed last.
 
 use anyhow::Result;
 use quorate_core::MemberId;
@@ -6,13 +6,13 @@ use quorate_core::MemberId;
 use super::{ChangedRow, removal, wait::until_promoted};
 use crate::{args::Replace, commands::Context, failure::Failure, output};
 
-/// Adds, waits, promotes and removes; each step once, however often the command is run.
+/// Adds the new member, promotes it once it has caught up, and removes the old one. Idempotent.
 pub(super) async fn run(context: &Context, args: Replace) -> Result<()> {
     let (client, old) = (context.client()?, MemberId(args.old));
     let (peer, address) = (args.addresses.peer, args.addresses.client);
     let members = client.members().await.map_err(|error| context.explain(&error))?.value.members;
     let listed = |id: MemberId| members.iter().any(|member| member.id == id);
-    // Not there and the new one is: an earlier run got as far as that.
+    // If the old member is gone but the new one is listed, an earlier run got that far.
     if !listed(old) && !members.iter().any(|member| member.peer_address == peer) {
         return Err(Failure::not_found(format!("there is no member {old}")).into());
     }

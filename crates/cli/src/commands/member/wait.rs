@@ -1,4 +1,4 @@
-//! Waits until a learner has caught up, and tells how far it is.
+//! Waits until a learner has caught up, and reports its progress.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use crate::{
     output,
 };
 
-/// How often to ask.
+/// The interval between promotion attempts.
 const ASK_EVERY: Duration = Duration::from_millis(250);
-/// How often to say the same, with other numbers, at most.
+/// The minimum interval between progress messages.
 const SAY_EVERY: Duration = Duration::from_secs(2);
 
-/// Makes a learner a voter as soon as it has caught up.
+/// Promotes a learner to voter as soon as it has caught up.
 pub(super) async fn until_promoted(
     context: &Context,
     client: &Client,
@@ -51,7 +51,7 @@ pub(super) async fn until_promoted(
     }
 }
 
-/// Whether asking again may help. A promotion that was made is made.
+/// Returns whether a retry may succeed. Promotion is idempotent, so an unknown outcome is retried.
 fn passes(error: &Error) -> bool {
     error.reason() == Some(Reason::PreconditionFailed)
         || matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown)

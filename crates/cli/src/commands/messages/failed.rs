@@ -20,10 +20,10 @@ use crate::{
     },
 };
 
-/// How many bytes of a message a table shows.
+/// The number of characters of a message's key and data that the table shows.
 const SHOWN_BYTES: usize = 60;
 
-/// A message that failed.
+/// The output row of a dead letter.
 #[derive(Serialize)]
 struct FailedRow {
     process: String,
@@ -56,7 +56,7 @@ struct DoneRow {
     messages: usize,
 }
 
-/// Shows them, sends them again or forgets them.
+/// Lists, retries or drops the dead letters of a network.
 pub(in crate::commands) async fn failed(context: &Context, args: NetworkFailed) -> Result<()> {
     let NetworkFailed { network, process, retry, to, drop } = args;
     // The shards of a process share its queue.

@@ -21,7 +21,7 @@ const QUEUED_MAX: usize = 64;
 /// A line, or why it cannot be a message.
 pub(super) type Line = Result<Bytes, String>;
 
-/// Starts reading. An error is the last item.
+/// Starts a thread that reads the lines of `path`. An error is the channel's last item.
 pub(super) async fn open(path: &Path, is_keyed: bool) -> Result<mpsc::Receiver<Result<Line>>> {
     let (file, name) = if path == Path::new("-") {
         let stdin = io::stdin().as_fd().try_clone_to_owned();

@@ -37,7 +37,7 @@ struct AnswerRow<'a> {
     answer: &'a str,
 }
 
-/// One message, and its answer.
+/// Sends one message and prints its response.
 pub(super) async fn request(context: &Context, args: NetworkRequest) -> Result<()> {
     let NetworkRequest { network, process, data, key } = args;
     let caller = caller(context, &network, &process).await?;

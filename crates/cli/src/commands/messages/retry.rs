@@ -19,14 +19,14 @@ use crate::{
     output::{self, text},
 };
 
-/// How many letters are in flight at a time.
+/// The maximum number of dead letters in flight.
 pub(super) const IN_FLIGHT_MAX: usize = 200;
 
 #[derive(Default, Serialize)]
 struct RetriedRow {
     messages: u64,
     failed_again: u64,
-    /// Letters that were not sent, and stay.
+    /// Dead letters that were not resent and stay in the queue.
     skipped: u64,
 }
 
@@ -40,7 +40,8 @@ pub(super) async fn retry(
     let survives = DeadLetter::survives_retry(&client, network).await.map_err(explain)?;
     let (excerpts, mut letters): (Vec<_>, Vec<_>) =
         letters.into_iter().partition(|it| it.is_excerpt);
-    // A process that a full queue blocks comes first: letters from upstream could not pass it.
+    // Processes blocked by a full dead-letter queue go first: retries from upstream could not pass
+    // them.
     let problems = reported_problems(&client, network).await.map_err(explain)?;
     let blocked = problems.iter().filter(|it| it.is_blocking);
     let blocked: Vec<_> =
@@ -48,7 +49,7 @@ pub(super) async fn retry(
     letters.sort_by_key(|letter| !blocked.iter().any(|it| it.as_str() == letter.process));
     let mut row = RetriedRow { skipped: excerpts.len() as u64, ..RetriedRow::default() };
     let (mut callers, mut missing) = (BTreeMap::new(), None);
-    // One process at a time: a key's letters may have failed at different ones.
+    // Retry one process at a time, since a key's messages may have failed at different processes.
     for run in
         letters.chunk_by(|a, b| a.process == b.process).flat_map(|run| run.chunks(IN_FLIGHT_MAX))
     {
@@ -90,7 +91,8 @@ pub(super) async fn retry(
     })
 }
 
-/// Waits for a retry and deletes its letter, unless that must stay. Returns 1 if it failed again.
+/// Waits for a retry and deletes its dead letter, unless that must be kept. Returns 1 if the
+/// message failed again.
 async fn settle(
     context: &Context,
     client: &Client,
@@ -99,7 +101,7 @@ async fn settle(
     survives: bool,
 ) -> Result<u64> {
     let has_failed = match sending.finished().await {
-        // It may never have reached its process.
+        // The message may never have reached its process, so keep the dead letter.
         Err(RequestError::Denied(why)) => return Err(Failure::rejected(&*why).into()),
         result => result.is_err(),
     };

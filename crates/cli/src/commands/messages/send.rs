@@ -1,4 +1,4 @@
-//! `network send`: many messages, one a line.
+//! `network send`: submits one message per input line.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -19,9 +19,9 @@ use crate::{
     output::{self, text},
 };
 
-/// How often progress is told.
+/// The interval between progress reports.
 const TELL_EVERY: Duration = Duration::from_secs(3);
-/// How many failures are told one by one.
+/// The maximum number of failures that are reported individually.
 const TOLD_MAX: u64 = 10;
 
 /// A message in flight, or why its line could not be sent.
@@ -34,7 +34,7 @@ struct SentRow {
     failed: u64,
 }
 
-/// Hands in the lines of a file.
+/// Submits the lines of a file as messages, and waits until all are finished.
 pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> Result<()> {
     let caller = caller(context, &args.network, &args.process).await?;
     let (network, process) = (args.network.clone(), args.process.clone());
@@ -60,7 +60,7 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
                 },
                 None => has_more = false,
             },
-            // In the order in which they were handed in.
+            // Results are collected in submission order.
             result = end(&mut under_way), if !under_way.is_empty() => {
                 if let Err(RequestError::Denied(why)) = &result {
                     return Err(denied(why, &row));
@@ -109,7 +109,7 @@ fn denied(why: &str, row: &SentRow) -> anyhow::Error {
     Failure::rejected(why).hint(hint).into()
 }
 
-/// Key and data of a line.
+/// Splits a line into key and data.
 fn split_line(line: Bytes, is_keyed: bool, number: u64) -> Result<(Bytes, Bytes)> {
     if !is_keyed {
         return Ok((Bytes::new(), line));
@@ -136,7 +136,7 @@ async fn hand_in(
     Ok(caller.send(key, data).await)
 }
 
-/// How the oldest message ended. May be given up and called again.
+/// Waits for the result of the oldest message in flight. Cancel-safe.
 async fn end(under_way: &mut VecDeque<Submitted>) -> Result<Option<Bytes>, RequestError> {
     let Some(first) = under_way.front_mut() else { return Ok(None) };
     first.as_mut().map_err(|error| error.clone())?.ended().await

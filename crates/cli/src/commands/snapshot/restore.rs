@@ -50,7 +50,7 @@ impl RestoredRow {
         }
     }
 
-    /// The report for people, which begins with `verb`.
+    /// Formats the human-readable report, which begins with `verb`.
     pub(in crate::commands) fn lines(&self, verb: &str) -> Vec<String> {
         let Self { cluster_id, restore_epoch, revision, records, .. } = self;
         let mut lines = vec![format!(
@@ -146,7 +146,7 @@ fn named(members: &[u64]) -> String {
     format!("{} {}", if ids.len() == 1 { "member" } else { "members" }, ids.join(", "))
 }
 
-/// The members' configurations, with their data directories.
+/// Loads the members' configurations, and applies the `--data-dir` overrides.
 fn configs(args: &SnapshotRestore) -> Result<Vec<ServerConfig>> {
     let is_embedded = args.config.is_empty() && args.data_dir.len() == 1;
     if !is_embedded && !args.data_dir.is_empty() && args.data_dir.len() != args.config.len() {

@@ -1,7 +1,7 @@
 //! Finds the keys of a process or a network.
 //!
-//! A process owns `networks/NETWORK/AREA/PROCESS` and everything below it, in any area. The areas are read from the store,
-//! so none that a worker writes can be missed.
+//! A process owns `networks/NETWORK/AREA/PROCESS` and everything below it, in any area. The areas
+//! are discovered from the store, so no area that a worker writes can be missed.
 
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
@@ -16,10 +16,10 @@ use crate::{
 
 /// Areas that belong to sessions, to the definition, or to the command itself.
 const RESERVED: [&str; 5] = ["deploy", "problems", "status", "suspend", "suspended"];
-/// The areas of a source's offset.
+/// The areas that store a source's offset.
 pub(super) const OFFSET: [&str; 3] = ["position", "sent", "source"];
 
-/// Ranges of keys that are not empty.
+/// The non-empty key ranges of a network or of some of its processes.
 #[derive(Debug, Default)]
 pub(super) struct Stored {
     pub(super) parts: Vec<Part>,
@@ -33,7 +33,8 @@ pub(super) struct Part {
 }
 
 impl Stored {
-    /// Everything but the network's options, which belong to its definition.
+    /// Finds a network's keys, except the reserved areas and its options, which belong to its
+    /// definition.
     pub(super) async fn of_network(client: &Client, network: &Name) -> Result<Self, Error> {
         let (prefix, mut stored) = (format!("networks/{network}/"), Self::default());
         let (mut start, end) = (prefix.clone().into(), prefix_end(prefix.as_bytes()));
@@ -94,7 +95,7 @@ impl Stored {
         areas
     }
 
-    /// Such as `3 keys (failed 1, state 2)`.
+    /// Formats the key counts, such as `3 keys (failed 1, state 2)`.
     pub(super) fn summary(&self) -> String {
         let area = |(area, keys): (String, u64)| format!("{} {keys}", text::cell(area.as_bytes()));
         let areas: Vec<_> = self.by_area().into_iter().map(area).collect();

@@ -1,7 +1,7 @@
 //! Commands that change what processes have stored: `network reset`, `rewind`, `rename` and `delete --with-state`.
 //!
-//! Each checks its arguments, suspends the network, and then reads again what it is to change. It may be interrupted at
-//! any point, and completes when it is run again.
+//! Each validates its arguments, suspends the network, and then rereads what it will change. It may
+//! be interrupted at any point; running it again completes it.
 
 mod keys;
 mod pause;
@@ -40,7 +40,8 @@ pub(super) async fn delete_with_state(context: &Context, network: &Name) -> Resu
         job.locked(async |lock| {
             let stop = lock.order_stop().await?;
             let mut row = DeletedRow { name: network.to_string(), ..DeletedRow::default() };
-            // It completes any interrupted command, by deleting what that was changing.
+            // The deletion supersedes any interrupted command, since it removes what that was
+            // changing.
             let deletion = async {
                 match client.delete_network(network).await {
                     Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -86,7 +87,8 @@ pub(super) fn note_wait(what: &str) {
     output::note(&format!("waiting for {what}"));
 }
 
-/// None: there is no such network. Its keys may still be there.
+/// Reads a network's definition. Returns `None` if there is no such network, though its keys may
+/// remain.
 async fn definition(client: &Client, network: &Name) -> Result<Option<NetworkDefinition>, Error> {
     match client.get_definition(network).or_in_steps().await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

@@ -15,7 +15,7 @@ use crate::{
 struct PauseRow<'a> {
     network: &'a str,
     paused: bool,
-    /// False: it was so already.
+    /// False if the network was already in the requested state.
     changed: bool,
     revision: u64,
 }
@@ -36,7 +36,7 @@ pub(in crate::commands) async fn pause(context: &Context, name: &Name) -> Result
                 "network {name} is paused but not drained: no progress for {seconds} s while waiting for {what}"
             );
             let mut failure = Failure::new(Exit::Unknown, message);
-            // Such a worker reports no number.
+            // A worker older than 0.3 reports no count of messages in flight.
             if what.ends_with("finish the messages in flight") {
                 failure = failure.hint("workers older than 0.3 ignore a pause");
             }

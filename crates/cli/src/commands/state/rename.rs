@@ -24,7 +24,8 @@ use crate::{
     progress,
 };
 
-/// Dates values by their revisions, which a move changes. Deleting it restarts their time to live.
+/// The area that derives the age of values from their revisions, which a move changes. Deleting it
+/// restarts their TTL.
 const EXPIRY: &str = "expiry";
 
 #[derive(Serialize)]
@@ -38,12 +39,12 @@ struct RenameRow {
     areas: BTreeMap<String, u64>,
     /// Keys under the new id that were deleted.
     replaced: u64,
-    /// None: a dry run.
+    /// `None` for a dry run.
     revision: Option<u64>,
 }
 
 struct Plan {
-    /// None: it does not change.
+    /// The renamed definition, or `None` if the definition does not change.
     definition: Option<NetworkDefinition>,
     moved: Stored,
     expiry: Stored,
@@ -211,7 +212,7 @@ fn renamed(mut definition: NetworkDefinition, old: &Name, new: &Name) -> Network
     definition
 }
 
-/// A process that shares a port by key with `old`, and that sorts between `old` and `new`.
+/// Finds a process that shares a key-partitioned port with `old` and sorts between `old` and `new`.
 fn overtaken_target<'a>(
     definition: &'a NetworkDefinition,
     old: &Name,
