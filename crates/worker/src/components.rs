@@ -1,4 +1,4 @@
-//! What a worker can run, by the names that networks use.
+//! The registry of components that a worker can run.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::{
     source::{Source, SourceMaker},
 };
 
-/// See the module.
+/// The components that a worker can run, by the names that networks use for them.
 #[derive(Debug, Clone, Default)]
 pub struct Components(BTreeMap<String, Component>);
 
@@ -41,7 +41,8 @@ impl Components {
         self.configured_process(name, move |_| make())
     }
 
-    /// The same, with what the network says for the process (`config`); null when it says nothing.
+    /// Like `process`, but passes `make` the process's `config` from the network definition; null
+    /// if there is none.
     #[must_use]
     pub fn configured_process<P: Process>(
         mut self,
@@ -52,8 +53,8 @@ impl Components {
         self
     }
 
-    /// Adds a component that handles several messages as one. `make` is called for each instance, with what the network says
-    /// for the process (`config`); null when it says nothing.
+    /// Adds a component that handles messages in batches. `make` is called for each instance with
+    /// the process's `config` from the network definition; null if there is none.
     #[must_use]
     pub fn configured_batches<P: BatchProcess>(
         self,
@@ -64,7 +65,8 @@ impl Components {
         self.with_maker(name.into(), ProcessMaker::of_batches(options, make))
     }
 
-    /// Adds a component from which messages come. `open` is given the position to go on from; None: from the beginning.
+    /// Adds a source. `open` receives the offset to resume from, or `None` to start from the
+    /// beginning.
     #[must_use]
     pub fn source<S: Source>(
         self,
@@ -74,7 +76,8 @@ impl Components {
         self.configured_source(name, move |_, position| open(position))
     }
 
-    /// The same, with what the network says for the process (`config`); null when it says nothing.
+    /// Like `source`, but also passes `open` the process's `config` from the network definition;
+    /// null if there is none.
     #[must_use]
     pub fn configured_source<S: Source>(
         self,
@@ -97,7 +100,7 @@ impl Components {
         self
     }
 
-    /// The names.
+    /// Returns the names of all components.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }

@@ -1,12 +1,13 @@
-//! Limits of CPU and memory for the commands of processes, in control groups of Linux.
+//! CPU and memory limits for the commands of processes, using Linux control groups (cgroups).
 //!
 //! ```text
 //! /sys/fs/cgroup/[cpu|memory/]GROUP/WORKER/NETWORK:PROCESS    one for each process that is a command
 //! ```
 //!
-//! A command gets what its process needs, times its instances: what its partition declares, and what a pool has granted for it.
-//! The limits follow when the number of instances changes. Both versions of control groups are used; in the second one, a group
-//! that has others below it has no processes of its own.
+//! A command's limit is its process's needs times the number of instances, which is what its
+//! partition declares and a pool has granted. Limits are updated when the number of instances
+//! changes. Both cgroup v1 and v2 are supported; in v2, a group with children has no OS processes
+//! of its own.
 //!
 //! Source: the Linux kernel's documentation, `admin-guide/cgroup-v2.rst`, `cgroup-v1/memory.rst` and `scheduler/sched-bwc.rst`.
 
@@ -22,11 +23,11 @@ use quorate_core::{Name, Resources};
 use crate::flow::ProcessName;
 
 const MOUNT: &str = "/sys/fs/cgroup";
-/// The period over which the time of a group is counted, and the least that it may have in one, in microseconds.
+/// The CPU accounting period and the minimum quota per period, in microseconds.
 const PERIOD_US: u64 = 100_000;
 const QUOTA_US_MIN: u64 = 1_000;
 
-/// Control groups cannot be used.
+/// A failure to set up a control group.
 #[derive(Debug, thiserror::Error)]
 #[error("control group {}: {source}", path.display())]
 pub struct ControlGroupError {
@@ -34,31 +35,31 @@ pub struct ControlGroupError {
     source: io::Error,
 }
 
-/// What a folder of groups limits.
+/// The controllers of a cgroup hierarchy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Controls {
-    /// Everything: version 2.
+    /// cgroup v2: one hierarchy for all controllers.
     All,
-    /// Version 1 has a folder for each.
+    /// cgroup v1 has a hierarchy per controller.
     Cpu,
     Memory,
 }
 
-/// See the module. When it is dropped, its groups go.
+/// The control groups of one worker. Dropping this removes them.
 #[derive(Debug)]
 pub(crate) struct ControlGroups {
-    /// The worker's folders.
+    /// The worker's directory in each hierarchy.
     folders: Vec<(Controls, PathBuf)>,
-    /// What each process may have.
+    /// The limits of each process.
     limits: Mutex<BTreeMap<ProcessName, Limits>>,
 }
 
-/// None: as much as there is.
+/// The limits of one process. `None` means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Limits {
     quota_us: Option<u64>,
     memory_bytes: Option<u64>,
-    /// Whether there is a group that has them.
+    /// Whether the group has been created.
     is_made: bool,
 }
 
@@ -75,7 +76,7 @@ impl Limits {
 }
 
 impl ControlGroups {
-    /// Those of a worker, below a group that is there or can be made.
+    /// Opens a worker's control groups below `group`, which is created if missing.
     pub(crate) fn open(group: &Path, worker: &Name) -> Result<Self, ControlGroupError> {
         Self::open_at(Path::new(MOUNT), group, worker)
     }
@@ -103,7 +104,7 @@ impl ControlGroups {
         Ok(Self { folders: own, limits: Mutex::default() })
     }
 
-    /// From now on a process may have what so many instances need.
+    /// Sets the limits of a process to `needs` times `instances`.
     pub(crate) fn limit(&self, name: &ProcessName, needs: &Resources, instances: u32) {
         let mut all = self.limits.lock();
         let known = all.entry(name.clone()).or_default();
@@ -117,7 +118,7 @@ impl ControlGroups {
         }
     }
 
-    /// The groups that a command of a process is to join.
+    /// Returns the groups that a process's command must join, creating them if needed.
     pub(crate) fn of(&self, name: &ProcessName) -> io::Result<Vec<PathBuf>> {
         let mut all = self.limits.lock();
         let limits = all.entry(name.clone()).or_default();
@@ -129,7 +130,7 @@ impl ControlGroups {
         Ok(self.paths(name).map(|(_, path)| path).collect())
     }
 
-    /// A process has stopped.
+    /// Removes the groups of a stopped process.
     pub(crate) fn remove(&self, name: &ProcessName) {
         let known = self.limits.lock().remove(name);
         if known.is_some_and(|limits| limits.is_made) {
@@ -138,7 +139,7 @@ impl ControlGroups {
     }
 
     fn paths(&self, name: &ProcessName) -> impl Iterator<Item = (Controls, PathBuf)> {
-        // A colon is in no name.
+        // Names never contain a colon.
         let folder = format!("{}:{}", name.network, name.process);
         self.folders.iter().map(move |(controls, path)| (*controls, path.join(&folder)))
     }
@@ -170,13 +171,13 @@ impl ControlGroups {
 impl Drop for ControlGroups {
     fn drop(&mut self) {
         let folders = || self.folders.iter().map(|(_, path)| path.clone());
-        // Also those that a worker of this name left when it was killed.
+        // Includes groups left behind by a killed worker of the same name.
         remove(folders().flat_map(fs::read_dir).flatten().flatten().map(|group| group.path()));
         remove(folders());
     }
 }
 
-/// Removes groups. One that still has a process stays, and is used again.
+/// Removes groups. A group that still has an OS process stays, and is reused.
 fn remove(groups: impl Iterator<Item = PathBuf>) {
     for path in groups {
         if let Err(error) = fs::remove_dir(&path) {

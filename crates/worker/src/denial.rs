@@ -1,4 +1,4 @@
-//! Errors that say that an account may not do something, and whether they persist.
+//! Recognizes authentication and authorization errors, and tracks whether they persist.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ pub(crate) fn is_denial(error: &Error) -> bool {
 pub(crate) struct Denials(Option<(Instant, Instant)>);
 
 impl Denials {
-    /// Records one. Returns whether it is the first of a run.
+    /// Records a denial. Returns whether it is the first of a run.
     pub(crate) fn record(&mut self) -> bool {
         let (now, ongoing) = (Instant::now(), self.ongoing());
         self.0 = Some((ongoing.map_or(now, |(first, _)| first), now));
         ongoing.is_none()
     }
 
-    /// Whether they have continued for this long, and still do.
+    /// Returns whether denials have continued for `period` and are still ongoing.
     pub(crate) fn have_lasted(&self, period: Duration) -> bool {
         self.ongoing().is_some_and(|(first, last)| last - first >= period)
     }

@@ -1,6 +1,7 @@
-//! Whether a caller may send, so that its messages fail with the reason instead of waiting forever.
+//! Checks whether a caller may send, so that its messages fail with the reason instead of waiting
+//! forever.
 //!
-//! This is not the enforcement: the receiving worker does that.
+//! The check is advisory: the receiving worker enforces access.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +13,8 @@ use crate::{denial::is_denial, host::LinkHealth, link::CHECK_TIMEOUT, message::C
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Fails unless the client may send into a network. Coordinators of release 0.1 cannot tell, which counts as yes.
+/// Fails unless the client may send to `network`. Coordinators of release 0.1 lack this RPC, which
+/// counts as permission.
 pub(super) async fn authorize(
     client: &Client,
     network: &Name,
@@ -24,7 +26,8 @@ pub(super) async fn authorize(
     }
 }
 
-/// Publishes why the caller is denied, as long as it is, and logs a link that keeps failing. An outage changes nothing.
+/// Publishes the reason for as long as the caller is denied, and logs a link that keeps failing. A
+/// cluster outage leaves the last verdict in place.
 pub(super) async fn monitor(
     client: Client,
     network: Name,
@@ -55,12 +58,14 @@ pub(super) async fn monitor(
     }
 }
 
-/// The workers of a restored cluster refuse a caller of the former one.
+/// Returns a denial if the cluster was restored, since its workers reject callers of the former
+/// cluster.
 fn restored(client: &Client) -> Option<String> {
     Successor::seen_by(client).map(|_| "the cluster was restored: restart this client".to_owned())
 }
 
-/// An expired certificate fails in the TLS handshake, which looks like an outage.
+/// Returns a denial if the client certificate has expired. The failing TLS handshake would
+/// otherwise look like an outage.
 fn expiry(client: &Client) -> Option<String> {
     let credentials = client.security().certificates()?.now();
     let has_expired = credentials.chain().iter().any(|it| it.valid_until <= SystemTime::now());

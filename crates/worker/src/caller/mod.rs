@@ -1,7 +1,8 @@
-//! Hands messages into a network from outside, and hears what came of them.
+//! Submits messages to a network from outside, and reports their results.
 //!
-//! A caller keeps each message until it is finished, as a process does: it goes on when the worker that it talks to is lost.
-//! It gives messages up only when it ends, or is denied access. It works again once access is restored.
+//! Like a process, a caller retains each message until it is fully processed, and redelivers it if
+//! the receiving worker is lost. It abandons messages only when it is dropped or denied access. It
+//! resumes once access is restored.
 
 mod access;
 mod stranded;
@@ -40,19 +41,19 @@ use crate::{
     shared_flow::SharedFlow,
 };
 
-/// How many messages may wait for room.
+/// Capacity of the queue of submitted messages that are held back by backpressure.
 const WAITING_MAX: usize = 64;
-/// How many events of watches may wait.
+/// Capacity of the queue of watch events.
 const EVENTS_MAX: usize = 64;
 
-/// How a caller works.
+/// The limits of a caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CallerOptions {
-    /// How many messages may be unfinished. The worker has a limit of its own.
+    /// Maximum number of in-flight messages. The worker applies its own limit too.
     pub messages_max: u64,
-    /// How many bytes they may have.
+    /// Maximum total size of the in-flight messages, in bytes.
     pub bytes_max: u64,
-    /// Bytes of one message.
+    /// Maximum size of one message (key and data), in bytes.
     pub message_bytes_max: usize,
 }
 
@@ -62,42 +63,42 @@ impl Default for CallerOptions {
     }
 }
 
-/// A caller cannot begin.
+/// The reason why a caller could not be created.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallerError {
-    /// The cluster does not answer, has no such network, or denies the caller.
+    /// The cluster is unreachable, has no such network, or denies the caller.
     #[error(transparent)]
     Cluster(#[from] Error),
     /// The network has no such process.
     #[error("network {network} has no process {process}")]
     NoProcess {
-        /// The network.
+        /// The name of the network.
         network: Name,
-        /// What it does not have.
+        /// The name of the missing process.
         process: Name,
     },
 }
 
-/// Why a request has no answer.
+/// The reason why a request got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// It, or something that came of it, failed.
+    /// The message, or one of its downstream messages, failed.
     #[error("failed: {0}")]
     Failed(Cause),
-    /// Everything that came of it is finished, and nobody has answered.
+    /// The message and all its downstream messages were processed, but no process responded.
     #[error("finished without a response")]
     Unanswered,
-    /// The time is over. Whether it will be handled is unknown.
+    /// The request timed out. The message may or may not be processed.
     #[error("no response within {0:?}")]
     TimedOut(Duration),
     /// The message is larger than the limit.
     #[error("the message has {bytes} bytes; the maximum is {max}")]
     TooLarge {
-        /// What it has.
+        /// The size of the key and data, in bytes.
         bytes: usize,
-        /// What is allowed.
+        /// The limit, in bytes.
         max: usize,
     },
     /// The caller lacks a permission or a credential. A message that was already in flight may have been handled.
@@ -105,7 +106,8 @@ pub enum RequestError {
     Denied(Cause),
 }
 
-/// Hands messages to one process of a network. See the module. Cheap to clone.
+/// A producer that submits messages to one process of a network, and redelivers them after a worker
+/// failure. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Caller {
     requests: mpsc::Sender<Handing>,
@@ -115,7 +117,7 @@ pub struct Caller {
     _task: Arc<AbortOnDropHandle<()>>,
 }
 
-/// A message that was handed in.
+/// A handle to the result of a submitted message.
 #[derive(Debug)]
 #[must_use = "this future reports the result of the message"]
 pub struct Sending {
@@ -124,7 +126,7 @@ pub struct Sending {
 }
 
 impl Sending {
-    /// Waits until everything that came of the message is finished.
+    /// Waits until the message and all its downstream messages are processed.
     ///
     /// # Errors
     /// [`RequestError::Failed`] with the first reason, or [`RequestError::Denied`].
@@ -136,8 +138,8 @@ impl Sending {
         }
     }
 
-    /// Waits until everything that came of the message is finished, and gives its answer, if there is one. May be given up
-    /// and called again until it has ended.
+    /// Waits until the message and all its downstream messages are processed, and returns the
+    /// response, if any. Cancel safe: may be called again until it has returned.
     ///
     /// # Errors
     /// [`RequestError::Failed`] with the first reason, or [`RequestError::Denied`].
@@ -149,13 +151,13 @@ impl Sending {
         }
     }
 
-    /// Waits for the first answer.
+    /// Waits for the first response.
     ///
     /// # Errors
-    /// When everything is finished and there is none.
+    /// Fails if processing ends without a response.
     pub async fn answer(self) -> Result<Bytes, RequestError> {
         let Self { answered, finished } = self;
-        // Dropped when everything is finished.
+        // The sender is dropped when processing ends.
         match answered.await {
             Ok(answer) => Ok(answer),
             Err(_) => match finished.await {
@@ -174,7 +176,7 @@ struct Handing {
     waiter: Waiter,
 }
 
-/// Whom to tell what came of a message.
+/// The channels that report a message's response and result.
 struct Waiter {
     answered: Option<oneshot::Sender<Bytes>>,
     finished: oneshot::Sender<Option<RequestError>>,
@@ -182,16 +184,17 @@ struct Waiter {
 
 impl Waiter {
     fn finish(self, error: Option<RequestError>) {
-        // Nobody may be listening.
+        // The receiver may have been dropped.
         let _ = self.finished.send(error);
     }
 }
 
 impl Caller {
-    /// Begins to talk to a process. It need not run yet: messages wait for it.
+    /// Creates a caller for `process`. The process need not be running yet: messages wait for it.
     ///
     /// # Errors
-    /// When the network does not have it, the client may not send to it, or the cluster does not answer.
+    /// Fails if the network has no such process, the client may not send to it, or the cluster is
+    /// unreachable.
     pub async fn new(
         client: &Client,
         network: &Name,
@@ -245,31 +248,32 @@ impl Caller {
             owned: 0,
             stranded: None,
         };
-        // What is handed in before anybody is known waits there.
+        // Creates the outlets now, to buffer messages that are submitted before an owner is known.
         work.wire();
         let (links, oldest) = (work.peers.health(), work.oldest.clone());
         let task = Arc::new(AbortOnDropHandle::new(tokio::spawn(work.run())));
         Ok(Self { requests, message_bytes_max, links, oldest, _task: task })
     }
 
-    /// The number of the oldest unfinished message. For the `quorate` command only.
+    /// Returns the sequence number of the oldest in-flight message. For the `quorate` command only.
     #[doc(hidden)]
     #[must_use]
     pub fn oldest_unfinished(&self) -> Option<u64> {
         Some(self.oldest.load(Ordering::Relaxed)).filter(|number| *number > 0)
     }
 
-    /// Why the worker that runs the process is unreachable, if it is. For the `quorate` command and the Python package only.
+    /// Returns why the worker that runs the process is unreachable, if it is. For the `quorate`
+    /// command and the Python package only.
     #[doc(hidden)]
     #[must_use]
     pub fn link_error(&self) -> Option<String> {
         self.links.broken()
     }
 
-    /// Hands in a message, as soon as there is room. Messages with equal keys stay in order.
+    /// Submits a message, waiting under backpressure. Messages with equal keys stay in order.
     ///
     /// # Errors
-    /// When it is too large.
+    /// Fails if the message exceeds the size limit.
     pub async fn send(
         &self,
         key: impl Into<Bytes>,
@@ -296,10 +300,11 @@ impl Caller {
         Sending { answered, finished }
     }
 
-    /// Hands in a message and waits for an answer, which any process may give ([`Output::answer`](crate::Output::answer)).
+    /// Submits a message and waits for a response, which any process may give
+    /// ([`Output::answer`](crate::Output::answer)).
     ///
     /// # Errors
-    /// When it failed, when nobody answered, and when the time is over.
+    /// Fails if the message fails, no process responds, or `within` elapses.
     pub async fn request(
         &self,
         key: impl Into<Bytes>,
@@ -311,7 +316,7 @@ impl Caller {
     }
 }
 
-/// The task of a caller.
+/// The state of a caller's background task.
 struct Work {
     flow: SharedFlow,
     id: ProcessId,
@@ -323,15 +328,15 @@ struct Work {
     limits: WindowLimits,
     directory: Directory,
     peers: Peers,
-    /// Why it may not send at present.
+    /// The reason why the caller is currently denied, if it is.
     denial: watch::Receiver<Option<Cause>>,
     _monitor: AbortOnDropHandle<()>,
     heard: mpsc::Receiver<WatchedNews>,
     _watches: Vec<AbortOnDropHandle<()>>,
     handed: mpsc::Receiver<Handing>,
-    /// The number of the last message.
+    /// The sequence number of the last submitted message.
     last: u64,
-    /// The number of the oldest unfinished message; 0 if there is none.
+    /// The sequence number of the oldest in-flight message; 0 if there is none.
     oldest: Arc<AtomicU64>,
     waiters: BTreeMap<u64, Waiter>,
     done: DoneNumbers,
@@ -368,7 +373,7 @@ impl Work {
         }
     }
 
-    /// Connects to whoever owns the process, or its shards, now.
+    /// Connects to the current owners of the process or its shards.
     fn wire(&mut self) {
         self.shards = self.directory.shard_count(&self.to).unwrap_or(self.shards);
         let network = &self.to.network;
@@ -441,7 +446,7 @@ impl Work {
         match event {
             RootEvent::Answered(data) => {
                 let answered = self.waiters.get_mut(&number).and_then(|it| it.answered.take());
-                // Whoever does not listen any more does not want to know.
+                // The receiver may have been dropped.
                 let _ = answered.map(|answered| answered.send(data));
             }
             RootEvent::Finished(failure) => {

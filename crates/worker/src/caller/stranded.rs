@@ -1,4 +1,5 @@
-//! Tells the cluster that a caller has unfinished messages at a process which has lost its worker.
+//! Announces to the cluster that a caller has messages in flight to a process that has lost its
+//! worker.
 //!
 //! They may have changed saved state, and only the caller can redeliver them. A deployment waits while the key
 //! `networks/NETWORK/status/caller/PROCESS/RUN` exists and the process runs nowhere.

@@ -1,4 +1,5 @@
-//! An unchanged program: gets a batch of messages as lines, and what it writes are the lines that it sends.
+//! Runs an unmodified program per batch: messages are its input lines, and each output line becomes
+//! a message.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,15 +25,15 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum BatchKeys {
-    /// None.
+    /// No key.
     Drop,
-    /// That of the input line with the same number.
+    /// The key of the input line with the same line number.
     Line,
-    /// The program runs once for each key of a batch.
+    /// The group's key: the program runs once for each key in a batch.
     Group,
 }
 
-/// See the module.
+/// A process that runs a command to completion for each batch of messages.
 pub(super) struct BatchCommand {
     spec: Arc<CommandSpec>,
     context: ProcessContext,
@@ -55,7 +56,7 @@ impl BatchCommand {
         for (key, group) in groups {
             let lines = self.run_once(&group, &mut total).await?;
             if self.keys == BatchKeys::Line && group.len() > 1 && lines.len() != group.len() {
-                // Bisection ends at a single message, whose key all its lines get.
+                // Bisection ends at a single message, whose key is given to all output lines.
                 return Err(Failure::refuse("the number of output lines differs"));
             }
             for (line, message) in lines.into_iter().zip(group.iter().cycle()) {
@@ -66,7 +67,8 @@ impl BatchCommand {
         Ok(())
     }
 
-    /// `total` counts the lines and bytes of the whole batch.
+    /// Runs the program on `messages` and returns its output lines. `total` accumulates the lines
+    /// and bytes of the whole batch.
     async fn run_once(
         &self,
         messages: &[&Message],
@@ -88,7 +90,7 @@ impl BatchCommand {
         let stdin = running.stdin.take();
         let write = async {
             if let Some(mut stdin) = stdin {
-                // A program may end without reading everything: its exit code counts.
+                // A program may exit without reading all its input. Only the exit code matters.
                 let _ = stdin.write_all(&input).await;
             }
             std::future::pending().await

@@ -1,4 +1,4 @@
-//! A command that runs as long as the worker may act for its partition.
+//! A supervised command that runs only while the worker holds the lease on its partition.
 
 use std::{
     ffi::OsString,
@@ -31,15 +31,16 @@ use crate::{
     process::{Failure, ProcessContext},
 };
 
-/// How long a command has to end when it is asked to. Less if the worker's session is short.
+/// Grace period between SIGTERM and SIGKILL. Shortened if the worker's session TTL is short.
 const GRACE: Duration = Duration::from_secs(2);
-/// Without it, Python holds its output back until 8 KiB have accumulated.
+/// Without this variable, Python buffers its output until 8 KiB have accumulated.
 const UNBUFFERED: &str = "PYTHONUNBUFFERED";
 
-/// See the module. When it is dropped, the command is asked to end, and killed after the grace.
+/// A command that runs under a supervisor process (guard). Dropping it sends SIGTERM, then SIGKILL
+/// after the grace period.
 #[derive(Debug)]
 pub(super) struct GuardedCommand {
-    /// Its standard input. None: it was closed.
+    /// The command's standard input. `None` once closed.
     pub(super) stdin: Option<pipe::Sender>,
     stdout: LineReader<Take<OutputPipe>>,
     ending: oneshot::Receiver<Exit>,
@@ -47,14 +48,15 @@ pub(super) struct GuardedCommand {
     stop: Option<DropGuard>,
 }
 
-/// How a command ended. An error is no fault of any message: it could not be started, or its time was over.
+/// A command's exit status. An `Err` is not caused by any message: the command could not be
+/// started, or the lease expired.
 type Exit = Result<How, String>;
 
-/// What a command did next.
+/// An output line or the exit of a command.
 #[derive(Debug)]
 pub(super) enum Event {
     Line(Line),
-    /// It has ended, and all of its output was read.
+    /// The command has exited, and all its output has been read.
     Exit(How),
 }
 
@@ -97,7 +99,7 @@ impl GuardedCommand {
         let stop = CancellationToken::new();
         let (tell, ending) = oneshot::channel();
         let program = spec.command.first().cloned().unwrap_or_default();
-        // Whoever stops the process waits for this.
+        // Stopping the process waits for this task.
         context.tasks.spawn(keep(guard, program, context.clone(), stop.clone(), tell));
         Ok(Self {
             stdin: Some(pipe::Sender::from_owned_fd(writer.into())?),
@@ -108,7 +110,7 @@ impl GuardedCommand {
         })
     }
 
-    /// The next line of its output, and after the last one its exit. Cancel safe.
+    /// Returns the next output line, or the exit status after the last line. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Event, Failure> {
         loop {
             if let Some(exit) = &self.exit {
@@ -129,23 +131,23 @@ impl GuardedCommand {
         }
     }
 
-    /// Says whether its next line is expected within microseconds.
+    /// Sets whether the next line is expected within microseconds.
     pub(super) fn expect_soon(&mut self, is_expected: bool) {
         self.stdout.input().get_mut().expect_soon(is_expected);
     }
 
-    /// What it has written of its next line.
+    /// Returns the incomplete line read so far.
     pub(super) fn partial_line(&mut self) -> &mut Vec<u8> {
         &mut self.stdout.partial
     }
 
-    /// Sends SIGTERM, and SIGKILL after the grace. Its output stays readable.
+    /// Sends SIGTERM, and SIGKILL after the grace period. The output stays readable.
     pub(super) fn terminate(&mut self) {
         self.stop = None;
     }
 }
 
-/// Says how a component's command ended.
+/// Describes the exit status of a component's command.
 pub(super) fn describe_exit(component: &str, how: How) -> String {
     match how {
         How::Exit(code) => format!("{component} ended with exit code {code}"),
@@ -153,7 +155,7 @@ pub(super) fn describe_exit(component: &str, how: How) -> String {
     }
 }
 
-/// What a command finds in `QUORATE_CONFIG`: a text as it is, anything else as JSON.
+/// Returns the value of `QUORATE_CONFIG`: a string verbatim, anything else as JSON.
 fn config_text(config: &Value) -> String {
     match config {
         Value::Null => String::new(),
@@ -162,13 +164,14 @@ fn config_text(config: &Value) -> String {
     }
 }
 
-/// Until when a command may run, by the boot clock, which is looked at first.
+/// Returns the command's deadline on the boot clock. Reading the clock first errs on the early
+/// side.
 fn until(context: &ProcessContext) -> Duration {
     let now = BootClock.now();
     now + context.partition.borrow().remaining()
 }
 
-/// Keeps a guard until its command has ended.
+/// Extends the guard's deadline and forwards stop signals until the command exits.
 async fn keep(
     mut guard: Guard,
     program: String,
@@ -194,6 +197,6 @@ async fn keep(
             () = &mut kill => guard.signal(Signal::KILL),
         }
     };
-    // Nobody may be waiting for it.
+    // The receiver may have been dropped.
     let _ = tell.send(ended);
 }

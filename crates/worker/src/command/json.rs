@@ -15,7 +15,7 @@ use crate::message::Message;
 /// Deeper input is passed as a string, because it would crash recursive parsers such as Python's.
 const DEPTH_MAX: usize = 500;
 
-/// A message as a line. Shell scripts rely on the order of the fields.
+/// Encodes a message as a request line. Shell scripts rely on the order of the fields.
 pub(super) fn request(id: u64, message: &Message, state: Option<&Bytes>) -> String {
     let (data, key) = (encode(&message.data, DEPTH_MAX), encode(&message.key, DEPTH_MAX));
     let state = state.map(|state| format!(",\"state\":{}", encode(state, usize::MAX)));
@@ -24,7 +24,7 @@ pub(super) fn request(id: u64, message: &Message, state: Option<&Bytes>) -> Stri
     format!("{{\"data\":{data},\"id\":{id},\"key\":{key}{state}{timer}}}\n")
 }
 
-/// A payload as programs get it.
+/// Encodes a payload as programs receive it.
 #[cfg(feature = "nats")]
 pub(crate) fn encode_payload(bytes: &[u8]) -> String {
     encode(bytes, DEPTH_MAX - 1)
@@ -35,7 +35,7 @@ pub(super) fn is_document(text: &str) -> bool {
     text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
-/// The payload that a value in a reply stands for. `input` is the payload that the program received.
+/// Decodes the payload from a value in a reply. `input` is the payload that the program received.
 pub(super) fn payload(value: &RawValue, input: &[u8]) -> serde_json::Result<Bytes> {
     if value.get().starts_with('"') {
         return serde_json::from_str::<String>(value.get()).map(Bytes::from);
@@ -48,7 +48,7 @@ pub(super) fn payload(value: &RawValue, input: &[u8]) -> serde_json::Result<Byte
     Ok(decoded.map_or_else(|| text.into(), Bytes::from))
 }
 
-/// The message key that a value stands for. Equal values must find the same instance and the same saved state, so
+/// Decodes a message key. Equal values must map to the same instance and the same saved state, so
 /// keys are canonical, with sorted members, unless that would round a number.
 pub(super) fn key(value: &RawValue) -> serde_json::Result<Bytes> {
     let is_big_integer = |token: &str| {
@@ -65,7 +65,7 @@ pub(super) fn key(value: &RawValue) -> serde_json::Result<Bytes> {
     payload(value, b"")
 }
 
-/// JSON as release 0.1 rewrote it, with sorted members.
+/// Rewrites JSON as release 0.1 did, with sorted members.
 pub(super) fn canonical(json: &[u8]) -> Option<Bytes> {
     serde_json::from_slice::<Value>(json).ok().map(|value| value.to_string().into())
 }

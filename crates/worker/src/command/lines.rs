@@ -1,7 +1,8 @@
-//! A long-lived command that gets one message a line and answers each with a line.
+//! A long-lived command that receives one message per line and replies to each with a line.
 //!
-//! By default a line is written only after the reply to the one before it. Any reply can ask for a retry, which must hold later
-//! messages back, and a program may read more of its input than it uses. A component can opt in to pipelining.
+//! By default a line is written only after the reply to the previous one. Any reply can ask for a
+//! retry, which must hold back later messages, and a program may read more of its input than it
+//! uses. A component can opt in to pipelining.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,21 +38,24 @@ const DOUBT: Duration = Duration::from_secs(5);
 /// When messages follow each other more closely than this, the thread blocks for a reply.
 const FAST: Duration = Duration::from_micros(500);
 
-/// See the module. Started with its first message, and anew after it has ended.
+/// A process that speaks the line protocol with a command. The command is started for the first
+/// message, and restarted for the next message after it exits.
 pub(super) struct LineCommand {
     spec: Arc<CommandSpec>,
     context: ProcessContext,
     keeps_state: bool,
-    /// Invariant: between messages, it has been written the whole line of each message that is finished.
+    /// Invariant: between messages, the whole line of every finished message has been written to
+    /// this command.
     running: Option<GuardedCommand>,
     requests: Requests,
-    /// When the latest message had its turn.
+    /// When the latest exchange began.
     asked_at: Option<Instant>,
-    /// Whether its last reply followed other text on the same line. The next such reply counts without a wait.
+    /// Whether the last reply followed other text on the same line. If so, the next such reply is
+    /// accepted without waiting.
     prefixes_replies: bool,
 }
 
-/// What ends the wait for a reply.
+/// The result of waiting for a reply.
 enum Outcome {
     Reply(Result<Done, Failure>),
     /// The program has ended, perhaps after a reply, or must be replaced.
@@ -85,7 +89,8 @@ impl LineCommand {
         done.apply(message.id, self.keeps_state, output)
     }
 
-    /// Writes what is queued, and waits for the reply to a request. Keeps the program only if it can go on.
+    /// Writes the queued lines and waits for the reply to `request`. Keeps the program only if it
+    /// can continue.
     async fn exchange(&mut self, mut request: Request) -> Result<Done, Failure> {
         let mut running = match self.running.take() {
             Some(running) => running,
@@ -110,7 +115,7 @@ impl LineCommand {
         }
     }
 
-    /// The program's next event. None: there was none for a while.
+    /// Returns the program's next event, or `None` if there is none within `IDLE`.
     async fn next_event(
         &mut self,
         running: &mut GuardedCommand,
@@ -204,7 +209,8 @@ impl LineCommand {
     fn too_long(&self) -> Failure {
         let (component, max) = (&self.spec.component, output_bytes_max(&self.context));
         let why = format!("{component} wrote a line longer than {max} bytes");
-        // It may belong to another message. A crash has them tried one at a time.
+        // The line may belong to another message. After a crash, messages are retried one at a
+        // time.
         if self.requests.has_any_ahead() { Failure::crash(why) } else { Failure::refuse(why) }
     }
 

@@ -1,7 +1,7 @@
-//! Components from a file: commands in any language, and ready sources and sinks.
+//! Components defined in a file: commands in any language, and built-in sources and sinks.
 //!
-//! Commands are in the worker's own file and never in a network's: whoever may apply networks may not run programs on every
-//! worker.
+//! Commands are defined in the worker's own file, never in a network's, so that permission to apply
+//! networks does not allow running programs on every worker.
 
 mod batch;
 mod guarded;
@@ -38,30 +38,31 @@ use crate::{
     source::{KeyField, Resume, SourceMaker},
 };
 
-/// How many messages a batch has at most, and how long it waits for them, unless its table says otherwise.
+/// Defaults for the maximum number of messages in a batch, and for the wait to fill it.
 const BATCH_MESSAGES: usize = 1_000;
 const BATCH_WAIT_MS: u64 = 50;
 /// Maximum number of messages from one reply or one batch.
 const OUTPUTS_MAX: usize = 1_000_000;
 
-/// A file of components cannot be used.
+/// The reason why a components file is invalid.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ComponentsError {
-    /// It is not TOML, or has an unknown, missing or mistyped field, or a URL or credential that cannot be used.
+    /// The file is not TOML, or has an unknown, missing or mistyped field, or an unusable URL or
+    /// credential.
     #[error("{0}")]
     Syntax(String),
-    /// A component breaks a rule.
+    /// A component violates a validation rule.
     #[error("[{component}] {rule}")]
     Rule {
-        /// Which.
+        /// The name of the component.
         component: String,
-        /// What must hold.
+        /// The violated rule.
         rule: &'static str,
     },
 }
 
-/// A component as it stands in a file.
+/// A component's table in the file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Table {
@@ -93,9 +94,9 @@ struct BatchTable {
 struct CommandSpec {
     component: String,
     command: Vec<String>,
-    /// Exit codes that finish a batch or a source.
+    /// Exit codes that count as success for a batch or a source.
     ok: Vec<i32>,
-    /// Whether its output is needed before it exits.
+    /// Whether the program's output is needed before it exits.
     is_streaming: bool,
 }
 
@@ -104,7 +105,7 @@ fn output_bytes_max(context: &ProcessContext) -> usize {
     context.message_bytes_max.saturating_mul(3).max(48 << 20)
 }
 
-/// Gives the place and the cause, without quoting the line: it may hold credentials.
+/// Reports the location and the cause without quoting the line, which may hold credentials.
 fn syntax_error(text: &str, error: &toml::de::Error) -> ComponentsError {
     let full = error.to_string();
     let place = full.lines().next().unwrap_or_default();
@@ -190,10 +191,10 @@ impl Table {
 }
 
 impl Components {
-    /// Adds the components of a file.
+    /// Adds the components defined in `text`, the contents of a components file.
     ///
     /// # Errors
-    /// The first mistake, with its place.
+    /// Fails with the first error in the file, and its location.
     pub fn with_file(mut self, text: Vec<u8>) -> Result<Self, ComponentsError> {
         let text =
             text_file::decode(text).map_err(|error| ComponentsError::Syntax(error.to_string()))?;

@@ -1,7 +1,8 @@
 //! The reading end of a program's standard output.
 //!
-//! A round trip through Tokio's reactor costs more than a fast program takes for a message. So while replies follow each other
-//! closely, the reading thread blocks on the pipe instead, for a bounded time and without holding up other tasks.
+//! A round trip through Tokio's reactor costs more than a fast program takes for a message. So
+//! while replies arrive in quick succession, the reading thread blocks on the pipe instead, for a
+//! bounded time and without stalling other tasks.
 
 use std::{
     io,
@@ -21,15 +22,16 @@ use tokio::{
     task::block_in_place,
 };
 
-/// The limit of one blocking wait. A limit below the kernel's tick would reprogram the hardware timer for every wait.
+/// Timeout of one blocking wait. A value below the kernel's tick would reprogram the hardware timer
+/// for every wait.
 const BLOCK_MAX: Timespec = Timespec { tv_sec: 0, tv_nsec: 10_000_000 };
 /// How many reads may block for one reply. Unbuffered programs write a line in several parts.
 const BLOCKING_READS_MAX: u8 = 4;
 
-/// See the module.
+/// A pipe reader that switches between blocking reads and Tokio's reactor.
 #[derive(Debug)]
 pub(super) struct OutputPipe {
-    /// None after a change of the registration has failed.
+    /// `None` after registering or deregistering with the reactor has failed.
     end: Option<End>,
     /// False on a single-threaded runtime.
     may_block: bool,
@@ -39,7 +41,7 @@ pub(super) struct OutputPipe {
 #[derive(Debug)]
 enum End {
     Registered(Receiver),
-    /// Unknown to the reactor, which every reply would wake as well.
+    /// Not registered with the reactor, which every reply would otherwise wake too.
     Unregistered(OwnedFd),
 }
 
@@ -50,12 +52,12 @@ impl OutputPipe {
         Ok(Self { end: Some(End::Unregistered(fd)), may_block, blocking_reads: 0 })
     }
 
-    /// Says whether the next line is expected within microseconds.
+    /// Sets whether the next line is expected within microseconds, which enables blocking reads.
     pub(super) fn expect_soon(&mut self, is_expected: bool) {
         self.blocking_reads = if is_expected && self.may_block { BLOCKING_READS_MAX } else { 0 };
     }
 
-    /// How many bytes are in the pipe now.
+    /// Returns the number of bytes currently in the pipe.
     pub(super) fn available(&self) -> io::Result<u64> {
         Ok(ioctl_fionread(match self.end.as_ref().ok_or(io::ErrorKind::BrokenPipe)? {
             End::Registered(receiver) => receiver.as_fd(),

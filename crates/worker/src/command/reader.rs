@@ -16,12 +16,12 @@ pub(super) enum Line {
     TooLong(Vec<u8>),
 }
 
-/// See the module.
+/// A line reader with a limit on the length of a line.
 #[derive(Debug)]
 pub(super) struct LineReader<R> {
     input: BufReader<R>,
     bytes_max: usize,
-    /// What was read of the next line.
+    /// The incomplete line read so far.
     pub(super) partial: Vec<u8>,
     is_skipping: bool,
 }
@@ -35,7 +35,7 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
         self.input.get_mut()
     }
 
-    /// None: the output has ended. Cancel safe.
+    /// Returns the next line, or `None` at the end of the output. Cancel safe.
     pub(super) async fn next(&mut self) -> io::Result<Option<Line>> {
         loop {
             let room = self.bytes_max + "\r\n".len() - self.partial.len();
@@ -60,7 +60,7 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
     }
 }
 
-/// The start of a line, as text.
+/// Returns the start of a line as text.
 pub(super) fn excerpt(line: &[u8]) -> String {
     let more = if line.len() > EXCERPT_BYTES { "..." } else { "" };
     format!("{}{more}", String::from_utf8_lossy(&line[..line.len().min(EXCERPT_BYTES)]))

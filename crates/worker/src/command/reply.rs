@@ -20,12 +20,12 @@ use crate::{
     process::{Failure, Output},
 };
 
-/// In order of precedence.
+/// The reply verbs, in order of precedence.
 const VERBS: [&str; 3] = ["failed", "retry", "done"];
 /// How many opening braces of a line are tried as the start of a reply.
 const STARTS_MAX: usize = 16;
 
-/// What a line of output is.
+/// The classification of an output line.
 #[derive(Debug, PartialEq)]
 pub(super) enum Classified {
     /// The reply to the current message.
@@ -45,7 +45,7 @@ pub(super) struct Done {
     save: Option<Bytes>,
     forget: bool,
     timers: TimerField,
-    /// Whether it seems to have outputs under a name that the protocol ignores.
+    /// Whether the reply seems to have outputs under a name that the protocol ignores.
     has_misnamed_output: bool,
 }
 
@@ -91,7 +91,7 @@ struct Outline<'a> {
 }
 
 impl Done {
-    /// What its author should hear about fields that have no effect.
+    /// Returns a warning for the program's author about fields that have no effect.
     pub(super) fn warning(&self, keeps_state: bool) -> Option<&'static str> {
         if self.has_misnamed_output {
             Some(r#"a reply has fields that are ignored; outputs belong in "out": [{"data": ...}]"#)
@@ -155,7 +155,7 @@ impl<'a> Outline<'a> {
         outline
     }
 
-    /// The first verb whose id matches. Some languages write 7 as `"7"` or `7.0`.
+    /// Returns the first verb whose id matches. Some languages write 7 as `"7"` or `7.0`.
     fn verb(&self, matches: impl Fn(u64) -> bool) -> Option<&'static str> {
         let number = |token: &str| match self.has_extras {
             true => token.parse().ok(),

@@ -1,7 +1,7 @@
-//! The lines that a program of the line protocol has been sent, or is about to be sent. No IO.
+//! The request lines that are sent or queued for a line-protocol program. No IO.
 //!
-//! Without pipelining there is one at a time. With it, a reply can arrive while another one is awaited, and is kept until its
-//! message's turn.
+//! Without pipelining, one request is in flight at a time. With it, a reply can arrive while
+//! another is awaited, and is kept until its message's turn.
 
 use std::collections::VecDeque;
 
@@ -13,26 +13,26 @@ use super::{
 };
 use crate::message::{Message, MessageId};
 
-/// See the module.
+/// The write buffer and the pipelined requests of one program.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     last_id: u64,
-    /// Those that were sent ahead, and whose turn has not come.
+    /// Pipelined requests whose turn has not come.
     ahead: VecDeque<Request>,
     unwritten: BytesMut,
     written_bytes: u64,
 }
 
-/// One line.
+/// One request line.
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) id: u64,
     pub(super) data: Bytes,
-    /// What the program replied before this request's turn.
+    /// A reply that arrived before this request's turn.
     pub(super) early_reply: Option<Classified>,
     message: MessageId,
     state: Option<Bytes>,
-    /// Where it ends in the program's input.
+    /// The offset of the line's end in the program's input.
     end: u64,
 }
 
@@ -43,7 +43,8 @@ impl Requests {
         self.ahead.push_back(request);
     }
 
-    /// The request for a message whose turn has come. Its line is queued unless it was sent ahead with this state.
+    /// Returns the request for a message whose turn has come. Queues its line unless it was already
+    /// sent with this state.
     pub(super) fn begin(&mut self, message: &Message, state: Option<&Bytes>) -> Request {
         let at = self.ahead.iter().position(|it| it.message == message.id);
         let sent = at.and_then(|at| self.ahead.remove(at));
@@ -80,7 +81,7 @@ impl Requests {
         request.end <= self.written_bytes
     }
 
-    /// Keeps a line of output if it replies to a request that was sent ahead, and says whether it does.
+    /// Keeps an output line if it replies to a pipelined request, and returns whether it does.
     pub(super) fn keep_early_reply(&mut self, line: &[u8]) -> bool {
         if self.ahead.is_empty() {
             return false;
@@ -98,14 +99,14 @@ impl Requests {
         false
     }
 
-    /// The program has ended: what it has not replied to must be sent again.
+    /// Resets after the program has exited: requests without a reply must be sent again.
     pub(super) fn restart(&mut self) {
         self.ahead.retain(|it| matches!(it.early_reply, Some(Classified::Reply(_))));
         self.wrote(self.unwritten.len());
     }
 }
 
-/// The ids that the first object in a line may be replying to.
+/// Returns the ids that the first object in a line may be replying to.
 fn replied_ids(line: &str) -> Vec<u64> {
     let object = &line[line.find('{').unwrap_or(line.len())..];
     let tokens: Vec<_> = json::tokens(object).filter(|it| it.0 == 1).map(|it| it.1).collect();

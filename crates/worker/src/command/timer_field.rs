@@ -16,7 +16,7 @@ use crate::process::{Failure, Output};
 
 const ACTIONS: [&str; 3] = ["after_ms", "at_ms", "cancel"];
 
-/// See the module.
+/// The parsed `timers` field of a reply.
 #[derive(Debug, Default, PartialEq)]
 pub(super) enum TimerField {
     /// Absent, or unrelated to timers.
@@ -63,10 +63,10 @@ impl TimerField {
     }
 }
 
-/// None: the change is malformed.
+/// Applies one timer change. Returns `None` if it is malformed.
 fn apply(change: &Map<String, Value>, output: &mut Output) -> Option<()> {
     let name = change.get("name")?.as_str()?;
-    // Typed languages write the members that they do not use, too.
+    // Statically typed languages also serialize unused members.
     let given = |member| change.get(member).filter(|it| !it.is_null() && **it != false);
     match ACTIONS.map(given) {
         [Some(after), None, None] => output.set_timer(name, milliseconds(after)?),
@@ -79,7 +79,7 @@ fn apply(change: &Map<String, Value>, output: &mut Output) -> Option<()> {
     Some(())
 }
 
-/// A negative time has passed.
+/// Parses milliseconds. A negative value counts as zero.
 fn milliseconds(value: &Value) -> Option<Duration> {
     match value.as_u64() {
         Some(whole) => Some(Duration::from_millis(whole)),

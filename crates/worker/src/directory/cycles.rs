@@ -1,4 +1,4 @@
-//! Which edges are part of a cycle: those within a strongly connected component.
+//! Finds the edges that are part of a cycle: those within a strongly connected component.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Follows what the directory is to know.
+//! The watches that feed the directory.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use tokio_util::task::AbortOnDropHandle;
 use super::Feed;
 use crate::denial::{Denials, is_denial};
 
-/// How soon a watch begins again after an error.
+/// Delay before a watch restarts after an error.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// What a watch tells.
+/// A watch event, with the feed that it came from.
 pub(crate) type WatchedNews = (Feed, WatchEvent);
 
-/// Tells all that a feed has, until the task is dropped.
+/// Spawns a task that forwards all events of `feed` to `tell`, until the handle is dropped.
 pub(crate) fn follow(
     client: &Client,
     feed: &Feed,

@@ -1,11 +1,12 @@
-//! What the store says of networks and workers, as far as it concerns the messages of one worker. Pure.
+//! A worker's cache of the network and worker records that it needs to route messages. Pure.
 //!
 //! ```text
 //!   watch events --> Directory --> Wiring of each process, addresses of peers
 //! ```
 //!
-//! Invariant: a process starts only where its partition is owned, and not before everybody who had it has stopped it: the
-//! partitions that a network has no more are listed with their processes until their owners release them.
+//! Invariant: a process starts only on the owner of its partition, and only after all former owners
+//! have stopped it. Partitions removed from a network stay listed, with their processes, until
+//! their owners release them.
 
 mod cycles;
 mod follow;
@@ -38,19 +39,19 @@ use crate::{
     identity::is_current,
 };
 
-/// The port of processes that do not name one.
+/// The default output port.
 pub(crate) const PORT: &str = "out";
 
-/// See the module.
+/// The cached records of networks and workers, kept current by watch events.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     networks: BTreeMap<Name, NetworkView>,
     workers: BTreeMap<Name, Arc<Worker>>,
-    /// What each watch has told.
+    /// The keys that each watch has reported.
     feeds: BTreeMap<Feed, FeedKeys>,
 }
 
-/// A watch that the directory is fed by.
+/// A watch that feeds the directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Feed {
     /// All workers.
@@ -59,7 +60,7 @@ pub(crate) enum Feed {
     Network(Name),
     /// The record of a network and its options, as of one revision. Each snapshot is complete.
     Definition(Name),
-    /// What a pool has granted to a network's partitions.
+    /// A pool's grants to a network's partitions.
     Grants {
         /// The network.
         network: Name,
@@ -69,7 +70,7 @@ pub(crate) enum Feed {
 }
 
 impl Feed {
-    /// What the watch is to tell.
+    /// Returns the filter of the watch.
     pub(crate) fn filter(&self) -> Filter {
         match self {
             Self::Workers => Filter { kinds: vec![Kind::Worker], ..Filter::default() },
@@ -88,12 +89,12 @@ impl Feed {
         }
     }
 
-    /// The feeds that tell what a network is.
+    /// Returns the feeds that describe a network.
     pub(crate) fn of_network(name: &Name) -> [Self; 2] {
         [Self::Network(name.clone()), Self::Definition(name.clone())]
     }
 
-    /// Whether it tells something of a network.
+    /// Returns whether the feed concerns the network `name`.
     pub(crate) fn is_of(&self, name: &Name) -> bool {
         match self {
             Self::Workers => false,
@@ -106,17 +107,17 @@ impl Feed {
 
 #[derive(Debug, Default)]
 struct FeedKeys {
-    /// The records that there are.
+    /// The keys of the existing records.
     known: BTreeSet<Key>,
-    /// Those that the snapshot under way has named.
+    /// The keys listed so far by the snapshot in progress.
     listed: BTreeSet<Key>,
 }
 
-/// What is known of a network.
+/// The cached records of one network.
 #[derive(Debug, Default)]
 struct NetworkView {
     network: Option<Arc<Network>>,
-    /// None: not known yet. No process begins before.
+    /// `None` until loaded. No process starts before that.
     options: Option<NetworkOptions>,
     partitions: BTreeMap<u32, Arc<Partition>>,
     connections: BTreeMap<(u32, u32), Arc<Connection>>,
@@ -125,15 +126,15 @@ struct NetworkView {
     places: BTreeMap<Name, u32>,
     /// Edges that are part of a cycle.
     cyclic: BTreeSet<(Name, Name)>,
-    /// The edges by the process that receives.
+    /// The edges, by receiving process.
     inbound: BTreeMap<Name, Vec<ProcessEdge>>,
-    /// The partitions to which their pool has granted what they need, by allocation.
+    /// The partitions whose required allocation is granted, by allocation key.
     granted: BTreeMap<Key, u32>,
-    /// The pool of which all grants are known.
+    /// The pool whose grants have been loaded completely.
     knows_grants_of: Option<Name>,
 }
 
-/// A connection that leaves a partition of this worker, as the store has it.
+/// An outgoing connection of one of this worker's partitions, with its stored status.
 #[derive(Debug, Clone)]
 pub(crate) struct Outbound {
     pub(crate) id: ConnectionId,
@@ -142,7 +143,8 @@ pub(crate) struct Outbound {
 }
 
 impl Directory {
-    /// Takes in an event of a watch. True: something is different, and all that belongs to it was told.
+    /// Applies a watch event. Returns true if it completes an update, that is, a batch of changes
+    /// or a whole snapshot.
     pub(crate) fn take_in(&mut self, feed: &Feed, event: WatchEvent) -> bool {
         if let (Feed::Definition(name), WatchEvent::Snapshot { records, .. }) = (feed, &event) {
             let of_kind =
@@ -213,13 +215,14 @@ impl Directory {
         }
     }
 
-    /// Nobody here is concerned with a network any more.
+    /// Drops the cached records of a network that this worker no longer needs.
     pub(crate) fn forget(&mut self, network: &Name) {
         self.networks.remove(network);
         self.feeds.retain(|feed, _| !feed.is_of(network));
     }
 
-    /// What must be followed to know when partitions of a network may start. None: they start at once.
+    /// Returns the feed of the grants that a network's partitions wait for, or `None` if they start
+    /// immediately.
     pub(crate) fn grants(&self, network: &Name) -> Option<Feed> {
         let view = self.networks.get(network)?;
         let waits = view.options.as_ref().is_some_and(|options| options.wait_for_grant);
@@ -227,14 +230,14 @@ impl Directory {
         Some(Feed::Grants { network: network.clone(), pool })
     }
 
-    /// Whether a partition must not start yet: its pool has not granted what it needs.
+    /// Returns whether a partition must not start yet because its pool has not granted its needs.
     pub(crate) fn waits_for_grant(&self, id: &PartitionId) -> bool {
         let view = self.networks.get(&id.network);
         self.grants(&id.network).is_some()
             && view.is_none_or(|view| !view.granted.values().any(|index| *index == id.index))
     }
 
-    /// Whether a pool has taken back what it had granted to a partition: it may not run any more.
+    /// Returns whether a pool has revoked a partition's grant, so that the partition must stop.
     pub(crate) fn lost_grant(&self, id: &PartitionId) -> bool {
         let Some(Feed::Grants { network, pool }) = self.grants(&id.network) else { return false };
         let view = self.networks.get(&network);
@@ -242,7 +245,7 @@ impl Directory {
             && self.waits_for_grant(id)
     }
 
-    /// The processes that a process sends to, with the workers that own them.
+    /// Returns the processes that a process sends to, with the workers that own them.
     pub(crate) fn receivers(&self, name: &ProcessName) -> impl Iterator<Item = (&Name, PeerId)> {
         let (view, process) = (self.networks.get(&name.network), &name.process);
         view.into_iter().flat_map(move |view| {
@@ -252,7 +255,8 @@ impl Directory {
         })
     }
 
-    /// What a process is, and how it is connected. None: the network does not have it, or not there.
+    /// Returns the setup and wiring of a process, or `None` if it is missing from the definition or
+    /// from the partitions.
     pub(crate) fn process(&self, name: &ProcessName, own: &PeerId) -> Option<ProcessView<'_>> {
         let view = self.networks.get(&name.network)?;
         let place = *view.places.get(&name.process)?;
@@ -268,24 +272,25 @@ impl Directory {
         })
     }
 
-    /// Whether no worker is of release 0.1.
+    /// Returns whether no worker is of release 0.1.
     pub(crate) fn workers_are_current(&self) -> bool {
         self.workers.values().all(|it| is_current(&it.labels) || !names_components(&it.labels))
     }
 
-    /// Where a worker is reached. None: it is down, or has another session.
+    /// Returns a worker's address, or `None` if the worker is down or has another session.
     pub(crate) fn address(&self, peer: &PeerId) -> Option<&str> {
         let worker = self.workers.get(&peer.worker)?;
         (worker.session == Some(peer.session)).then_some(worker.address.as_str())
     }
 
-    /// The owner of the partition that has a process, with its epoch.
+    /// Returns the owner and epoch of the partition that contains a process.
     pub(crate) fn owner(&self, name: &ProcessName) -> Option<(PeerId, Epoch)> {
         let view = self.networks.get(&name.network)?;
         owner(view.partitions.get(view.places.get(&name.process)?)?)
     }
 
-    /// How many shards a logical process has according to the partitions. None: it is in none.
+    /// Returns a logical process's number of shards according to the partitions, or `None` if it is
+    /// in no partition.
     pub(crate) fn shard_count(&self, name: &ProcessName) -> Option<u32> {
         let places = &self.networks.get(&name.network)?.places;
         let ids = places.range(&name.process..).map(|(id, _)| id);
@@ -293,7 +298,7 @@ impl Directory {
         ids.find(|id| logical_id(id) == name.process.as_str()).map(|id| Shard::of(id).count)
     }
 
-    /// The connections that leave partitions of this worker for others.
+    /// Returns the outgoing connections of this worker's partitions.
     pub(crate) fn outbound(&self, own: &PeerId) -> Vec<Outbound> {
         let mut all = Vec::new();
         for (network, view) in &self.networks {
@@ -311,19 +316,19 @@ impl Directory {
     }
 }
 
-/// What a process is to be on this worker.
+/// The desired state of a process on this worker.
 #[derive(Debug)]
 pub(crate) struct ProcessView<'a> {
     pub(crate) setup: Setup,
-    /// What an instance needs.
+    /// The resource needs of one instance.
     pub(crate) needs: &'a Resources,
-    /// How many there are to be.
+    /// The desired number of instances.
     pub(crate) instances: u32,
-    /// The partition that it is in.
+    /// The partition that contains the process.
     pub(crate) partition: PartitionId,
-    /// Whether another worker has not stopped it yet.
+    /// Whether another worker has yet to stop the process.
     pub(crate) is_elsewhere: bool,
-    /// Its edges.
+    /// The edges of the process.
     pub(crate) wiring: Wiring,
 }
 
@@ -366,7 +371,8 @@ impl NetworkView {
         }
     }
 
-    /// What only workers must know. What cannot be read changes nothing.
+    /// Sets the network options, which only workers need. An undecodable record leaves them
+    /// unchanged.
     fn set_options(&mut self, current: Option<&Record>) {
         let options = match current {
             Some(Record::Entry(entry)) => NetworkOptions::decode(&entry.value),
@@ -378,11 +384,11 @@ impl NetworkView {
         }
     }
 
-    /// Notes whether an allocation is granted that a partition of this network requires.
+    /// Records whether an allocation required by one of this network's partitions is granted.
     fn grant(&mut self, network: &Name, key: &Key, current: Option<&Record>) {
         let is_granted = |it: &Allocation| matches!(it.state, AllocationState::Granted(_));
         let holder = match current {
-            // One that is revoked is to be given back.
+            // A revoked allocation must be returned, so it does not count.
             Some(Record::Allocation(it)) if it.required && is_granted(it) => Some(&it.holder),
             _ => None,
         };
@@ -394,14 +400,14 @@ impl NetworkView {
         }
     }
 
-    /// What an instance of a process needs.
+    /// Returns the resource needs of one instance of a process.
     fn needs(&self, process: &Name) -> Option<&Resources> {
         let processes = &self.network.as_ref()?.spec.processes;
         let at = processes.binary_search_by(|it| it.id.cmp(process)).ok()?;
         Some(&processes[at].needs)
     }
 
-    /// The edges that leave a process.
+    /// Returns the outgoing edges of a process.
     fn leaving(&self, process: &Name) -> &[ProcessEdge] {
         let edges = self.network.as_ref().map(|it| it.spec.connections.as_slice());
         let edges = edges.unwrap_or_default();
@@ -410,7 +416,7 @@ impl NetworkView {
         &edges[first..end]
     }
 
-    /// Notes where the processes of a partition are, which was another one before.
+    /// Updates `places` after partition `index` has changed from `before`.
     fn place(&mut self, index: u32, before: Option<&Partition>) {
         for process in before.iter().flat_map(|before| &before.processes) {
             if self.places.get(&process.id) == Some(&index) {
@@ -423,7 +429,8 @@ impl NetworkView {
         self.places.extend(processes.map(|process| (process.id.clone(), index)));
     }
 
-    /// Whether a partition that the network has no more still has a process, or shards that it replaces, at another worker.
+    /// Returns whether another worker still owns a deleted partition that contains `process`, or
+    /// shards that `process` replaces.
     fn is_elsewhere(&self, process: &Name, own: &PeerId) -> bool {
         let is_replaced = replaced_by(process);
         self.partitions.values().any(|partition| {
@@ -453,7 +460,7 @@ impl NetworkView {
         for edge in self.leaving(process) {
             let to = self.places.get(&edge.to).copied();
             let is_cyclic = self.cyclic.contains(&(edge.from.clone(), edge.to.clone()));
-            // The partition of a new receiver may not be known yet. Its edge needs a window all the same.
+            // The partition of a new receiver may not be known yet. Its edge still needs a window.
             let name = place.zip(to.or(place)).map(|(from, to)| WindowName {
                 network: network.clone(),
                 from,
@@ -476,7 +483,8 @@ impl NetworkView {
             let is_cyclic = self.cyclic.contains(&(edge.from.clone(), edge.to.clone()));
             let from = self.places.get(&edge.from).copied();
             let limits = from.zip(place).map(|(from, to)| self.limits(from, to).messages_max);
-            // Each edge has a place of its own beyond a window that is smaller than the number of edges.
+            // Each edge gets at least one slot, even if the window is smaller than the number of
+            // edges.
             let max = limits.unwrap_or(u64::MAX).max(1);
             wiring.inlets.push(InletWiring {
                 from: edge.from.clone(),
@@ -493,7 +501,7 @@ impl NetworkView {
         self.options.as_ref().map(|it| it.edge(&from, &to)).unwrap_or_default()
     }
 
-    /// The window between two partitions, or within one.
+    /// Returns the window limits between two partitions, or within one.
     fn limits(&self, from: u32, to: u32) -> WindowLimits {
         let policy = self.connections.get(&(from, to)).map(|connection| connection.policy);
         let policy = policy.unwrap_or_else(|| {
@@ -506,13 +514,14 @@ impl NetworkView {
     }
 }
 
-/// Tests for processes that are the same logical one as this, with another number of shards.
+/// Returns a predicate that matches the same logical process as `process` with a different number
+/// of shards.
 pub(crate) fn replaced_by(process: &Name) -> impl Fn(&Name) -> bool {
     let (id, count) = (logical_id(process), Shard::of(process).count);
     move |it| it.as_str().starts_with(id) && logical_id(it) == id && Shard::of(it).count != count
 }
 
-/// Who owns a partition, and in which epoch.
+/// Returns the owner and epoch of a partition.
 fn owner(partition: &Partition) -> Option<(PeerId, Epoch)> {
     let owner = partition.owner.as_ref()?;
     Some((PeerId { worker: owner.worker.clone(), session: owner.session }, partition.epoch?))

@@ -1,4 +1,5 @@
-//! What follows for a process from its network's definition and from the components around it. Pure.
+//! Derives the properties of a process from its network's definition and the neighboring
+//! components. Pure.
 //!
 //! A component that this worker does not have is assumed to keep state.
 
@@ -21,7 +22,7 @@ use crate::{
     flow::{ProcessName, RoutingRules, Share, Wiring},
 };
 
-/// What a process is started with. It restarts when this changes.
+/// The start parameters of a process. The process restarts when they change.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Setup {
     pub(crate) component: String,
@@ -31,26 +32,27 @@ pub(crate) struct Setup {
     pub(crate) state_ttl: Option<Duration>,
 }
 
-/// What can change while a process runs.
+/// The parameters that can change while a process runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Placement {
     pub(crate) instances: usize,
-    /// Stands for the process in the stable ids of its outputs. Targets that share the same ports by key have one role, so
-    /// that a message which is redelivered to another of them yields the same ids. Shards, its own or its senders', do not change it.
+    /// Identifies the process in the stable ids of its outputs. Targets that share the same ports
+    /// by key have the same role, so that a message redelivered to another of them yields the same
+    /// ids. Resharding the process or its senders does not change it.
     pub(crate) role: Arc<str>,
     pub(crate) downstream: Downstream,
     /// Whether a full dead-letter queue applies backpressure.
     pub(crate) blocks_on_overflow: bool,
 }
 
-/// What the processes after one depend on.
+/// The message properties that downstream processes depend on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Downstream {
     pub(crate) uses_ids: bool,
     pub(crate) uses_keys: bool,
 }
 
-/// The processes of a network by their properties.
+/// The processes of a network, grouped by property.
 #[derive(Debug, Default)]
 pub(crate) struct Placements {
     stateful: BTreeSet<Name>,
@@ -60,7 +62,8 @@ pub(crate) struct Placements {
 }
 
 impl Directory {
-    /// None: the definition is not known, or lacks the process.
+    /// Returns the setup of a process, or `None` if the definition is not loaded or lacks the
+    /// process.
     pub(crate) fn setup(&self, name: &ProcessName) -> Option<Setup> {
         let view = self.networks.get(&name.network)?;
         let (spec, options) = (&view.network.as_ref()?.spec, view.options.as_ref()?);
@@ -76,7 +79,7 @@ impl Directory {
         })
     }
 
-    /// The sources and stateful processes of the definition that a feed follows.
+    /// Returns the sources and stateful processes of the definition that `feed` follows.
     pub(crate) fn with_state(&self, feed: &Feed, components: &Components) -> Vec<ProcessName> {
         let Feed::Definition(network) = feed else { return Vec::new() };
         let record = self.networks.get(network).and_then(|view| view.network.as_ref());
@@ -92,7 +95,7 @@ impl Directory {
             .collect()
     }
 
-    /// Whether its network exists and lacks it, with any number of shards.
+    /// Returns whether the network exists but no longer has the process, with any number of shards.
     pub(crate) fn is_removed(&self, name: &ProcessName) -> bool {
         let network = self.networks.get(&name.network).and_then(|view| view.network.as_ref());
         let is_it = |id: &Name| logical_id(id) == logical_id(&name.process);
@@ -162,14 +165,15 @@ impl NetworkView {
         self.inbound.get(process).map_or(&[], Vec::as_slice)
     }
 
-    /// `SENDER/PORT`, if the edge shares its port by key.
+    /// Returns `SENDER/PORT` if the edge shares its port by key.
     fn keyed_port(&self, edge: &ProcessEdge) -> Option<String> {
         let options = self.edge_options(edge);
         let port = options.port.as_ref().map_or(PORT, Name::as_str);
         (options.share == EdgeShare::Key).then(|| format!("{}/{port}", logical_id(&edge.from)))
     }
 
-    /// None: the process is not only a keyed target.
+    /// Returns the role that keyed targets of the same ports share, or `None` unless the process
+    /// has inbound edges and all are keyed.
     fn shared_role(&self, process: &Name) -> Option<String> {
         let edges = self.inbound(process).iter();
         let senders: BTreeMap<_, _> = edges.map(|edge| (logical_id(&edge.from), edge)).collect();
@@ -177,7 +181,7 @@ impl NetworkView {
         ports.filter(|ports| !ports.is_empty()).map(|ports| ports.join(" "))
     }
 
-    /// The processes from which one of these can be reached.
+    /// Returns the processes from which any process in `rest` can be reached.
     fn upstream<'a>(&'a self, mut rest: Vec<&'a Name>) -> BTreeSet<Name> {
         let mut found = BTreeSet::new();
         while let Some(process) = rest.pop() {

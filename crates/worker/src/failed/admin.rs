@@ -1,7 +1,8 @@
 //! The operator's side of dead-letter queues: list, retry, drop.
 //!
-//! A retry sends a letter under its original id and deletes it only afterwards, and only if no worker has rewritten it
-//! meanwhile. An interrupted retry therefore loses nothing, and saved state does not count its repetition.
+//! A retry sends a letter under its original id and deletes it only afterwards, and only if no
+//! worker has rewritten it meanwhile. An interrupted retry therefore loses nothing, and saved state
+//! deduplicates a second attempt.
 
 use bytes::Bytes;
 use quorate_client::{Client, Error, entries};
@@ -18,27 +19,28 @@ use crate::{
     suspension::outdated_workers,
 };
 
-/// A failed message as it is stored.
+/// A failed message in a dead-letter queue.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct DeadLetter {
-    /// The process at which it failed.
+    /// The process at which the message failed.
     pub process: String,
-    /// Its id.
+    /// The message id.
     pub id: String,
     /// The message and why it failed.
     pub message: FailedMessage,
-    /// Whether only its beginning is stored, so that it cannot be retried.
+    /// Whether only the start of the message is stored, so that it cannot be retried.
     pub is_excerpt: bool,
     network: Name,
     modified: Revision,
 }
 
 impl DeadLetter {
-    /// The letters of a network, or of one of its processes, in the order in which they first failed.
+    /// Lists the dead letters of a network, or of one of its processes, in the order in which they
+    /// first failed.
     ///
     /// # Errors
-    /// When the cluster is unreachable or denies the read.
+    /// Fails if the cluster is unreachable or denies the read.
     pub async fn list(
         client: &Client,
         network: &Name,
@@ -77,26 +79,26 @@ impl DeadLetter {
         Ok(found.into_iter().map(|(_, letter)| letter).collect())
     }
 
-    /// Sends it again, as soon as the caller has capacity.
+    /// Resends the message under its original id, as soon as `caller` has capacity.
     pub async fn resend(&self, caller: &Caller) -> Sending {
         let id = MessageId::parse(self.id.as_bytes()).unwrap_or_else(|| MessageId(rand::random()));
         caller.submit(Some(id), self.message.key.clone(), self.message.data.clone()).await
     }
 
-    /// Whether a retried letter that fails again is always stored again, here or downstream. Workers of release 0.1 drop
-    /// it when their queue is full.
+    /// Returns whether a retried letter that fails again is always stored again, here or
+    /// downstream. Workers of release 0.1 drop it when their queue is full.
     ///
     /// # Errors
-    /// When the cluster is unreachable.
+    /// Fails if the cluster is unreachable.
     pub async fn survives_retry(client: &Client, network: &Name) -> Result<bool, Error> {
         let network = client.get_network(network).await?.value.network.value;
         Ok(outdated_workers(client, &network.spec).await?.is_empty())
     }
 
-    /// Deletes it, unless it has failed again since it was listed.
+    /// Deletes the letter, unless the message has failed again since it was listed.
     ///
     /// # Errors
-    /// When the cluster is unreachable or denies the write.
+    /// Fails if the cluster is unreachable or denies the write.
     pub async fn delete(&self, client: &Client) -> Result<(), Error> {
         let Self { network, process, id, .. } = self;
         let key = format!("{}{process}/{id}", failed_prefix(network, None));
@@ -110,11 +112,12 @@ impl DeadLetter {
     }
 }
 
-/// How many failed messages a process has discarded because its queue was full.
+/// The number of failed messages that a process has discarded because its dead-letter queue was
+/// full.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Overflow {
-    /// The process.
+    /// The process whose queue overflowed.
     pub process: Name,
     /// The count since it was last cleared.
     pub discarded: u64,
@@ -123,10 +126,10 @@ pub struct Overflow {
 }
 
 impl Overflow {
-    /// Those of a network.
+    /// Lists the overflow counts of a network.
     ///
     /// # Errors
-    /// When the cluster is unreachable or denies the read.
+    /// Fails if the cluster is unreachable or denies the read.
     pub async fn list(client: &Client, network: &Name) -> Result<Vec<Self>, Error> {
         let prefix = format!("networks/{network}/overflow/");
         let found = read_prefix(client, &prefix).await?.entries.into_iter().filter_map(|entry| {
@@ -145,7 +148,7 @@ impl Overflow {
     /// Resets the count and so clears its alert, unless it has grown since it was listed.
     ///
     /// # Errors
-    /// When the cluster is unreachable or denies the write.
+    /// Fails if the cluster is unreachable or denies the write.
     pub async fn clear(&self, client: &Client) -> Result<(), Error> {
         let unchanged = client.transaction().when_modified_at(self.key.as_str(), self.modified);
         unchanged.delete(self.key.as_str()).commit().await.map(drop)

@@ -20,7 +20,7 @@ pub(super) struct StoredLetter {
 #[serde(untagged)]
 pub(super) enum Body {
     Inline(FailedMessage),
-    /// Key and data, `bytes` in all, are below `failed-parts`.
+    /// Key and data, `bytes` in total, are stored under `failed-parts`.
     Parts {
         why: String,
         at_ms: u64,

@@ -18,29 +18,29 @@ pub(crate) use self::queue::{DeadLetterQueue, Letter};
 /// How much of rejected input is kept, in a dead letter or a log line.
 pub(crate) const EXCERPT_BYTES: usize = 1 << 10;
 
-/// A message that failed.
+/// A message that failed permanently: the content of a dead letter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedMessage {
-    /// Why, in the words of the process.
+    /// The reason, as reported by the process.
     pub why: String,
-    /// When, in milliseconds since 1970.
+    /// The time of the failure, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Its key.
+    /// The message key.
     #[serde(with = "text_or_base64")]
     pub key: Bytes,
-    /// What it said.
+    /// The message payload.
     #[serde(with = "text_or_base64")]
     pub data: Bytes,
 }
 
-/// Where failed messages of a network are kept; of one process, if it is given.
+/// Returns the key prefix of a network's dead letters, or of one process's if `process` is given.
 #[must_use]
 pub fn failed_prefix(network: &Name, process: Option<&Name>) -> String {
     let process = process.map(|process| format!("{process}/")).unwrap_or_default();
     format!("networks/{network}/failed/{process}")
 }
 
-/// Bytes as text when they are that, else as `{"base64": ...}`.
+/// Serializes bytes as a string if they are UTF-8, otherwise as `{"base64": ...}`.
 mod text_or_base64 {
     use base64::{Engine as _, engine::general_purpose::STANDARD};
     use bytes::Bytes;

@@ -1,6 +1,7 @@
 //! The writing side of a process's dead-letter queue.
 //!
-//! Invariant: before anybody hears that a message failed, it is stored, or counted as an overflow.
+//! Invariant: a failed message is stored, or counted as an overflow, before its failure is
+//! acknowledged.
 
 use std::time::Duration;
 
@@ -36,11 +37,11 @@ pub(super) const WHAT: &str = "the dead-letter queue";
 pub(crate) struct Letter {
     pub(crate) message: Message,
     pub(crate) why: Cause,
-    /// Input that a source refused: only its beginning is here, so it cannot be retried.
+    /// Marks input that a source rejected. Only its start is kept, so it cannot be retried.
     pub(crate) is_excerpt: bool,
 }
 
-/// See the module.
+/// The writer of one process's dead-letter queue.
 #[derive(Debug)]
 pub(crate) struct DeadLetterQueue {
     pub(super) store: ProcessStore,
@@ -52,7 +53,8 @@ pub(crate) struct DeadLetterQueue {
 
 #[derive(Debug, Default)]
 struct QueueState {
-    /// Free places, at least. Counted again when they run out: an operator may have made room.
+    /// A lower bound on the free slots. Recounted when they run out, since an operator may have
+    /// deleted letters.
     room: u64,
     /// Orders letters that are written at one revision.
     order: u64,
@@ -67,7 +69,7 @@ impl DeadLetterQueue {
         Self { store, placement, max, known: Mutex::default(), state: Mutex::default() }
     }
 
-    /// The queue of another process, written on behalf of this one.
+    /// Returns a writer for another process's queue, which writes on behalf of this process.
     pub(crate) fn of(&self, process: Name) -> Self {
         let mut store = self.store.clone();
         store.name.process = process;
@@ -94,8 +96,9 @@ impl DeadLetterQueue {
         self.store.problems.note(ProblemKind::DeadLetters, text);
     }
 
-    /// Stores letters and removes them from `rest`. A wait for capacity ends early when `interrupt` yields something: a
-    /// blocked instance must still handle retried letters, since only they free capacity.
+    /// Stores letters and removes them from `rest`. A wait for capacity ends early when `interrupt`
+    /// returns `Some`: a blocked instance must still handle retried letters, since only they free
+    /// capacity.
     pub(crate) async fn keep_unless<T>(
         &self,
         rest: &mut Vec<&Letter>,
@@ -133,18 +136,18 @@ impl DeadLetterQueue {
         letters: Vec<&'a Letter>,
     ) -> Vec<&'a Letter> {
         let mut is_stored = vec![false; letters.len()];
-        // Other shards take places too.
+        // Other shards use slots too.
         if state.room < letters.len() as u64 || self.store.shard().count > 1 {
             state.room = self.max.saturating_sub(self.count("failed").await);
         }
         if state.room < letters.len() as u64 {
-            // A redelivered message that fails again needs no second place.
+            // A redelivered message that fails again needs no second slot.
             is_stored =
                 join_all(letters.iter().map(|letter| self.contains(letter.message.id))).await;
         }
         let (mut rest, mut group, mut bytes) = (Vec::new(), Vec::new(), 0);
         for (letter, is_stored) in letters.into_iter().zip(is_stored) {
-            // Nor does a retried letter: the retry frees its old place.
+            // Nor does a retried letter: the retry frees its old slot.
             if state.room == 0 && !is_stored && !letter.message.origin.is_retry() {
                 rest.push(letter);
                 continue;

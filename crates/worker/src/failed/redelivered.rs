@@ -19,15 +19,16 @@ use crate::{
 #[derive(Debug, Default)]
 pub(super) struct KnownIds {
     ids: BTreeSet<MessageId>,
-    /// Those added since the last load. Their letters may not be written yet, so they outlast the next one.
+    /// Ids added since the last load. Their letters may not be written yet, so they survive the
+    /// next load.
     recent: Vec<MessageId>,
-    /// How many of those trigger a load.
+    /// The length of `recent` that triggers a reload.
     recent_max: usize,
 }
 
 impl KnownIds {
     pub(super) fn add(&mut self, ids: impl Iterator<Item = MessageId>) {
-        // Without a load, nobody asks: this is the queue of a source.
+        // A queue that was never loaded belongs to a source, which never queries the ids.
         if self.recent_max > 0 {
             self.recent.extend(ids.filter(|id| self.ids.insert(*id)));
         }
@@ -35,7 +36,8 @@ impl KnownIds {
 }
 
 impl DeadLetterQueue {
-    /// Retries are exempt.
+    /// Returns the tickets of the messages in `work` that are already in the queue. Retries are
+    /// exempt.
     pub(crate) async fn redelivered(&self, work: &[Work]) -> BTreeSet<Ticket> {
         let (mut known, mut found) = (self.known.lock().await, BTreeSet::new());
         if known.recent.len() >= known.recent_max {

@@ -4,7 +4,7 @@ use std::io::{self, BufRead as _, BufReader, ErrorKind, Read};
 
 use flate2::bufread::GzDecoder;
 
-/// How much is read at a time.
+/// The size of one read.
 pub(super) const CHUNK_BYTES: u64 = 64 << 10;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
@@ -32,7 +32,7 @@ pub(super) struct Content {
     is_gzip: bool,
 }
 
-/// Whether input that begins with these bytes is gzip, as far as they go.
+/// Returns whether `head` matches the gzip magic number, as far as it goes.
 pub(super) fn is_gzip(head: &[u8]) -> bool {
     head.starts_with(&GZIP_MAGIC) || head == &GZIP_MAGIC[..1]
 }
@@ -42,7 +42,7 @@ impl Content {
         Self { input: Some(BufReader::new(Growing(Box::new(input)))), member: None, is_gzip }
     }
 
-    /// At the end of input: fails if that is in the middle of a gzip member.
+    /// Fails if the input ended in the middle of a gzip member. Call it at the end of input.
     pub(super) fn check_complete(&self) -> io::Result<()> {
         match self.member {
             Some(_) => Err(io::Error::new(ErrorKind::InvalidData, "the gzip data is truncated")),
@@ -50,7 +50,8 @@ impl Content {
         }
     }
 
-    /// The next chunk; empty at the end of input. Corrupt gzip is `InvalidData`.
+    /// Reads the next chunk, which is empty at the end of input. Corrupt gzip fails with
+    /// `InvalidData`.
     pub(super) fn chunk(&mut self, bytes_max: u64) -> io::Result<Vec<u8>> {
         let mut chunk = vec![0; usize::try_from(bytes_max.min(CHUNK_BYTES)).unwrap_or_default()];
         match self.read(&mut chunk) {

@@ -42,19 +42,19 @@ pub(super) struct Directory {
     path: PathBuf,
     options: LineOptions,
     ledger: Ledger,
-    /// The stored position, until reading has resumed from it.
+    /// The stored offset, until reading has resumed from it.
     resume: Option<Segment>,
     listing: Listing,
 
     /// Listed files that may have unread lines, in reading order.
     queue: VecDeque<OsString>,
-    /// Files that were read to their end, as they were then.
+    /// Files that were read to their end, with their metadata at that time.
     finished: Listing,
     /// Corrupt or unsupported files, which are reported until they change.
     blocked: BTreeMap<OsString, (Stat, String)>,
-    /// Since when files have been ending in the middle of a line.
+    /// When each file was first seen to end in the middle of a line.
     partial: BTreeMap<OsString, Instant>,
-    /// Their readers, since reopening gzip means decompressing it again.
+    /// The open readers of such files, kept because reopening gzip means decompressing it again.
     parked: BTreeMap<OsString, Reader>,
     /// The previous length of files that grew after their cursor was dropped.
     grown: BTreeMap<OsString, u64>,
@@ -168,7 +168,7 @@ impl Directory {
         })
     }
 
-    /// Sends the rest of the stored batch again.
+    /// Replays the rest of the stored batch.
     fn resume_from(&mut self, stored: &Segment, batch: &mut Batch) -> io::Result<()> {
         let (listing, segments) = (self.list(batch)?, self.ledger.segments.clone());
         let first = (0..segments.len()).find(|it| self.ledger.position_name(*it) == stored.name);
@@ -204,7 +204,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Resumes from a position without a ledger: all earlier names count as read.
+    /// Resumes from an offset without a ledger: all earlier names count as read.
     fn resume_unverified(
         &mut self,
         stored: &Segment,
@@ -235,7 +235,7 @@ impl Directory {
         Ok(())
     }
 
-    /// The non-empty regular files that are not hidden. A symbolic link to one of them is left out.
+    /// Lists the non-empty, non-hidden regular files. A symbolic link to a listed file is omitted.
     fn list(&self, batch: &mut Batch) -> io::Result<Listing> {
         let (mut files, mut links) = (Listing::new(), Listing::new());
         for entry in fs::read_dir(&self.path)? {
@@ -352,7 +352,8 @@ impl Directory {
         }
     }
 
-    /// None: it is too early to tell which file this is.
+    /// Opens a reader at the file's resume point. Returns `None` if it is too early to identify the
+    /// file.
     fn open(&mut self, name: &OsStr, file: &File, batch: &mut Batch) -> io::Result<Option<Reader>> {
         let own = self.ledger.cursors.get(name).copied();
         if let Some(cursor) = &own {
@@ -369,7 +370,7 @@ impl Directory {
             let path = self.path.join(original);
             let remains =
                 Stat::at(&path).and_then(|it| cursor.matches(&it.open(&path)?)).unwrap_or(false);
-            // A copy is a file of its own, unless the original is removed or truncated right away.
+            // A copy counts as a new file, unless the original is removed or truncated right away.
             match Reader::resume(file, cursor, self.options)? {
                 Some(reader) if !remains => return Ok(Some(reader)),
                 Some(_) if stat.change_age() < SETTLE_TIME => return Ok(None),

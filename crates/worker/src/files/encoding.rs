@@ -16,7 +16,8 @@ pub(super) enum Encoding {
 }
 
 impl Encoding {
-    /// Fails with `InvalidData` for formats whose lines would be garbage.
+    /// Detects the encoding from the first bytes. Fails with `InvalidData` for formats whose lines
+    /// would be garbage.
     pub(super) fn detect(head: &[u8]) -> io::Result<Self> {
         let format = match head {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "UTF-32",
@@ -37,7 +38,7 @@ impl Encoding {
         Err(io::Error::new(io::ErrorKind::InvalidData, why))
     }
 
-    /// A line feed, which is one code unit.
+    /// Returns the encoded line feed, which is one code unit.
     pub(super) fn newline(self) -> &'static [u8] {
         match self {
             Self::Bytes => b"\n",
@@ -46,7 +47,8 @@ impl Encoding {
         }
     }
 
-    /// The length up to and including the first line feed, or else of all whole code units.
+    /// Returns the length up to and including the first line feed, or else that of all whole code
+    /// units.
     pub(super) fn line_length(self, mut bytes: &[u8]) -> usize {
         if self == Self::Bytes {
             return bytes.skip_until(b'\n').expect("reading a slice cannot fail");
@@ -55,7 +57,8 @@ impl Encoding {
         newline.map_or(bytes.len() / 2, |index| index + 1) * 2
     }
 
-    /// A line without its terminator, and whether it was valid. Invalid UTF-16 becomes U+FFFD.
+    /// Converts a line to UTF-8 without its terminator, and returns whether it was valid. Invalid
+    /// UTF-16 becomes U+FFFD.
     pub(super) fn decode(self, raw: Vec<u8>, is_first: bool) -> (Vec<u8>, bool) {
         let (mut line, is_valid) = match self {
             Self::Bytes => (raw, true),

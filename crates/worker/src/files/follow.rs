@@ -42,27 +42,28 @@ pub(super) enum Mode {
 struct State {
     /// Most recently read first. The position refers to the first.
     files: Vec<Tracked>,
-    /// Untracked rotated files are unread if they were modified after this. None: not started.
+    /// Untracked rotated files are unread if they were modified after this. `None` before the
+    /// start.
     horizon: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Tracked {
     cursor: Cursor,
-    /// The modification time of the rotated file before it. Any copy of it is newer.
+    /// The modification time of the preceding rotated file. Any copy of this file is newer.
     predecessor: u64,
-    /// No other file has taken its place at the path.
+    /// Whether no other file has replaced this one at the path.
     is_newest: bool,
-    /// None: it was not found, but may exist on another worker.
+    /// `None` if the file was not found. It may exist on another worker.
     #[serde(skip)]
     reader: Option<Reader>,
-    /// Where it was opened.
+    /// The path at which the file was opened.
     #[serde(skip)]
     path: PathBuf,
-    /// It was read to its end and deleted.
+    /// Whether the file was read to its end and deleted.
     #[serde(skip)]
     is_finished: bool,
-    /// It was truncated or overwritten while it was open.
+    /// Whether the file was truncated or overwritten while open.
     #[serde(skip)]
     is_overwritten: bool,
 }
@@ -74,9 +75,9 @@ pub(super) struct Follower {
     state: State,
     /// An offset that was stored without a detail.
     unverified_offset: u64,
-    /// The next line does not follow from the stored position.
+    /// Whether the next line is discontinuous with the stored offset.
     must_restart: bool,
-    /// A file was closed, and has not been looked for yet.
+    /// Whether a file was closed and has not been searched for yet.
     must_locate: bool,
     /// When the path last existed.
     seen_at: Option<Instant>,
@@ -139,7 +140,7 @@ fn rotated(siblings: &[Sibling]) -> impl Iterator<Item = &Sibling> {
     siblings.iter().filter(|it| it.rotation.is_some())
 }
 
-/// The latest modification time of a rotated file below a limit, or 0.
+/// Returns the latest modification time below `limit` among the rotated files, or 0.
 fn newest_before(siblings: &[Sibling], limit: u64) -> u64 {
     rotated(siblings).map(|it| it.stat.modified).filter(|it| *it < limit).max().unwrap_or(0)
 }
@@ -184,7 +185,7 @@ impl Follower {
         })
     }
 
-    /// The file that the path names now.
+    /// Returns the file that the path currently names.
     fn live(&self) -> io::Result<Sibling> {
         let stat = Stat::at(&self.path)?;
         if !stat.is_file {
@@ -208,7 +209,7 @@ impl Follower {
     }
 
     /// A log with nothing but a header looks the same after `copytruncate`. So if a short log has
-    /// changed and a rotated file has appeared, it is closed and looked for again.
+    /// changed and a rotated file has appeared, this closes the log to locate it again.
     fn recheck_header(&mut self) {
         let horizon = self.state.horizon;
         let Some(Tracked { cursor, reader: Some(reader), .. }) = self.state.files.first() else {
@@ -260,7 +261,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Reads from the first open file that has more. False: none has.
+    /// Reads from the first open file that has more data. Returns false if none has.
     fn read_any(&mut self, batch: &mut Batch) -> io::Result<bool> {
         for index in 0..self.state.files.len() {
             if self.read(index, batch)? {
@@ -328,7 +329,7 @@ impl Follower {
         }
     }
 
-    /// Reopens the tracked files that are closed. True: one was found.
+    /// Reopens the tracked files that are closed. Returns whether any was found.
     fn locate_all(&mut self, live: Option<&Sibling>, siblings: &[Sibling]) -> io::Result<bool> {
         let mut is_any_found = false;
         for index in 0..self.state.files.len() {
@@ -365,7 +366,7 @@ impl Follower {
         if let Some(found) = renamed.map(resume).transpose()?.flatten() {
             return Ok(Some(found));
         }
-        // Whatever is written to a log after its truncation is new, even if it looks the same.
+        // Anything written to a log after its truncation is new, even if it looks the same.
         let is_truncated_log = file.is_overwritten && self.mode == Mode::Follow;
         let live = live.filter(|it| !is_truncated_log && !self.holds(it));
         let live = live.filter(|it| file.is_newest || it.stat.inode == cursor.inode);
@@ -393,7 +394,8 @@ impl Follower {
         Ok(live.map(resume).transpose()?.flatten())
     }
 
-    /// Opens the oldest file that was rotated away before it was seen. False: there is none.
+    /// Opens the oldest file that was rotated away before it was seen. Returns false if there is
+    /// none.
     fn open_missed(&mut self, siblings: &[Sibling], batch: &mut Batch) -> io::Result<bool> {
         let horizon = self.state.horizon;
         for missed in rotated(siblings).filter(|it| Some(it.stat.modified) > horizon) {
@@ -476,7 +478,7 @@ impl Follower {
     }
 }
 
-/// The warning for a file that is no longer the one that an offset belongs to.
+/// Returns the warning for a file whose content no longer matches the stored offset.
 pub(super) fn replaced(offset: u64) -> String {
     format!(
         "truncated or replaced; reading the new content from the start. \

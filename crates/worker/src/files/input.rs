@@ -27,7 +27,8 @@ const WRITER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// For the `quorate` command only; not a stable API.
 ///
 /// # Errors
-/// The input is unreadable, corrupt, in an unsupported format, or overwritten meanwhile.
+/// Fails if the input is unreadable, corrupt, in an unsupported format, or overwritten while it is
+/// read.
 #[doc(hidden)]
 pub fn read_lines(
     mut file: File,

@@ -1,4 +1,4 @@
-//! What a directory source stores: how far each file was read, in bounded space. No IO.
+//! The stored state of a directory source: how far each file was read, in bounded space. No IO.
 //!
 //! Recent files have a cursor each. Older ones are summarized by a watermark.
 //!
@@ -24,11 +24,11 @@ pub(super) type Listing = BTreeMap<OsString, Stat>;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Ledger {
-    /// As of the end of `segments`.
+    /// The cursor of each recent file, as of the end of `segments`.
     pub(super) cursors: BTreeMap<OsString, Cursor>,
     /// The files of the latest batch, in order. The last may continue past its cursor.
     pub(super) segments: Vec<Segment>,
-    /// The greatest name that was read before them.
+    /// The greatest name that was read before `segments`.
     pub(super) greatest: OsString,
     pub(super) watermark: Watermark,
 }
@@ -39,7 +39,7 @@ pub(super) struct Segment {
     pub(super) start: u64,
 }
 
-/// A file without a cursor counts as read if neither its name nor its time of writing is above this.
+/// A file without a cursor counts as read if neither its name nor its write time is above this.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Watermark {
     pub(super) name: OsString,
@@ -73,8 +73,9 @@ pub(super) fn position(offset: u64, name: &OsStr) -> Bytes {
 }
 
 impl Ledger {
-    /// The name that positions in a segment carry. A worker that ignores the ledger reads all files
-    /// after that name, so a late file gets a nonexistent name that sorts just after the greatest.
+    /// Returns the name that positions in a segment carry. A worker that ignores the ledger reads
+    /// all files after that name, so a late file gets a nonexistent name that sorts just after the
+    /// greatest.
     pub(super) fn position_name(&self, index: usize) -> OsString {
         let names = self.segments[..=index].iter().map(|it| &it.name);
         let mut name = names.fold(&self.greatest, Ord::max).clone();
@@ -95,7 +96,7 @@ impl Ledger {
     }
 
     /// Adapts the watermark to a copy of the directory, where only the names can be trusted.
-    /// True: files count as read because of this.
+    /// Returns true if more files count as read as a result.
     pub(super) fn move_to(&mut self, directory: u64, listing: &Listing) -> bool {
         let before = self.watermark.written;
         self.watermark.directory = directory;

@@ -19,14 +19,14 @@ use super::{
     stat::{SETTLE_TIME, Stat, has_writer},
 };
 
-/// A writer that has been silent for this long is no longer looked for, because looking is expensive.
+/// After a file has been unchanged for this long, the expensive search for its writer is skipped.
 const WRITER_SILENCE_MAX: Duration = Duration::from_secs(600);
 
 /// An offset, with the identity of the file that it belongs to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Cursor {
     pub(super) offset: u64,
-    /// Of everything read, which may extend past the offset.
+    /// The fingerprint of everything read, which may extend past the offset.
     pub(super) fingerprint: Fingerprint,
     pub(super) inode: u64,
     pub(super) modified: u64,
@@ -35,11 +35,11 @@ pub(super) struct Cursor {
 /// The result of one read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// There may be more.
+    /// More data may be available.
     More,
     /// The end of the file, for now.
     End,
-    /// The same, in the middle of a line or of a gzip member.
+    /// The end of the file for now, in the middle of a line or of a gzip member.
     Partial,
     /// The file was truncated or overwritten.
     Overwritten,
@@ -53,7 +53,7 @@ pub(super) struct Reader {
     splitter: Splitter,
     /// For gzip, a sample of the compressed bytes.
     compressed: Option<Sample>,
-    /// What an earlier reader had seen.
+    /// The fingerprint from the cursor that this reader resumed from.
     inherited: Fingerprint,
     stat: Stat,
     unchanged_since: Instant,
@@ -69,7 +69,7 @@ impl Cursor {
             && seek(file, length)?.is_some_and(|(_, it)| it.fingerprint() == self.fingerprint))
     }
 
-    /// The same for the first bytes only. None: the file is too short to tell.
+    /// Like `matches`, for the first bytes only. Returns `None` if the file is too short to decide.
     pub(super) fn matches_head(&self, file: &File) -> io::Result<Option<bool>> {
         let head = seek(file, self.fingerprint.length.min(SAMPLE_BYTES as u64))?;
         Ok(head.map(|(_, it)| it.fingerprint().head == self.fingerprint.head))
@@ -90,7 +90,7 @@ impl Reader {
         Self::at(file, 0, options)?.ok_or_else(|| ErrorKind::Interrupted.into())
     }
 
-    /// Starts at a cursor. None: it belongs to other content.
+    /// Starts at a cursor. Returns `None` if the cursor belongs to other content.
     pub(super) fn resume(
         file: &File,
         cursor: &Cursor,
@@ -103,7 +103,8 @@ impl Reader {
         Ok(reader.map(|reader| Self { inherited: cursor.fingerprint, ..reader }))
     }
 
-    /// Starts at an offset that was stored without a fingerprint. None: no line ends there.
+    /// Starts at an offset that was stored without a fingerprint. Returns `None` if no line ends
+    /// there.
     pub(super) fn resume_unverified(
         file: &File,
         offset: u64,
@@ -132,7 +133,7 @@ impl Reader {
         }))
     }
 
-    /// How much of the file lies ahead; of gzip, in compressed bytes.
+    /// Returns the number of unread bytes; for gzip, compressed bytes.
     pub(super) fn unread(&self) -> u64 {
         let read = if self.is_compressed() {
             (&self.file).stream_position().unwrap_or(0)
@@ -159,7 +160,7 @@ impl Reader {
         self.writer_seen_at.is_some()
     }
 
-    /// As of the last read.
+    /// Returns the file's metadata as of the last read.
     pub(super) fn stat(&self) -> Stat {
         self.stat
     }
@@ -173,7 +174,7 @@ impl Reader {
         self.compressed.is_some()
     }
 
-    /// Whether it changed a moment ago and is still open for writing.
+    /// Whether the file changed recently and is still open for writing.
     pub(super) fn is_being_written(&self) -> bool {
         self.silence() < SETTLE_TIME && has_writer(&self.file)
     }
@@ -204,7 +205,7 @@ impl Reader {
         })
     }
 
-    /// Adds the lines up to `end`, where an earlier reader stopped. False: they are no longer there.
+    /// Adds the lines up to `end`, where an earlier reader stopped. Returns false if they are gone.
     pub(super) fn replay(&mut self, end: u64, lines: &mut Vec<Line>) -> io::Result<bool> {
         while let rest @ 1.. = end.saturating_sub(self.splitter.sample().length) {
             if self.read_at_most(rest, lines)? != Progress::More {
@@ -214,7 +215,7 @@ impl Reader {
         Ok(self.splitter.flush(lines).is_ok())
     }
 
-    /// Takes the end of the file as final, and adds an unterminated last line.
+    /// Treats the end of the file as final, and adds an unterminated last line.
     pub(super) fn finish(&mut self, lines: &mut Vec<Line>) -> io::Result<()> {
         self.content.check_complete()?;
         self.splitter.flush(lines)
@@ -256,7 +257,7 @@ impl Reader {
     }
 }
 
-/// Samples the first `length` bytes on disk. None: the file is shorter.
+/// Samples the first `length` bytes on disk. Returns `None` if the file is shorter.
 fn sample(file: &File, length: u64) -> io::Result<Option<Sample>> {
     let size = usize::try_from(length).unwrap_or(usize::MAX).min(SAMPLE_BYTES);
     let (mut head, mut tail) = (vec![0; size], vec![0; size]);
@@ -268,8 +269,8 @@ fn sample(file: &File, length: u64) -> io::Result<Option<Sample>> {
     }
 }
 
-/// The content after an offset, and a sample of what precedes it. None: it ends earlier.
-/// Moves the file position, so `file` must not be in use by a reader.
+/// Returns the content after `offset` and a sample of what precedes it, or `None` if the content is
+/// shorter. Moves the file position, so `file` must not be in use by a reader.
 fn seek(file: &File, offset: u64) -> io::Result<Option<(Content, Sample)>> {
     let (mut input, mut head) = (file.try_clone()?, [0; 2]);
     let read = file.read_at(&mut head, 0)?;

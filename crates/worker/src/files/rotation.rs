@@ -17,7 +17,7 @@ const COMPRESSED: [&str; 6] = [".gz", ".bz2", ".xz", ".zst", ".lz4", ".zip"];
 pub(super) struct Sibling {
     pub(super) path: PathBuf,
     pub(super) stat: Stat,
-    /// If its name is that of a rotated version: its number, or 0 if it has a date instead.
+    /// For the name of a rotated version: its number, or 0 if it has a date instead.
     pub(super) rotation: Option<u16>,
 }
 
@@ -27,7 +27,8 @@ impl Sibling {
     }
 }
 
-/// The non-empty files next to a log and, if it is a symbolic link, next to its target. Oldest first.
+/// Lists the non-empty files next to a log and, if it is a symbolic link, next to its target.
+/// Oldest first.
 pub(super) fn siblings(log: &Path) -> Vec<Sibling> {
     let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let target = log.is_symlink().then(|| fs::canonicalize(log).ok()).flatten();
@@ -51,12 +52,13 @@ pub(super) fn siblings(log: &Path) -> Vec<Sibling> {
     found
 }
 
-/// A name without the extension of a compression format.
+/// Strips the extension of a compression format.
 pub(super) fn uncompressed(name: &str) -> &str {
     COMPRESSED.iter().find_map(|it| name.strip_suffix(it)).unwrap_or(name)
 }
 
-/// See [`Sibling::rotation`]. `app-2.log` is not a version of `app.log`: it may be another program's.
+/// Parses [`Sibling::rotation`] from `name`. `app-2.log` is not a version of `app.log`: it may be
+/// another program's.
 pub(super) fn rotation(log: &str, name: &str) -> Option<u16> {
     let infix = || {
         let (stem, extension) = log.split_at(log.rfind('.')?);

@@ -25,7 +25,7 @@ use crate::{
     process::{BatchOptions, BatchProcess, Failure, Output, ProcessMaker},
 };
 
-/// A batch is whatever arrived during the previous fsync.
+/// Group commit: a batch is what arrived during the previous fsync.
 const BATCH: BatchOptions = BatchOptions { messages_max: 1024, wait: Duration::ZERO };
 /// How long to wait for the file lock. Its holder may be a frozen worker.
 const LOCK_WAIT_MS: u32 = 1000;
@@ -63,7 +63,7 @@ impl Appender {
         Self { path: path.to_owned(), stream: None, inode: None }
     }
 
-    /// Returns when the lines are durable.
+    /// Appends `lines`, and returns once they are durable.
     pub(super) fn append(&mut self, lines: &[u8]) -> Result<(), Failure> {
         self.write(lines).map_err(|error| {
             Failure::retry(format_args!("cannot write {}: {error}", self.path.display()))
@@ -150,7 +150,8 @@ fn append(mut file: &File, mut length: u64, lines: &[u8]) -> io::Result<()> {
             }
             Err(error) => error,
         };
-        // The whole batch is retried, so take back its beginning, unless others have written too.
+        // The whole batch is retried, so truncate the partial write, unless others have appended
+        // too.
         if written > 0 && Stat::of(file)?.length == length + written as u64 {
             file.set_len(length)?;
         }

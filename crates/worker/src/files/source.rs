@@ -32,17 +32,18 @@ use crate::{
 
 /// The first byte of a stored detail.
 const DETAIL_VERSION: u8 = 1;
-/// How much decoding a detail may allocate.
+/// The allocation limit for decoding a detail.
 const DETAIL_BYTES_MAX: usize = 16 << 20;
 
 type Opened = Result<Box<dyn AnySource>, Failure>;
 
 /// Does a bounded amount of reading per call.
 pub(super) trait Poller: Send + 'static {
-    /// After an error, the batch is still valid and the poller can be called again.
+    /// Reads more input into `batch`. After an error, the batch is still valid and the poller can
+    /// be called again.
     fn poll(&mut self, batch: &mut Batch) -> io::Result<()>;
 
-    /// About how many bytes later polls would read now.
+    /// Estimates the bytes that are currently unread.
     fn unread(&self) -> u64;
 }
 
@@ -50,9 +51,9 @@ pub(super) trait Poller: Send + 'static {
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) items: Vec<Item>,
-    /// Each raises an alert.
+    /// Warnings, each of which raises an alert.
     pub(super) warnings: Vec<String>,
-    /// Poll again without a pause.
+    /// Whether to poll again without a pause.
     pub(super) has_more: bool,
 }
 
@@ -81,7 +82,8 @@ pub(super) fn encode_detail(state: &impl Serialize) -> Bytes {
         .into()
 }
 
-/// None: absent or unreadable, so that only the position is known.
+/// Decodes a stored detail. Returns `None` if it is absent or unreadable, so that only the offset
+/// is known.
 pub(super) fn decode_detail<T: DeserializeOwned>(detail: &[u8]) -> Option<T> {
     let config = bincode::config::standard().with_limit::<DETAIL_BYTES_MAX>();
     let state = detail.strip_prefix(&[DETAIL_VERSION])?;

@@ -29,13 +29,13 @@ pub(super) struct Line {
     pub(super) data: Bytes,
     pub(super) start: u64,
     pub(super) end: u64,
-    /// Its beginning was already delivered as an unterminated last line.
+    /// Whether the start of this line was already delivered as an unterminated last line.
     pub(super) is_remainder: bool,
     defect: Option<String>,
 }
 
 impl Line {
-    /// Why it cannot be a message. `data` is only an excerpt then.
+    /// Returns why the line cannot be a message, in which case `data` is only an excerpt.
     pub(super) fn rejection(&self, path: &Path) -> Option<String> {
         let defect = self.defect.as_ref()?;
         Some(format!("{}: the line at offset {} {defect}", path.display(), self.start))
@@ -45,16 +45,16 @@ impl Line {
 pub(super) struct Splitter {
     options: LineOptions,
     encoding: Option<Encoding>,
-    /// Of all input so far.
+    /// A sample of all input so far.
     sample: Sample,
     /// Input that is too short to interpret: the first bytes, or half a code unit.
     carry: Vec<u8>,
     /// The offset of the current line, and its length so far.
     start: u64,
     length: u64,
-    /// How many NUL bytes were dropped from its beginning.
+    /// How many NUL bytes were dropped from the start of the current line.
     hole: u64,
-    /// Its bytes, up to the limit.
+    /// The bytes of the current line, up to the limit.
     raw: Vec<u8>,
     is_remainder: bool,
 }

@@ -13,7 +13,7 @@ use rustix::fs::{Mode, OFlags};
 /// How long a file must be unchanged to count as completely written.
 pub(super) const SETTLE_TIME: Duration = Duration::from_secs(5);
 
-/// Times are nanoseconds since 1970.
+/// File metadata. Times are nanoseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stat {
     /// The inode number, mixed with the creation time because numbers are reused. The device number
@@ -21,7 +21,7 @@ pub(super) struct Stat {
     pub(super) inode: u64,
     pub(super) length: u64,
     pub(super) modified: u64,
-    /// When its content was put here, even if the modification time was set to something else.
+    /// When the content arrived here, even if the modification time was set to something else.
     pub(super) written: u64,
     /// The ctime, which `mv` and `chmod` also update.
     pub(super) changed: u64,
@@ -68,7 +68,8 @@ impl Stat {
         Self { modified: self.changed, ..*self }.age()
     }
 
-    /// Opens the file that this describes. `Interrupted`: the name refers to another one by now.
+    /// Opens the file that this describes. Fails with `Interrupted` if `path` no longer refers to
+    /// it.
     pub(super) fn open(&self, path: &Path) -> io::Result<File> {
         // Opening a FIFO would block.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;

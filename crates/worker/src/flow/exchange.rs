@@ -1,4 +1,4 @@
-//! What goes over links: which frames follow from the flow, and what those of others change.
+//! The link side of a flow: builds outgoing frames and applies incoming ones.
 
 use std::task::Waker;
 
@@ -10,35 +10,35 @@ use super::{
     outlet::{Numbered, Outlet, Route, Target},
 };
 
-/// A frame that no peer sends that keeps to the rules.
+/// A protocol violation by a peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// More messages than the window allows.
+    /// The sender exceeded the edge's window.
     #[error("{unfinished} unfinished messages on an edge that allows {max}")]
     WindowExceeded {
-        /// How many there would be.
+        /// The number of in-flight messages that the batch would result in.
         unfinished: u64,
-        /// How many there may be.
+        /// The edge's limit.
         max: u64,
     },
-    /// Numbers begin at 1.
+    /// An edge was opened at sequence number 0. Numbers start at 1.
     #[error("an edge is opened from number 0")]
     NumberZero,
-    /// No sender comes that far.
+    /// A sequence number overflowed, which no real sender reaches.
     #[error("a message has a number that is too large")]
     NumberTooLarge,
-    /// More edges wait to be opened than a network can have.
+    /// More edges are waiting to be opened than a network can have.
     #[error("more than {EDGES_MAX} edges wait to be opened")]
     TooManyEdges,
 }
 
-/// How many edges are opened by one frame.
+/// Maximum number of opens in one frame.
 const OPENS_MAX: usize = 4096;
-/// How many edges of one link may wait to be opened.
+/// Maximum number of pending opens on one link.
 const EDGES_MAX: usize = 1 << 18;
 
 impl Flow {
-    /// A link is up. `peer`: whom we called; None when the other side called.
+    /// Registers a new link. `peer` is the worker that we dialed, or `None` for an inbound link.
     pub fn link_up(&mut self, peer: Option<PeerId>) -> LinkId {
         self.generations += 1;
         let number = self.generations;
@@ -55,17 +55,17 @@ impl Flow {
         LinkId { place: link, number }
     }
 
-    /// The place of a link that is up.
+    /// Returns the slab index of a link, if it is still up.
     fn place_of(&self, link: LinkId) -> Option<usize> {
         let found = self.links.get(link.place).filter(|it| it.number == link.number);
         found.map(|_| link.place)
     }
 
-    /// A link broke. What was on its way is sent again over the next one.
+    /// Removes a broken link. Messages lost in transit are retransmitted over the next one.
     pub fn link_down(&mut self, link: LinkId) {
         let Some(at) = self.place_of(link) else { return };
         let link = self.links.remove(at);
-        // Whoever sends its frames is done.
+        // Wake the link's writer task so that it exits.
         self.wakers.extend(link.waker);
         if let Some(peer) = link.peer
             && self.peers.get(&peer) == Some(&at)
@@ -85,7 +85,8 @@ impl Flow {
         self.settle();
     }
 
-    /// What is to be sent next over a link, at most about so many bytes. None: nothing now.
+    /// Builds the next frame for a link, of at most about `bytes_max` bytes. Returns `None` if
+    /// there is nothing to send.
     pub fn take_frame(&mut self, link: LinkId, bytes_max: u64) -> Option<Frame> {
         let at = self.place_of(link)?;
         let link = &mut self.links[at];
@@ -128,7 +129,7 @@ impl Flow {
         (!frame.is_empty()).then_some(frame)
     }
 
-    /// Has whoever sends frames woken when there is one.
+    /// Registers `waker` to be woken when the link has a frame to send.
     pub fn park_link(&mut self, link: LinkId, waker: &Waker) {
         let link = self.place_of(link).map(|at| &mut self.links[at]);
         match link {
@@ -137,16 +138,16 @@ impl Flow {
         }
     }
 
-    /// Whether a link is up.
+    /// Returns whether a link is up.
     #[must_use]
     pub fn is_up(&self, link: LinkId) -> bool {
         self.place_of(link).is_some()
     }
 
-    /// A frame has arrived over a link.
+    /// Applies a frame received over a link.
     ///
     /// # Errors
-    /// When the other side does not keep to the rules. The link is to be closed.
+    /// Fails if the peer violates the protocol. The link must then be closed.
     pub fn take_in(&mut self, link: LinkId, frame: Frame) -> Result<(), FrameError> {
         let Some(link) = self.place_of(link) else { return Ok(()) };
         let Frame { accepts, progress, closes, closed, opens, batches } = frame;
@@ -196,7 +197,8 @@ impl Flow {
             (it.route, it.is_queued) = (Route::Closed, false);
             self.links[link].next.closed.push(handle);
             self.wake_link(link);
-            // It waits there until somebody can take it, or until it is known who has the partition now.
+            // The new open stays pending until the receiver can accept it, or the partition's new
+            // owner is known.
             self.connect(outlet);
         }
     }
@@ -219,7 +221,8 @@ impl Flow {
         Ok(())
     }
 
-    /// A sender asks for an edge. What cannot be opened yet waits: this worker may hear later than the sender what it owns.
+    /// Handles a sender's open. One that cannot be accepted yet stays pending: this worker may
+    /// learn what it owns later than the sender.
     fn take_open(&mut self, link: usize, open: Open) {
         let same =
             |it: &Open| (&it.network, &it.from, &it.to) == (&open.network, &open.from, &open.to);
@@ -229,7 +232,7 @@ impl Flow {
         }
     }
 
-    /// A process has other edges, or a new epoch: opens what waited for that.
+    /// Retries the pending opens of a process after its edges or its epoch have changed.
     pub(super) fn open_pending(&mut self, process: usize) {
         let name = self.processes[process].name.clone();
         let links: Vec<usize> = self.links.iter().map(|(link, _)| link).collect();
@@ -263,12 +266,13 @@ impl Flow {
             (self.inlets[inlet].received(), self.inlets[inlet].unfinished_max);
         self.links[link].inlets.insert(handle, inlet);
         self.links[link].next.accepts.push(Accept { handle, received, unfinished_max });
-        // What is finished is told again: it may not have arrived.
+        // Resend the acknowledgements: they may have been lost.
         self.queue_inlet(inlet, link);
         true
     }
 
-    /// The inlet for a sender. A caller gets one if there is memory for what it may send.
+    /// Returns the inlet for a sender. Creates one for a new caller, unless the memory limit is
+    /// reached or callers are held.
     fn inlet_for(&mut self, to: usize, from: &Sender) -> Option<usize> {
         if let Some(known) = self.processes[to].inlets.get(from) {
             return Some(*known);
@@ -279,7 +283,7 @@ impl Flow {
         }
         let mut inlet = Inlet::new(to, from.clone(), quorate_core::Epoch::default());
         inlet.unfinished_max = self.limits.caller.messages_max;
-        // Its messages have nothing to do with each other.
+        // A caller's messages are independent, so they are acknowledged individually.
         inlet.is_cyclic = true;
         let place = self.inlets.insert(inlet);
         self.processes[to].inlets.insert(from.clone(), place);
@@ -306,7 +310,7 @@ impl Flow {
     }
 }
 
-/// Takes messages from an outlet, as many as fit.
+/// Moves messages from an outlet into `batches` until `bytes` reaches `bytes_max`.
 fn take_batches(
     outlet: &mut Outlet,
     handle: Handle,

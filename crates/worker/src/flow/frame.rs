@@ -1,4 +1,4 @@
-//! What two workers tell each other about the edges between them.
+//! The frames that two workers exchange about the edges between them.
 //!
 //! ```text
 //!  sender                                    receiver
@@ -10,65 +10,65 @@
 //!    Closed (all progress was heard), Open -->
 //! ```
 //!
-//! An open that cannot be accepted yet waits at the receiver, which may hear of its own partition later than the
-//! sender. An accept that comes again says from where to go on.
+//! An open that cannot be accepted yet stays pending at the receiver, which may learn of its own
+//! partition later than the sender. A repeated accept tells the sender where to resume.
 
 use bytes::Bytes;
 use quorate_core::{Epoch, Name};
 
 use crate::message::{Cause, Message};
 
-/// One start of a process, or of a caller. Who begins anew has another one.
+/// Identifies one run of a process or caller. A restart gets a new id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RunId(pub u64);
 
-/// Who sends on an edge.
+/// The sending end of an edge.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sender {
     /// A process of the same network.
     Process(Name),
-    /// Somebody outside the network.
+    /// A caller outside the network.
     Caller(RunId),
 }
 
-/// The number of an edge on a link, chosen by its sender and never used again there.
+/// Identifies an edge on a link. Chosen by the sender, and never reused on that link.
 pub type Handle = u32;
 
-/// What is sent at once. Its parts are heard in this order.
+/// The unit of transmission on a link. Its parts are applied in the order of the fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Frame {
-    /// Of the receiver: edges that are open.
+    /// From the receiver: edges that it has accepted.
     pub accepts: Vec<Accept>,
-    /// Of the receiver: what came of messages.
+    /// From the receiver: acknowledgements, failures and responses.
     pub progress: Vec<Progress>,
-    /// Of the receiver: these edges are to be opened anew.
+    /// From the receiver: edges that the sender must close and reopen.
     pub closes: Vec<Handle>,
-    /// Of the sender: edges that were closed, with all progress heard.
+    /// From the sender: edges that it has closed, after applying all their progress.
     pub closed: Vec<Handle>,
-    /// Of the sender: edges that are to be opened.
+    /// From the sender: requests to open edges.
     pub opens: Vec<Open>,
-    /// Of the sender: messages.
+    /// From the sender: messages.
     pub batches: Vec<Batch>,
 }
 
 impl Frame {
-    /// Whether it says nothing.
+    /// Returns whether the frame carries nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// Asks to open an edge.
+/// A request to open an edge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Open {
-    /// How it is called on this link.
+    /// The handle of the edge on this link.
     pub handle: Handle,
-    /// The network.
+    /// The network that the edge belongs to.
     pub network: Name,
-    /// Who sends.
+    /// The sending process or caller.
     pub from: Sender,
-    /// Who receives.
+    /// The receiving process.
     pub to: Name,
     /// The epoch of the sender's partition; the lowest for a caller.
     pub from_epoch: Epoch,
@@ -76,60 +76,61 @@ pub struct Open {
     pub to_epoch: Epoch,
     /// The sender's run.
     pub run: RunId,
-    /// The lowest number that the sender still has; it sends from there on.
+    /// The lowest sequence number that the sender still retains. Sending starts there.
     pub first: u64,
 }
 
-/// An edge is open.
+/// The receiver's confirmation that an edge is open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Accept {
-    /// Which.
+    /// The handle of the edge.
     pub handle: Handle,
-    /// The highest number that the receiver has from this run of the sender.
+    /// The highest sequence number that the receiver has from this run of the sender.
     pub received: u64,
-    /// How many messages may be unfinished.
+    /// Maximum number of in-flight messages on the edge.
     pub unfinished_max: u64,
 }
 
-/// Messages of one edge.
+/// Consecutively numbered messages of one edge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// Which edge.
+    /// The handle of the edge.
     pub handle: Handle,
-    /// The lowest number that the sender still has: it has heard all progress below.
+    /// The lowest sequence number that the sender still retains. Confirms all progress below it.
     pub kept_from: u64,
-    /// The number that was sent before the first message. Those between are finished.
+    /// The sequence number sent before the first message. Numbers in between are already finished.
     pub after: u64,
-    /// The number of the first message; the others follow.
+    /// The sequence number of the first message. The others follow consecutively.
     pub first: u64,
-    /// The messages.
+    /// The messages, in sequence order.
     pub messages: Vec<Message>,
 }
 
-/// What came of the messages of one edge.
+/// Acknowledgements, failures and responses for the messages of one edge.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Which edge.
+    /// The handle of the edge.
     pub handle: Handle,
-    /// What happened to single messages, before they are finished.
+    /// Failures and responses by sequence number, sent no later than the acknowledgement.
     pub notes: Vec<(u64, Note)>,
-    /// Everything up to this number is finished.
+    /// Cumulative acknowledgement: all messages up to this sequence number are finished.
     pub finished: u64,
-    /// These are finished, too: on edges of a cycle, and before the receiver moves.
+    /// Selective acknowledgements above `finished`. Used on edges of cycles and from callers, and
+    /// before the receiver moves.
     pub also: Vec<u64>,
 }
 
-/// What happened to a message or to something that came of it.
+/// An outcome of a message, or of one of its downstream messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Note {
-    /// It failed.
+    /// The message failed, for this reason.
     Failed(Cause),
-    /// It was answered.
+    /// A process responded with this data.
     Answered(Bytes),
 }
 
 impl Note {
-    /// About how many bytes it takes.
+    /// Returns the approximate size in bytes.
     pub(super) fn size(&self) -> u64 {
         let bytes = match self {
             Self::Failed(why) => why.len(),

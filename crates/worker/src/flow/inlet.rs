@@ -1,9 +1,11 @@
 //! The receiver's side of an edge.
 //!
-//! A sender that was lost has a successor, which sends again what was unfinished. What the lost one had sent and nobody has
-//! begun is dropped then; and nothing of the successor's begins before what was begun of the lost one's is finished, so
-//! that no message is handled twice at the same time. On an edge of a cycle only the same message waits: others may be what
-//! came of the one that is waited for. The shards of a resharded sender are the successors of all its former shards.
+//! A lost sender has a successor, which redelivers what was unfinished. The lost sender's messages
+//! that have not begun are then dropped, and those that have begun become orphans. None of the
+//! successor's messages begins until the orphans are finished, so that no message is handled twice
+//! concurrently. On an edge of a cycle only a message with an orphan's id waits, since the others
+//! may be downstream of that orphan. The shards of a resharded sender are the successors of all its
+//! former shards.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,68 +18,70 @@ use super::{
 };
 use crate::message::{Cause, Message, MessageId};
 
-/// How many begun messages of earlier senders are unfinished, by generation.
+/// The number of begun, unfinished messages from earlier runs of a sender, by generation.
 pub(super) type Orphans = BTreeMap<u64, u32>;
 
-/// See the module.
+/// The receiving end of an edge: deduplicates by sequence number and tracks acknowledgements.
 #[derive(Debug)]
 pub(super) struct Inlet {
-    /// The process that receives, by its place.
+    /// The slab index of the receiving process.
     pub(super) to: usize,
     pub(super) from: Sender,
-    /// On an edge of a cycle messages finish one by one: one may wait for a later one.
+    /// Whether messages are acknowledged individually. On a cycle, one may wait for a later one.
     pub(super) is_cyclic: bool,
-    /// How many messages a sender may leave unfinished.
+    /// Maximum number of in-flight messages from the sender.
     pub(super) unfinished_max: u64,
-    /// Whether it takes messages. Not while its partition is about to move.
+    /// Whether the inlet accepts messages. False while its partition is about to move.
     pub(super) is_taking: bool,
-    /// Whether the sender was asked over this route to confirm that it has heard everything.
+    /// Whether the sender was asked, over this route, to confirm that it has received all progress.
     pub(super) is_closing: bool,
-    /// Whether, when closing, it reports nothing that finished after an unfinished message. That one may have been handled
-    /// before a finished one with the same key, and redelivering it alone would reorder them.
+    /// Whether, when closing, to withhold acknowledgements above an unfinished message. That
+    /// message may have been handled before a finished one with the same key, and redelivering it
+    /// alone would reorder them.
     pub(super) hides_gaps: bool,
-    /// Whether it has confirmed that, or is gone.
+    /// Whether the sender has confirmed the close, or is gone.
     pub(super) is_closed: bool,
-    /// Of a caller: whether it was without a link when callers were looked at last.
+    /// For a caller: whether it had no link at the last `forget_callers` pass.
     pub(super) is_deserted: bool,
     pub(super) route: ReturnRoute,
-    /// Whether its link knows that there is progress to tell.
+    /// Whether the inlet is in its link's ready queue.
     pub(super) is_queued: bool,
-    /// The highest epoch of the sender's partition. No lower one is accepted.
+    /// The highest known epoch of the sender's partition. Lower epochs are fenced out.
     epoch: Epoch,
     sender: Option<RunId>,
-    /// Of this run of the sender; others of the same edge have other numbers.
+    /// Identifies the sender's current run. Each run on an edge has a different generation.
     pub(super) generation: u64,
     received: u64,
     finished: DoneNumbers,
     begun: u32,
     pub(super) orphans: Orphans,
-    /// What was received and must wait: for orphans, or because the partition is about to move.
+    /// Received messages that must wait, for orphans or because the partition is about to move.
     held: VecDeque<(u64, Message)>,
-    /// What was not confirmed by the sender, which has forgotten everything below what it keeps.
+    /// Failures and responses that the sender has not confirmed yet through `kept_from`.
     notes: VecDeque<(u64, Note)>,
-    /// How many of the notes were told over this route.
+    /// How many of `notes` were sent over this route.
     notes_told: usize,
     also_told: Vec<u64>,
 }
 
-/// How progress gets back.
+/// The path by which progress returns to the sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReturnRoute {
-    /// Not at all.
+    /// No path.
     Closed,
-    /// To an outlet of this worker, by its place.
+    /// To a local outlet, by slab index.
     Here(usize),
     /// Over a link.
     Link(usize, Handle),
 }
 
-/// What is to be done with a message that was received.
+/// The inlet's verdict on a received message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Received {
-    /// It may begin.
+    /// The message may be queued for the process.
     Ready,
-    /// It waits in the inlet, is known, or came after a gap.
+    /// The message is held in the inlet, or was dropped: as a duplicate, after a gap, or because
+    /// the inlet accepts nothing.
     NotNow,
 }
 
@@ -109,7 +113,7 @@ impl Inlet {
         }
     }
 
-    /// The sender's partition has this epoch: from now on no lower one is accepted.
+    /// Raises the fencing epoch: senders with a lower one are rejected from now on.
     pub(super) fn raise_epoch(&mut self, epoch: Epoch) {
         self.epoch = self.epoch.max(epoch);
     }
@@ -118,8 +122,8 @@ impl Inlet {
         self.epoch
     }
 
-    /// A sender opens the edge. True: it is another run than before, and this is the number of its generation; what was
-    /// received and not begun is to be dropped.
+    /// Opens the edge for a sender. Returns true if `run` is a new run, which gets `generation`.
+    /// The former run's queued messages must then be dropped.
     pub(super) fn open(&mut self, run: RunId, first: u64, generation: u64) -> bool {
         (self.is_closing, self.is_closed) = (false, false);
         self.notes_told = 0;
@@ -141,7 +145,8 @@ impl Inlet {
         true
     }
 
-    /// The sender is gone: what its successors must wait for.
+    /// Consumes the inlet of a removed sender, and returns the orphans that its successors must
+    /// wait for.
     pub(super) fn into_orphans(mut self) -> Orphans {
         self.orphans.extend((self.begun > 0).then_some((self.generation, self.begun)));
         self.orphans
@@ -151,7 +156,7 @@ impl Inlet {
         self.received
     }
 
-    /// The sender keeps nothing below this number: it has heard what came of it.
+    /// Drops the notes below `first`: the sender retains nothing below it, so it has received them.
     pub(super) fn forget_below(&mut self, first: u64) {
         let (mut at, mut told) = (0, 0);
         self.notes.retain(|(number, _)| {
@@ -163,7 +168,7 @@ impl Inlet {
         self.notes_told = told;
     }
 
-    /// Takes a message in. `is_begun`: whether a lost sender had sent this very message, and it is not finished.
+    /// Receives a message. `is_begun` returns whether an orphan has the same message id.
     pub(super) fn receive(
         &mut self,
         numbered: &Numbered,
@@ -173,7 +178,7 @@ impl Inlet {
         if !self.is_taking || *after > self.received || *number <= self.received {
             return Received::NotNow;
         }
-        // Those that were left out are finished.
+        // Numbers that the sender skipped are already finished.
         if self.has_unfinished() {
             for left_out in self.received + 1..*number {
                 self.finished.insert(left_out);
@@ -189,42 +194,43 @@ impl Inlet {
         Received::NotNow
     }
 
-    /// How many messages are unfinished at most, if those from `first` to `last` are taken in.
+    /// Returns an upper bound on the in-flight messages if `first` to `last` are accepted.
     pub(super) fn unfinished_with(&self, first: u64, last: u64) -> u64 {
         let low = self.finished.low();
-        // What the sender leaves out was finished before the partition came here.
+        // Numbers that the sender skips were finished before the partition moved here.
         let finished = if self.has_unfinished() { low } else { low.max(first.saturating_sub(1)) };
         last.saturating_sub(finished)
     }
 
-    /// Whether something is unfinished that this run of the sender has sent.
+    /// Returns whether a message from the sender's current run is unfinished.
     fn has_unfinished(&self) -> bool {
         self.finished.low() < self.received
     }
 
-    /// Puts aside what was received and not begun, in order: the partition is about to move.
+    /// Holds back queued messages that have not begun, in order, because the partition is about to
+    /// move.
     pub(super) fn hold(&mut self, waiting: impl Iterator<Item = (u64, Message)>) {
         let mut all: VecDeque<_> = waiting.collect();
         all.append(&mut self.held);
         self.held = all;
     }
 
-    /// Whether the sender has heard everything that there is to hear.
+    /// Returns whether the sender is known to have received all progress.
     pub(super) fn is_confirmed(&self) -> bool {
         self.is_closed || self.sender.is_none() || matches!(self.route, ReturnRoute::Here(_))
     }
 
-    /// Whether there are notes that the sender has not heard over this route.
+    /// Returns whether there are notes not yet sent over this route.
     pub(super) fn has_notes(&self) -> bool {
         self.notes_told < self.notes.len()
     }
 
-    /// Whether nothing that it has received is unfinished.
+    /// Returns whether all received messages are finished.
     pub(super) fn is_idle(&self) -> bool {
         self.orphans.is_empty() && !self.has_unfinished()
     }
 
-    /// What was held and may begin now. `is_begun`: as for [`Inlet::receive`].
+    /// Takes the held messages that may begin now. `is_begun` is as for [`Inlet::receive`].
     pub(super) fn release_held(
         &mut self,
         is_begun: impl Fn(&Orphans, MessageId) -> bool,
@@ -238,7 +244,7 @@ impl Inlet {
         free
     }
 
-    /// Whether a message that was begun is unfinished.
+    /// Returns whether a begun message is unfinished.
     pub(super) fn has_begun(&self) -> bool {
         self.begun > 0
     }
@@ -247,7 +253,8 @@ impl Inlet {
         self.begun += 1;
     }
 
-    /// A message of an earlier sender is finished. True: this inlet waited for it, and held messages may be free now.
+    /// Records that an orphan has finished. Returns true if this inlet was waiting for it, so that
+    /// held messages may be released.
     pub(super) fn finish_orphan(&mut self, generation: u64) -> bool {
         let Some(left) = self.orphans.get_mut(&generation) else { return false };
         *left -= 1;
@@ -257,7 +264,8 @@ impl Inlet {
         true
     }
 
-    /// A message of the current sender is finished. True: there is something to tell the sender.
+    /// Records that a message of the current run has finished. Returns whether there is progress to
+    /// report.
     pub(super) fn finish(&mut self, number: u64, failure: Option<Cause>) -> bool {
         self.begun -= 1;
         let failed = failure.is_some();
@@ -265,7 +273,7 @@ impl Inlet {
         self.finished.insert(number) || self.is_cyclic || failed
     }
 
-    /// A message that was begun is answered. True: there is something to tell the sender.
+    /// Records a response to a begun message. Returns whether there is progress to report.
     pub(super) fn answer(&mut self, generation: u64, number: u64, note: Note) -> bool {
         let is_current = generation == self.generation;
         if is_current {
@@ -274,8 +282,9 @@ impl Inlet {
         is_current
     }
 
-    /// What the sender has not heard over this route, with notes of about so many bytes at most. What is finished is told
-    /// with the last of the notes, since the sender forgets it then.
+    /// Builds the progress not yet sent over this route, with about `bytes_max` bytes of notes at
+    /// most. Acknowledgements go only with the last note, since the sender discards a message once
+    /// it is acknowledged.
     pub(super) fn progress(&mut self, handle: Handle, bytes_max: u64) -> Progress {
         let (mut notes, mut bytes) = (Vec::new(), 0);
         while bytes < bytes_max
@@ -289,7 +298,8 @@ impl Inlet {
             return Progress { handle, notes, finished: 0, also: Vec::new() };
         }
         let mut also = Vec::new();
-        // At the end, too, or what was finished before an older message that was never begun would come again.
+        // Also when closing: otherwise a message that finished ahead of an older one that never
+        // began would be redelivered.
         if self.is_cyclic || self.is_closing && !self.hides_gaps {
             let done: Vec<u64> = self.finished.above().collect();
             also = done

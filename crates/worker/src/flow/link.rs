@@ -1,4 +1,4 @@
-//! One stream to another worker, with everything that waits to be sent over it.
+//! The state of one stream to another worker, including its send queues.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -9,34 +9,34 @@ use quorate_core::{Name, SessionId};
 
 use super::frame::{Frame, Handle, Open};
 
-/// A worker that is another one after its session has ended.
+/// Identifies one incarnation of a worker: with a new session, it is a different peer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PeerId {
-    /// Its name.
+    /// The worker's name.
     pub worker: Name,
-    /// Its session.
+    /// The worker's session.
     pub session: SessionId,
 }
 
-/// See the module.
+/// A stream to another worker that multiplexes edges.
 #[derive(Debug, Default)]
 pub(super) struct Link {
-    /// Tells it from others that had its place before.
+    /// Distinguishes this link from earlier ones with the same slab index.
     pub(super) number: u64,
-    /// Whom we called. None: the other side called.
+    /// The worker that we dialed. `None` for an inbound link.
     pub(super) peer: Option<PeerId>,
     last_handle: Handle,
-    /// Our outlets that use it.
+    /// The local outlets that use the link.
     pub(super) outlets: BTreeMap<Handle, usize>,
-    /// Our inlets that use it.
+    /// The local inlets that use the link.
     pub(super) inlets: BTreeMap<Handle, usize>,
-    /// What is to be said beside messages and progress.
+    /// The control parts of the next frame: everything except messages and progress.
     pub(super) next: Frame,
-    /// Outlets with something to send, in the order in which they began to have it.
+    /// Outlets with messages to send, in the order in which they became ready.
     pub(super) ready_outlets: VecDeque<usize>,
-    /// Inlets with progress to tell.
+    /// Inlets with progress to report.
     pub(super) ready_inlets: VecDeque<usize>,
-    /// Edges that cannot be opened yet.
+    /// Opens that cannot be accepted yet.
     pub(super) pending: Vec<Open>,
     pub(super) waker: Option<Waker>,
 }
@@ -46,7 +46,7 @@ impl Link {
         Self { number, peer, ..Self::default() }
     }
 
-    /// A number for an edge that was never used here.
+    /// Assigns `outlet` a handle that was never used on this link.
     pub(super) fn new_handle(&mut self, outlet: usize) -> Handle {
         self.last_handle += 1;
         self.outlets.insert(self.last_handle, outlet);

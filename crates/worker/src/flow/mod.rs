@@ -63,11 +63,11 @@ use self::{
 };
 use crate::message::{Cause, Message, MessageId};
 
-/// See the module.
+/// The state machine that routes, acknowledges and redelivers the messages of one worker.
 #[derive(Debug)]
 pub struct Flow {
     limits: FlowLimits,
-    /// What peers know this worker as.
+    /// This worker's identity among its peers.
     own: Option<PeerId>,
     processes: Slab<Process>,
     names: BTreeMap<ProcessName, usize>,
@@ -75,88 +75,87 @@ pub struct Flow {
     inlets: Slab<Inlet>,
     windows: Slab<Window>,
     window_names: BTreeMap<WindowName, usize>,
-    /// The outlets that wait for room, by window.
+    /// The outlets that wait for capacity, in FIFO order, by window.
     lines: BTreeMap<usize, VecDeque<usize>>,
     links: Slab<Link>,
     peers: BTreeMap<PeerId, usize>,
     steps: VecDeque<Step>,
     generations: u64,
-    /// See [`Flow::set_time`].
+    /// The time last passed to [`Flow::set_time`].
     now_ms: u64,
-    /// The size of everything that outlets keep.
+    /// The total size of the messages that outlets retain.
     kept_bytes: u64,
     wakers: Vec<Waker>,
-    /// Those who wait for processes that are about to move.
+    /// Tasks that wait for processes to drain before a move.
     move_wakers: Vec<Waker>,
 }
 
-/// Bounds of a flow.
+/// The limits of a flow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FlowLimits {
-    /// Bytes of unfinished messages from which on nothing new comes in from sources and callers.
+    /// Total bytes of unfinished messages at which sources and new callers get backpressure.
     pub memory_bytes_max: u64,
-    /// Over how many edges a message and what came of it may go.
+    /// Maximum number of edges that a message and its descendants may traverse along one path.
     pub hops_max: u32,
-    /// What a caller may leave unfinished.
+    /// The in-flight limits of each caller.
     pub caller: WindowLimits,
 }
 
-/// A process in a flow, for as long as it runs.
+/// Identifies one run of a process in a flow. Stale once the process has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProcessId {
     place: usize,
     run: RunId,
 }
 
-/// A link in a flow, until it breaks. No other link ever has the same.
+/// Identifies a link in a flow until it breaks. Never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkId {
     place: usize,
     number: u64,
 }
 
-/// The connection that a window belongs to: from one partition of a network to another, or within one.
+/// The connection that a window limits: between two partitions of a network, or within one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WindowName {
-    /// The network.
+    /// The network of both partitions.
     pub network: quorate_core::Name,
-    /// The partition that sends.
+    /// The index of the sending partition.
     pub from: u32,
-    /// The partition that receives.
+    /// The index of the receiving partition.
     pub to: u32,
 }
 
-/// A message to be handled.
+/// A message dispatched to an instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Work {
-    /// With which it is reported as handled.
+    /// The token with which to report the message as handled.
     pub ticket: Ticket,
-    /// The message.
+    /// The message to handle.
     pub message: Message,
 }
 
-/// What a process sends for a message.
+/// An output that a process emits for a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outgoing {
-    /// Which of its ports.
+    /// The output port.
     pub port: std::sync::Arc<str>,
-    /// The message, complete.
+    /// The message, with its id and origin already set.
     pub message: Message,
 }
 
-/// What follows from something, and is done when that is done.
+/// Deferred work, which `settle` runs iteratively.
 #[derive(Debug)]
 enum Step {
-    /// An outlet may be able to send.
     Send(usize),
-    /// An inlet has something to tell its sender.
+    /// An inlet has progress to report.
     Tell(usize),
-    /// A part of what came of a message is finished.
+    /// A message's handler has returned, or one of its outputs is finished.
     PartFinished(usize, Ticket),
 }
 
 impl Flow {
-    /// Nothing runs yet.
+    /// Creates a flow without processes or links.
     #[must_use]
     pub fn new(limits: FlowLimits) -> Self {
         Self {
@@ -180,19 +179,19 @@ impl Flow {
         }
     }
 
-    /// Those who can go on since this was asked last. Wake them when nobody is in the way.
+    /// Takes the wakers of tasks that can now proceed. Wake them after releasing the lock.
     #[must_use]
     pub fn take_wakers(&mut self) -> Vec<Waker> {
         std::mem::take(&mut self.wakers)
     }
 
-    /// The size of all messages that are unfinished here.
+    /// Returns the total size of the messages that this flow retains for redelivery.
     #[must_use]
     pub fn kept_bytes(&self) -> u64 {
         self.kept_bytes
     }
 
-    /// Gives an instance of a process its next messages, at most so many, and no more than its share of what waits.
+    /// Dispatches up to `max` messages to an instance, at most its share of the queue.
     pub fn begin(&mut self, process: ProcessId, instance: usize, max: usize) -> Vec<Work> {
         let Some(it) = process_mut(&mut self.processes, process) else { return Vec::new() };
         if it.full_outlets > 0 || !it.queue.is_settled() {
@@ -208,7 +207,7 @@ impl Flow {
         work
     }
 
-    /// Gives an instance its oldest message whose key `claim` accepts.
+    /// Dispatches to an instance its oldest message whose key `claim` accepts.
     pub(crate) fn begin_claimed(
         &mut self,
         process: ProcessId,
@@ -223,7 +222,7 @@ impl Flow {
         Some(begin_one(it, &mut self.inlets, waiting))
     }
 
-    /// Gives an instance the retried dead letters whose keys `claim` accepts, ahead of all other messages. None: there are none.
+    /// Dispatches the retried dead letters whose keys `claim` accepts, if any, ahead of the queue.
     pub(crate) fn begin_retries(
         &mut self,
         process: ProcessId,
@@ -240,23 +239,22 @@ impl Flow {
         (!work.is_empty()).then_some(work)
     }
 
-    /// Has an instance woken when it may have work.
+    /// Registers `waker` to be woken when an instance may have work.
     pub fn park(&mut self, process: ProcessId, instance: usize, waker: &Waker) {
         match process_mut(&mut self.processes, process) {
             Some(process) => process.queue.park(instance, waker),
-            // It is over.
             None => waker.wake_by_ref(),
         }
     }
 
-    /// Whether a process runs, with this instance.
+    /// Returns whether the process is running and has this instance.
     #[must_use]
     pub fn runs(&self, process: ProcessId, instance: usize) -> bool {
         let found = self.processes.get(process.place).filter(|it| it.run == process.run);
         found.is_some_and(|process| process.queue.has_instance(instance))
     }
 
-    /// A process has handled a message, and sends this for it; or it has failed for good.
+    /// Reports a message as handled, with its outputs or with its permanent failure.
     pub fn handled(
         &mut self,
         process: ProcessId,
@@ -273,7 +271,7 @@ impl Flow {
         self.settle();
     }
 
-    /// A process has handled several messages as one, and sends this for all of them: none is finished before all of that is.
+    /// Reports a batch as handled. No member is finished until all of `outputs` are.
     pub fn handled_together(
         &mut self,
         process: ProcessId,
@@ -289,7 +287,7 @@ impl Flow {
         self.handled(process, *first, Ok(outputs));
     }
 
-    /// A process answers the caller whose message this came of.
+    /// Sends a response to the caller that the message originated from.
     pub fn answer(&mut self, process: ProcessId, ticket: Ticket, data: Bytes) {
         if process_mut(&mut self.processes, process).is_some() {
             self.answered(process.place, ticket, data);
@@ -297,7 +295,7 @@ impl Flow {
         }
     }
 
-    /// Whether messages may come in from outside through this process.
+    /// Returns whether a source or caller may submit a message, or is under backpressure.
     #[must_use]
     pub fn has_room(&self, process: ProcessId) -> bool {
         let found = self.processes.get(process.place).filter(|it| it.run == process.run);
@@ -305,7 +303,7 @@ impl Flow {
         found.is_some_and(|process| process.full_outlets == 0 && has_room)
     }
 
-    /// A source or a caller hands in a message. Gives its number.
+    /// Submits a message from a source or caller. Returns its sequence number, `None` if stopped.
     pub fn hand_in(&mut self, process: ProcessId, outputs: Vec<Outgoing>) -> Option<u64> {
         let it = process_mut(&mut self.processes, process)?;
         it.roots.last += 1;
@@ -315,13 +313,13 @@ impl Flow {
         Some(number)
     }
 
-    /// What happened to messages that came in through this process since this was asked last.
+    /// Takes the pending responses and results of the messages submitted through this process.
     pub fn root_events(&mut self, process: ProcessId) -> VecDeque<(u64, RootEvent)> {
         let it = process_mut(&mut self.processes, process);
         it.map(|process| std::mem::take(&mut process.roots.events)).unwrap_or_default()
     }
 
-    /// Has whoever hands messages in woken when there is an event or more room.
+    /// Registers the submitter's `waker`, to be woken on an event or when capacity is freed.
     pub fn park_root(&mut self, process: ProcessId, waker: &Waker) {
         match process_mut(&mut self.processes, process) {
             Some(process) => process.roots.waker = Some(waker.clone()),
@@ -329,7 +327,7 @@ impl Flow {
         }
     }
 
-    /// Does what follows, until nothing does.
+    /// Runs deferred steps until none is left.
     fn settle(&mut self) {
         while let Some(step) = self.steps.pop_front() {
             match step {
@@ -340,7 +338,7 @@ impl Flow {
         }
     }
 
-    /// Gives an outlet room, and sends what has some.
+    /// Admits an outlet's waiting messages to its window, and sends those that are admitted.
     fn send_waiting(&mut self, place: usize) {
         let Some(outlet) = self.outlets.get_mut(place) else { return };
         outlet.admit(place, outlet.window.and_then(|window| self.windows.get_mut(window)));
@@ -368,7 +366,7 @@ impl Flow {
         }
     }
 
-    /// A process has one outlet more, or less, that waits for room.
+    /// Counts an outlet as blocked or unblocked, and wakes the process when none is blocked.
     fn outlet_is_full(&mut self, process: usize, is_full: bool) {
         let process = &mut self.processes[process];
         if is_full {
@@ -382,7 +380,6 @@ impl Flow {
         }
     }
 
-    /// A message arrives at an inlet.
     fn receive(&mut self, place: usize, numbered: Numbered) {
         let Some(inlet) = self.inlets.get_mut(place) else { return };
         let (to, generation) = (inlet.to, inlet.generation);
@@ -435,7 +432,6 @@ impl Flow {
         }
     }
 
-    /// A message of a sender that is gone has finished.
     fn orphan_finished(&mut self, process: usize, generation: u64) {
         let inlets: Vec<usize> = self.processes[process].inlets.values().copied().collect();
         for at in inlets {
@@ -445,7 +441,7 @@ impl Flow {
         }
     }
 
-    /// What waited in an inlet may begin, if nothing is in its way any more.
+    /// Queues an inlet's held messages that are no longer blocked.
     fn begin_held(&mut self, place: usize) {
         let inlet = &mut self.inlets[place];
         let (to, generation) = (inlet.to, inlet.generation);
@@ -456,7 +452,7 @@ impl Flow {
         }
     }
 
-    /// Tells the sender what came of its messages.
+    /// Reports an inlet's progress to its sender.
     fn tell(&mut self, place: usize) {
         let Some(inlet) = self.inlets.get_mut(place) else { return };
         match inlet.route {
@@ -472,7 +468,7 @@ impl Flow {
         }
     }
 
-    /// The sender of an edge hears what came of its messages.
+    /// Applies acknowledgements, failures and responses to an outlet.
     fn heard(&mut self, place: usize, progress: Progress) {
         let Some(outlet) = self.outlets.get_mut(place) else { return };
         let from = outlet.from;
@@ -500,7 +496,7 @@ impl Flow {
         }
     }
 
-    /// Messages were forgotten: there may be room for others from outside.
+    /// Releases memory, and wakes submitters if usage falls below the limit.
     fn freed(&mut self, bytes: u64) {
         let was_full = self.kept_bytes >= self.limits.memory_bytes_max;
         self.kept_bytes -= bytes;
@@ -510,14 +506,14 @@ impl Flow {
         }
     }
 
-    /// Gives room in a window to those that wait for it, one after the other.
+    /// Offers a window's free capacity to the waiting outlets, in FIFO order.
     fn share_room(&mut self, window: Option<usize>) {
         let Some(window) = window else { return };
         while let Some(next) = self.lines.get_mut(&window).and_then(VecDeque::pop_front) {
             let Some(outlet) = self.outlets.get_mut(next) else { continue };
             outlet.is_in_line = false;
             self.send_waiting(next);
-            // It stands in the line again, at its end.
+            // The outlet is still blocked, and has rejoined the end of the line.
             if self.outlets[next].is_in_line {
                 return;
             }
@@ -556,12 +552,11 @@ fn begin_one(process: &mut Process, inlets: &mut Slab<Inlet>, waiting: Waiting) 
     Work { ticket: process.begin(arrival, message.id), message }
 }
 
-/// A process, unless it has been stopped since.
 fn process_mut(processes: &mut Slab<Process>, id: ProcessId) -> Option<&mut Process> {
     processes.get_mut(id.place).filter(|process| process.run == id.run)
 }
 
-/// The first reason counts.
+/// Marks a message as failed. The first reason wins.
 fn fail(process: &mut Process, ticket: Ticket, why: &Cause) {
     if let Some(begun) = process.begun(ticket) {
         begun.failure.get_or_insert_with(|| why.clone());

@@ -1,31 +1,31 @@
-//! Which numbers are done: all up to one, and some above it.
+//! Tracks completed sequence numbers as a low watermark plus the completions above it.
 
 use std::collections::VecDeque;
 
 use quorate_core::mutation::{Mutation, planted};
 
-/// Numbers from 1, each done once, in any order.
+/// A set of completed sequence numbers. They start at 1, and each completes once, in any order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DoneNumbers {
     low: u64,
-    /// From `low + 1` on.
+    /// Completion flags, starting at `low + 1`.
     above: VecDeque<bool>,
 }
 
 impl DoneNumbers {
-    /// All up to `low` are done.
+    /// Creates a set in which all numbers up to `low` are complete.
     #[must_use]
     pub fn up_to(low: u64) -> Self {
         Self { low, above: VecDeque::new() }
     }
 
-    /// Everything up to this number is done.
+    /// Returns the low watermark: all numbers up to and including it are complete.
     #[must_use]
     pub fn low(&self) -> u64 {
         self.low
     }
 
-    /// A number is done. True: everything up to a higher number is done now.
+    /// Marks `number` as complete. Returns whether the low watermark advanced.
     pub fn insert(&mut self, number: u64) -> bool {
         let Some(at) = number.checked_sub(self.low + 1).and_then(|at| usize::try_from(at).ok())
         else {
@@ -46,7 +46,7 @@ impl DoneNumbers {
         self.low > before
     }
 
-    /// The numbers above the low one that are done.
+    /// Returns the completed numbers above the low watermark.
     pub fn above(&self) -> impl Iterator<Item = u64> {
         (self.low + 1..).zip(&self.above).filter(|(_, done)| **done).map(|(number, _)| number)
     }

@@ -6,8 +6,9 @@
 //!  numbers |--------------->|--------------->|--------------->|
 //! ```
 //!
-//! Invariants: a message is kept until everything that came of it is finished; what has a place in the window is first to
-//! last without a gap; the numbers of a run never start again.
+//! Invariants: a message is retained until it and all its downstream messages are finished; the
+//! messages admitted to the window are a contiguous range from `first`; sequence numbers never
+//! restart within a run.
 
 use std::collections::VecDeque;
 
@@ -19,60 +20,60 @@ use quorate_core::{
 use super::{frame::Handle, link::PeerId, process::Ticket, window::Window};
 use crate::message::Message;
 
-/// See the module.
+/// The sending end of an edge: numbers messages and retains them until they are acknowledged.
 #[derive(Debug)]
 pub(super) struct Outlet {
-    /// The process that sends, by its place.
+    /// The slab index of the sending process.
     pub(super) from: usize,
-    /// The process that receives.
+    /// The receiving process.
     pub(super) to: Name,
-    /// The window that it takes part in, by its place. None on an edge of a cycle: the window of the edge that leads into
-    /// the cycle bounds it.
+    /// The slab index of the edge's window. `None` on an edge of a cycle, which is bounded by the
+    /// window of the edge that enters the cycle.
     pub(super) window: Option<usize>,
-    /// Where its receiver is.
+    /// The location of the receiver.
     pub(super) target: Target,
     pub(super) route: Route,
-    /// Whether its link knows that it has something to send.
+    /// Whether the outlet is in its link's ready queue.
     pub(super) is_queued: bool,
-    /// Whether its process knows that something waits for room.
+    /// Whether the outlet is counted in its process's `full_outlets`.
     pub(super) is_full: bool,
-    /// Whether it stands in the line for room in its window.
+    /// Whether the outlet is queued for capacity in its window.
     pub(super) is_in_line: bool,
     kept: VecDeque<Kept>,
-    /// How many messages it was given, and their size.
+    /// The total count and size of the messages ever pushed.
     given: (u64, u64),
     first: u64,
     admitted: u64,
     sent: u64,
-    /// The number that the receiver has, or will have, of this run.
+    /// The highest sequence number of this run that the receiver has, or will have.
     before: u64,
-    /// How many messages the receiver allows to be unfinished.
+    /// The receiver's limit on in-flight messages.
     unfinished_max: u64,
 }
 
 #[derive(Debug)]
 struct Kept {
     message: Message,
-    /// Which message of the sending process it came of.
+    /// The input message that this is an output of.
     parent: Ticket,
     is_finished: bool,
-    /// When it was sent, by the flow's time.
+    /// When the message was pushed, by the flow's clock.
     at_ms: u64,
 }
 
-/// A message with its number on an edge.
+/// A message with its sequence number on an edge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Numbered {
-    /// The number that was sent before; those between are finished.
+    /// The previously sent sequence number. Numbers in between are finished.
     pub(super) after: u64,
     pub(super) number: u64,
     pub(super) message: Message,
 }
 
-/// Where the receiver of an edge is.
+/// The location of an edge's receiver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// Nobody knows.
+    /// The receiver has no known owner.
     Unknown,
     /// In this worker.
     Here,
@@ -80,12 +81,12 @@ pub(crate) enum Target {
     Peer(PeerId, Epoch),
 }
 
-/// How messages get there.
+/// The path by which messages reach the receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Route {
-    /// Not at all.
+    /// No path.
     Closed,
-    /// To an inlet of this worker, by its place.
+    /// To a local inlet, by slab index.
     Here(usize),
     /// Over a link, once the receiver has accepted.
     Opening(usize, Handle),
@@ -114,38 +115,38 @@ impl Outlet {
         }
     }
 
-    /// The lowest number that is unfinished.
+    /// Returns the lowest unfinished sequence number.
     pub(super) fn first(&self) -> u64 {
         self.first
     }
 
-    /// Keeps a message to be sent.
+    /// Appends a message to the send buffer.
     pub(super) fn push(&mut self, message: Message, parent: Ticket, at_ms: u64) {
         self.given = (self.given.0 + 1, self.given.1 + message.size());
         self.kept.push_back(Kept { message, parent, is_finished: false, at_ms });
     }
 
-    /// How many messages it was given, and their size.
+    /// Returns the total count and size of the messages ever pushed.
     pub(super) fn counts(&self) -> (u64, u64) {
         self.given
     }
 
-    /// How many messages are kept.
+    /// Returns the number of retained messages.
     pub(super) fn unfinished_count(&self) -> u64 {
         self.kept.len() as u64
     }
 
-    /// When the oldest of them was sent.
+    /// Returns when the oldest retained message was pushed.
     pub(super) fn oldest_ms(&self) -> Option<u64> {
         self.kept.front().map(|kept| kept.at_ms)
     }
 
-    /// Whether something waits for room in the window.
+    /// Returns whether a message is waiting for capacity in the window.
     pub(super) fn waits(&self) -> bool {
         self.admitted < self.first + self.kept.len() as u64
     }
 
-    /// Gives places to what waits, as far as there are some.
+    /// Admits waiting messages to the window, in order, while it has capacity.
     pub(super) fn admit(&mut self, place: usize, mut window: Option<&mut Window>) {
         while let Some(next) = self.at(self.admitted) {
             let is_first = self.admitted == self.first;
@@ -157,13 +158,13 @@ impl Outlet {
         }
     }
 
-    /// The sizes of what has a place in the window.
+    /// Returns the sizes of the admitted messages.
     pub(super) fn admitted_sizes(&self) -> impl Iterator<Item = u64> {
         let admitted = self.at_or_end(self.admitted);
         self.kept.range(..admitted).map(|kept| kept.message.size())
     }
 
-    /// The next message to be sent over the route. What is finished already is left out.
+    /// Returns the next message to send over the route, skipping those already finished.
     pub(super) fn next_to_send(&mut self) -> Option<Numbered> {
         while self.has_more() {
             let number = self.sent;
@@ -182,7 +183,7 @@ impl Outlet {
         self.sent < self.admitted && self.sent - self.first < self.unfinished_max
     }
 
-    /// The receiver says what it has, and how much may be unfinished.
+    /// Applies the receiver's accept: resumes after `received`, with a new in-flight limit.
     pub(super) fn accepted(&mut self, received: u64, unfinished_max: u64) {
         if !planted(Mutation::ForgottenResend) {
             self.sent = received.saturating_add(1).clamp(self.first, self.admitted);
@@ -191,24 +192,24 @@ impl Outlet {
         self.unfinished_max = unfinished_max.max(1);
     }
 
-    /// The highest number that was sent.
+    /// Returns the highest sequence number sent.
     pub(super) fn last_sent(&self) -> u64 {
         self.sent - 1
     }
 
-    /// A message that was not finished yet.
+    /// Returns the parent of message `number`, unless that message is finished.
     pub(super) fn parent_of(&self, number: u64) -> Option<Ticket> {
         self.kept.get(self.at(number)?).filter(|kept| !kept.is_finished).map(|kept| kept.parent)
     }
 
-    /// One message is finished. Gives what it came of, the first time.
+    /// Marks a message as finished. Returns its parent the first time only.
     pub(super) fn finish(&mut self, number: u64) -> Option<Ticket> {
         let at = self.at(number)?;
         let kept = &mut self.kept[at];
         (!std::mem::replace(&mut kept.is_finished, true)).then_some(kept.parent)
     }
 
-    /// Forgets what is finished, up to the first that is not. Gives how many bytes that were.
+    /// Discards the finished prefix of the buffer. Returns the bytes freed.
     pub(super) fn forget_finished(&mut self, place: usize, mut window: Option<&mut Window>) -> u64 {
         let mut bytes = 0;
         while self.kept.front().is_some_and(|kept| kept.is_finished) {
@@ -225,7 +226,7 @@ impl Outlet {
         bytes
     }
 
-    /// Everything that is unfinished, with what it came of.
+    /// Returns the unfinished messages, each with its parent.
     pub(super) fn unfinished(&self) -> impl Iterator<Item = (Ticket, Message)> {
         self.kept
             .iter()
@@ -233,7 +234,7 @@ impl Outlet {
             .map(|kept| (kept.parent, kept.message.clone()))
     }
 
-    /// The bytes of everything that is kept.
+    /// Returns the total size of the retained messages.
     pub(super) fn bytes(&self) -> u64 {
         self.kept.iter().map(|kept| kept.message.size()).sum()
     }

@@ -14,20 +14,21 @@ use super::{
 };
 use crate::message::{Message, MessageId};
 
-/// Stands for the inlet of such a message.
+/// The placeholder inlet index of a self-addressed message.
 pub(super) const OWN: usize = usize::MAX;
 
-/// A process's own messages, beyond those in its queue.
+/// The state of a process's self-addressed messages outside its queue.
 #[derive(Debug, Default)]
 pub(super) struct Own {
-    /// Those that wait for a move to be cancelled.
+    /// Messages held back during a move, and released if it is cancelled.
     held: Vec<Waiting>,
-    /// How many were begun and not retired.
+    /// The number of messages that have begun and are not retired.
     pub(super) unretired: usize,
 }
 
 impl Flow {
-    /// Queues a message for the process itself. Its result is reported under the number of its origin.
+    /// Queues a self-addressed message. Its result is reported under the sequence number of its
+    /// origin.
     pub(crate) fn queue_own(&mut self, process: ProcessId, message: Message) {
         let Some(it) = process_mut(&mut self.processes, process) else { return };
         let waiting = Waiting { inlet: OWN, generation: 0, number: message.origin.number, message };
@@ -38,7 +39,7 @@ impl Flow {
         }
     }
 
-    /// Gives an instance the own messages whose keys `claim` accepts, ahead of all others.
+    /// Dispatches the self-addressed messages whose keys `claim` accepts, ahead of all others.
     pub(crate) fn begin_own(
         &mut self,
         process: ProcessId,
@@ -50,7 +51,7 @@ impl Flow {
         own.into_iter().map(|waiting| begin_one(it, &mut self.inlets, waiting)).collect()
     }
 
-    /// Sends the outputs of an own message that an earlier run has handled.
+    /// Resends the outputs of a self-addressed message that an earlier run has handled.
     pub(crate) fn resend_own(&mut self, process: ProcessId, number: u64, outputs: Vec<Outgoing>) {
         let Some(it) = process_mut(&mut self.processes, process) else { return };
         it.own.unretired += 1;
@@ -58,7 +59,7 @@ impl Flow {
         self.handled(process, ticket, Ok(outputs));
     }
 
-    /// Nothing remains to be done for `count` finished own messages.
+    /// Retires `count` finished self-addressed messages, so that a move no longer waits for them.
     pub(crate) fn retire_own(&mut self, process: ProcessId, count: usize) {
         let Some(it) = process_mut(&mut self.processes, process) else { return };
         it.own.unretired -= count;
@@ -69,7 +70,7 @@ impl Flow {
 }
 
 impl Process {
-    /// Holds back or releases the own messages that have not begun.
+    /// Holds back or releases the self-addressed messages that have not begun.
     pub(super) fn set_moving(&mut self, is_moving: bool, wakers: &mut Vec<Waker>) {
         self.is_moving = is_moving;
         if is_moving {

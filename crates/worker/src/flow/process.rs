@@ -1,6 +1,6 @@
-//! A process: what waits for it, what is with it, and what came of that.
+//! The flow state of one process: its input queue, its begun messages and its edges.
 //!
-//! A message that was begun is finished when it was handled and everything that the process sent for it is finished.
+//! A begun message is finished when it has been handled and all its outputs are finished.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -28,54 +28,54 @@ use crate::message::{Cause, Message, MessageId};
 /// How many waiting messages are searched for one whose key is free.
 const LOOKAHEAD_MAX: usize = 4_096;
 
-/// A process of a network.
+/// The qualified name of a process.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProcessName {
-    /// The network.
+    /// The network that contains the process.
     pub network: Name,
-    /// The process.
+    /// The name of the process within the network.
     pub process: Name,
 }
 
 impl ProcessName {
-    /// The process of which it is a shard; itself if it is none.
+    /// Returns the logical process: the one that this is a shard of, or itself if unsharded.
     pub(crate) fn logical(&self) -> Self {
         Self { network: self.network.clone(), process: logical_name(&self.process) }
     }
 }
 
-/// Names a message that was begun, within its process.
+/// Identifies a begun message within its process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(usize);
 
-/// See the module.
+/// A running process, or a caller, within a flow.
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) name: ProcessName,
     pub(super) shard: Shard,
-    /// How its edges name it.
+    /// The identity under which the process opens its edges.
     pub(super) sender: Sender,
     /// Whether its partition is about to move.
     pub(super) is_moving: bool,
-    /// Whether it takes nothing from callers, because its network is being suspended.
+    /// Whether messages from callers are refused, because the network is being suspended.
     pub(super) holds_callers: bool,
-    /// Each of its instances that waits for a quota has a clone.
+    /// A reference count: each instance that waits for a quota holds a clone.
     pub(super) starved: Arc<()>,
     pub(super) run: RunId,
     pub(super) epoch: Epoch,
-    /// By receiver.
+    /// The outgoing edges, by receiver.
     pub(super) outlets: BTreeMap<Name, Exit>,
-    /// The same by logical receiver.
+    /// The outgoing edges, grouped by logical receiver.
     pub(super) receivers: BTreeMap<Name, Receiver>,
-    /// Their places, by sender.
+    /// The slab indexes of the inlets, by sender.
     pub(super) inlets: BTreeMap<Sender, usize>,
-    /// How many of its outlets wait for room. Nothing begins meanwhile.
+    /// The number of outlets that wait for capacity. No message begins while it is above 0.
     pub(super) full_outlets: usize,
     /// How many messages are being handled.
     handling: usize,
-    /// How many it has handled, and how many it could not.
+    /// The numbers of successfully handled and of failed messages.
     pub(super) counts: (u64, u64),
-    /// How many messages of callers have come to it.
+    /// The number of messages received from callers.
     pub(super) arrived: u64,
     begun: Slab<Begun>,
     pub(super) queue: Queue,
@@ -84,10 +84,10 @@ pub(super) struct Process {
     pub(super) routing: Routing,
 }
 
-/// An edge that leaves a process.
+/// An outgoing edge of a process.
 #[derive(Debug)]
 pub(super) struct Exit {
-    /// The place of its outlet.
+    /// The slab index of the edge's outlet.
     pub(super) outlet: usize,
     pub(super) port: Arc<str>,
     pub(super) share: Share,
@@ -98,25 +98,25 @@ pub(super) struct Exit {
 pub(super) struct Receiver {
     pub(super) port: Arc<str>,
     pub(super) share: Share,
-    /// The places of the outlets, by shard.
+    /// The slab indexes of the outlets, by shard.
     outlets: Vec<usize>,
 }
 
 impl Receiver {
-    /// The outlet that gets a key.
+    /// Returns the outlet to the shard that owns `key`.
     pub(super) fn outlet(&self, key: &[u8]) -> usize {
         let count = u32::try_from(self.outlets.len()).unwrap_or(u32::MAX);
         self.outlets[Shard::of_key(key, count).index as usize]
     }
 }
 
-/// Which of the edges of a port get an output.
+/// How the outputs on a port are distributed among its edges.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Share {
-    /// All with this value do.
+    /// Broadcast: every edge with this mode gets a copy.
     #[default]
     Copy,
-    /// One of those with this value does, chosen by the key.
+    /// Hash partitioning: the key selects one of the edges with this mode.
     Key,
 }
 
@@ -125,19 +125,19 @@ pub enum Share {
 pub(super) struct Begun {
     pub(super) arrival: Arrival,
     id: MessageId,
-    /// What must still be finished: the handling, and everything that was sent.
+    /// The number of unfinished parts: one for the handler, plus one per output and edge.
     open: u32,
     pub(super) failure: Option<Cause>,
-    /// Messages that were handled as one with it, and end as it does.
+    /// The other members of this message's batch, which share its result.
     pub(super) followers: Vec<Ticket>,
 }
 
 /// Where a message came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Arrival {
-    /// Over an edge: the place of the inlet, the generation of the sender and the number.
+    /// From an edge: the inlet's slab index, the sender's generation and the sequence number.
     Inlet { inlet: usize, generation: u64, number: u64 },
-    /// From outside, with its number.
+    /// Submitted by this process itself, with its sequence number.
     Root(u64),
 }
 
@@ -150,7 +150,7 @@ pub(super) struct Waiting {
     pub(super) message: Message,
 }
 
-/// What came of messages from outside.
+/// The results of the messages that a source or caller has submitted.
 #[derive(Debug, Default)]
 pub(super) struct Roots {
     pub(super) last: u64,
@@ -158,12 +158,12 @@ pub(super) struct Roots {
     pub(super) waker: Option<Waker>,
 }
 
-/// What happened to a message that came from outside.
+/// An outcome of a submitted message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RootEvent {
-    /// It was answered.
+    /// A process responded with this data.
     Answered(Bytes),
-    /// It is finished, and failed if there is a reason.
+    /// The message and all its downstream messages are finished. `Some` holds the first failure.
     Finished(Option<Cause>),
 }
 
@@ -193,7 +193,7 @@ impl Process {
         }
     }
 
-    /// Begins a message.
+    /// Records a message as begun, and returns its ticket.
     pub(super) fn begin(&mut self, arrival: Arrival, id: MessageId) -> Ticket {
         self.handling += 1;
         Ticket(self.begun.insert(Begun {
@@ -205,7 +205,8 @@ impl Process {
         }))
     }
 
-    /// Whether a message that one of these generations of senders had sent was begun and is not finished.
+    /// Returns whether a message with this id, from one of these sender generations, has begun and
+    /// is unfinished.
     pub(super) fn has_begun_of(&self, generations: &Orphans, id: MessageId) -> bool {
         self.begun.iter().any(|(_, begun)| match begun.arrival {
             Arrival::Inlet { generation, .. } => {
@@ -229,7 +230,8 @@ impl Process {
         self.begun.get_mut(ticket.0)
     }
 
-    /// The process has handled a message. Tells whether a change of the instances may follow.
+    /// Records that a handler has returned, and applies a pending change of the instance count if
+    /// no other is running.
     pub(super) fn handled(&mut self, is_done: bool) {
         self.handling -= 1;
         let (done, failed) = &mut self.counts;
@@ -239,12 +241,12 @@ impl Process {
         }
     }
 
-    /// The process handles nothing at this moment.
+    /// Returns whether no handler is running.
     pub(super) fn is_quiet(&self) -> bool {
         self.handling == 0
     }
 
-    /// A part of what came of a message is finished. Gives the message when that was the last.
+    /// Finishes one part of a message. Removes and returns the message if that was the last part.
     pub(super) fn part_finished(&mut self, ticket: Ticket) -> Option<Begun> {
         let begun = self.begun.get_mut(ticket.0)?;
         begun.open = if planted(Mutation::FinishedEarly) { 0 } else { begun.open - 1 };
@@ -262,12 +264,12 @@ impl Process {
         }
     }
 
-    /// The receivers on a port that share its outputs in this way.
+    /// Returns the receivers on `port` that have this distribution mode.
     pub(super) fn receivers(&self, port: &str, share: Share) -> impl Iterator<Item = &Receiver> {
         self.receivers.values().filter(move |it| it.share == share && *it.port == *port)
     }
 
-    /// The outlet that gets a key, of those that share a port by key.
+    /// Returns the outlet for `key` among the edges that share `port` by key.
     pub(super) fn keyed_exit(&self, port: &str, key: &[u8]) -> Option<usize> {
         let count = Some(self.receivers(port, Share::Key).count()).filter(|count| *count > 0)?;
         Some(self.receivers(port, Share::Key).nth(bucket(xxh3_64(key), count))?.outlet(key))
@@ -275,22 +277,23 @@ impl Process {
 }
 
 impl Begun {
-    /// One more message came of it.
+    /// Counts one more output that must finish.
     pub(super) fn add_part(&mut self) {
         self.open += 1;
     }
 }
 
-/// What waits for the instances of a process. Messages with a key are for one of them.
+/// The input queue of a process. Each key is pinned to one instance.
 #[derive(Debug)]
 pub(super) struct Queue {
-    /// For each instance, with the place in the order of arrival.
+    /// One queue per instance. Each message carries its arrival number.
     keyed: Vec<VecDeque<(u64, Waiting)>>,
     shared: VecDeque<(u64, Waiting)>,
     arrivals: u64,
-    /// Whether the empty key belongs to one instance, like any other: it has state.
+    /// Whether the empty key is pinned to one instance like any other, because the process has
+    /// state.
     pub(super) pins_keyless: bool,
-    /// How many instances there are to be, once nothing is being handled.
+    /// The desired number of instances, applied once no handler is running.
     wanted: usize,
     wakers: Vec<Option<Waker>>,
 }
@@ -303,7 +306,7 @@ impl Default for Queue {
 }
 
 impl Queue {
-    /// How many instances there are to be.
+    /// Sets the desired number of instances.
     pub(super) fn set_instances(&mut self, count: usize, is_quiet: bool) {
         self.wanted = count.max(1);
         if is_quiet {
@@ -311,7 +314,7 @@ impl Queue {
         }
     }
 
-    /// Whether a message may begin: not while the number of instances is about to change.
+    /// Returns whether messages may begin: false while a change of the instance count is pending.
     pub(super) fn is_settled(&self) -> bool {
         self.wanted == self.keyed.len()
     }
@@ -322,7 +325,7 @@ impl Queue {
         }
         let waiting = self.take_all(|_| true);
         self.keyed = (0..self.wanted).map(|_| VecDeque::new()).collect();
-        // Those that are none any more hear it, too.
+        // Wake removed instances too, so that they exit.
         self.wakers.iter_mut().filter_map(Option::take).for_each(Waker::wake);
         self.wakers.resize(self.wanted, None);
         for (_, one) in waiting {
@@ -343,7 +346,7 @@ impl Queue {
         self.wakers.get_mut(instance)?.take()
     }
 
-    /// The next message for an instance.
+    /// Takes the oldest message that an instance may handle.
     pub(super) fn pop(&mut self, instance: usize) -> Option<Waiting> {
         let keyed = self.keyed.get_mut(instance)?;
         let of_key = keyed.front().map_or(u64::MAX, |(at, _)| *at);
@@ -352,7 +355,8 @@ impl Queue {
         next.map(|(_, waiting)| waiting)
     }
 
-    /// The oldest message for an instance whose key `claim` accepts. Messages that any instance may handle need no claim.
+    /// Takes an instance's oldest message whose key `claim` accepts. Messages that any instance may
+    /// handle need no claim.
     pub(super) fn pop_claimed(
         &mut self,
         instance: usize,
@@ -368,23 +372,23 @@ impl Queue {
         next.map(|(_, waiting)| waiting)
     }
 
-    /// What waits, in no order.
+    /// Returns the queued messages, in no particular order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Waiting> + Clone {
         self.keyed.iter().chain([&self.shared]).flatten().map(|(_, waiting)| waiting)
     }
 
-    /// How many messages wait.
+    /// Returns the number of queued messages.
     pub(super) fn len(&self) -> usize {
         self.shared.len() + self.keyed.iter().map(VecDeque::len).sum::<usize>()
     }
 
-    /// About how many messages an instance can expect.
+    /// Estimates how many of the queued messages an instance will get.
     pub(super) fn share_of(&self, instance: usize) -> usize {
         let keyed = self.keyed.get(instance).map_or(0, VecDeque::len);
         keyed + self.shared.len().div_ceil(self.keyed.len())
     }
 
-    /// Takes out what fits, in the order of arrival.
+    /// Removes the messages that `fits` accepts, keyed by arrival order.
     pub(super) fn take_all(&mut self, fits: impl Fn(&Waiting) -> bool) -> BTreeMap<u64, Waiting> {
         let mut taken = BTreeMap::new();
         for queue in self.keyed.iter_mut().chain([&mut self.shared]) {
@@ -396,7 +400,7 @@ impl Queue {
         taken
     }
 
-    /// Takes out those of an instance's messages that `fits` accepts.
+    /// Removes those of an instance's messages that `fits` accepts.
     pub(super) fn take_of(
         &mut self,
         instance: usize,
@@ -408,28 +412,28 @@ impl Queue {
         self.take_all(|it| is_own(&it.message.key) && fits(it)).into_values().collect()
     }
 
-    /// Whom to wake when an instance can work again.
+    /// Registers the waker of an idle instance.
     pub(super) fn park(&mut self, instance: usize, waker: &Waker) {
-        // One that is new comes before the others have made room for it.
+        // A new instance may park before the change of the instance count is applied.
         if instance >= self.wakers.len() {
             self.wakers.resize(instance + 1, None);
         }
         self.wakers[instance] = Some(waker.clone());
     }
 
-    /// Whether there is such an instance, or will be.
+    /// Returns whether the instance exists, once any pending change is applied.
     pub(super) fn has_instance(&self, instance: usize) -> bool {
         instance < self.wanted
     }
 
-    /// All instances may have work.
+    /// Moves the wakers of all instances into `to`.
     pub(super) fn take_wakers(&mut self, to: &mut Vec<Waker>) {
         to.extend(self.wakers.iter_mut().filter_map(Option::take));
     }
 }
 
-/// The instance that has a key. The hash is independent of those that choose keyed targets and shards: with the same one,
-/// each of two targets with two instances would leave one idle.
+/// Returns the instance that owns a key. The hash is independent of those that choose keyed targets
+/// and shards: with the same one, each of two targets with two instances would leave one idle.
 fn instance_of(key: &[u8], count: usize) -> usize {
     bucket(xxh3_64_with_seed(key, 1), count)
 }

@@ -1,10 +1,11 @@
-//! Which edges an output takes, also while the edges change.
+//! Routes outputs to edges, including while the edges change.
 //!
 //! When the targets that share a port by key change, keys move between them. To keep their order, keyed outputs are held
 //! until everything that was sent under the old assignment is finished.
 //!
-//! Resharding needs no hold. All former shards stop, and the new ones share their deduplication records. So the unfinished
-//! messages of each former shard are redelivered, in order and before any newer one, to the shards that have their keys now.
+//! Resharding needs no hold. All former shards stop, and the new ones share their deduplication
+//! records. So the unfinished messages of each former shard are redelivered, in order and before
+//! any newer one, to the shards that now own their keys.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -24,10 +25,10 @@ use super::{
 };
 use crate::message::{Cause, Message};
 
-/// What a worker knows of a process beyond its wiring.
+/// The routing properties of a process that its wiring does not express.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct RoutingRules {
-    /// Whether it keeps state, so that messages without a key must go to one instance.
+    /// Whether the process keeps state, so that messages without a key must go to one instance.
     pub(crate) keeps_state: bool,
     /// Whether its keyed targets are interchangeable: a message that one may have handled can be redelivered to another.
     pub(crate) reroutes: bool,
@@ -45,7 +46,7 @@ pub(crate) struct Undeliverable {
 /// The routing state of a process.
 #[derive(Debug, Default)]
 pub(super) struct Routing {
-    /// None: nobody collects undeliverable outputs, and they fail immediately.
+    /// If `None`, undeliverable outputs are not collected, and fail immediately.
     rules: Option<RoutingRules>,
     /// Keyed outputs that wait for the old assignment to drain, each with its last known target. Counts as a full outlet.
     held: Option<VecDeque<(Ticket, Outgoing, Name)>>,
@@ -55,14 +56,15 @@ pub(super) struct Routing {
 }
 
 impl Flow {
-    /// Call before [`Flow::wire`]. The caller collects the process's undeliverable outputs from now on.
+    /// Sets the routing rules. Call it before [`Flow::wire`], and collect the process's
+    /// undeliverable outputs from then on.
     pub(crate) fn set_rules(&mut self, process: ProcessId, rules: RoutingRules) {
         if let Some(it) = process_mut(&mut self.processes, process) {
             (it.routing.rules, it.queue.pins_keyless) = (Some(rules), rules.keeps_state);
         }
     }
 
-    /// A port without edges on which the process has sent since the last call.
+    /// Takes the unconnected port on which the process has sent since the last call, if any.
     pub(crate) fn take_unconnected_port(&mut self, process: ProcessId) -> Option<Arc<str>> {
         process_mut(&mut self.processes, process)?.routing.unconnected_port.take()
     }
@@ -94,7 +96,7 @@ impl Flow {
         let copies = process.receivers(&output.port, Share::Copy);
         let exits: Vec<usize> =
             copies.map(|it| it.outlet(&output.message.key)).chain(keyed).collect();
-        // The last process of a pipeline may emit what nobody needs.
+        // The last process of a pipeline may emit outputs that nothing consumes.
         if exits.is_empty() && !process.outlets.is_empty() {
             process.routing.unconnected_port = Some(output.port.clone());
         }
@@ -156,8 +158,8 @@ impl Flow {
         self.outlet_is_full(place, false);
     }
 
-    /// The network no longer has an edge. What is in flight on it goes to the new target of its key if that is safe, and
-    /// fails otherwise: nobody knows how far it came.
+    /// Removes an edge that the network no longer has. Its in-flight messages go to the new target
+    /// of their key if that is safe. Otherwise they fail, since they may have been handled already.
     pub(super) fn remove_edge(&mut self, place: usize, exit: &Exit) {
         let outlet = &mut self.outlets[exit.outlet];
         let (former, unfinished) = (outlet.to.clone(), outlet.unfinished().collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! What a flow has done and what is in it, for whoever watches over it.
+//! Counters and gauges of a flow, for monitoring.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,40 +11,40 @@ use super::{
     process::Exit,
 };
 
-/// A shorter backlog says nothing about its keys.
+/// The minimum backlog in which a hot key is significant.
 const HOT_BACKLOG_MIN: usize = 16;
 const HOT_SAMPLES_MAX: usize = 10_000;
 
-/// A process that runs here.
+/// Statistics of a process that runs on this worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProcessStats {
-    /// Which.
+    /// The name of the process.
     pub name: ProcessName,
-    /// Messages that it has handled since it began here; those that a source has handed in.
+    /// Messages handled since the process started here; for a source, messages submitted.
     pub handled: u64,
-    /// Messages that it could not handle.
+    /// Messages that failed permanently at the process.
     pub failed: u64,
-    /// Messages that wait for it.
+    /// Messages in the input queue.
     pub waiting: u64,
-    /// Messages of callers that have come to it.
+    /// Messages received from callers.
     pub arrived: u64,
-    /// The edges that leave it, by receiver, with all that was sent since they are there.
+    /// The outgoing edges, by receiver, with totals since each was created.
     pub sent: Vec<EdgeThroughput>,
 }
 
-/// A connection over which processes of this worker send.
+/// Statistics of a connection over which processes of this worker send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionStats {
-    /// Messages that are not finished.
+    /// The number of in-flight messages.
     pub unfinished: u64,
-    /// How many may be, beyond one of each edge.
+    /// The window's message limit. Each edge may have one message in flight regardless.
     pub messages_max: u64,
-    /// How long the oldest has been there, in milliseconds.
+    /// The age of the oldest in-flight message, in milliseconds.
     pub oldest_ms: u64,
 }
 
 impl Flow {
-    /// What time it is, by whoever uses the flow: from now on messages are as old as that.
+    /// Sets the flow's clock, which is used only for the ages of messages.
     pub fn set_time(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
     }
@@ -68,7 +68,7 @@ impl Flow {
         self.outlets_of(process).any(|outlet| outlet.unfinished_count() > 0)
     }
 
-    /// Marks a process as waiting for a quota, for as long as the result lives.
+    /// Marks a process as waiting for a quota, until the returned guard is dropped.
     pub(crate) fn starve(&self, process: ProcessId) -> Option<Arc<()>> {
         Some(self.processes.get(process.place).filter(|it| it.run == process.run)?.starved.clone())
     }
@@ -79,7 +79,8 @@ impl Flow {
         all.any(|it| it.name.network == *network && Arc::strong_count(&it.starved) > 1)
     }
 
-    /// About how many messages of a network are in flight here, and how many its processes have handled.
+    /// Returns the approximate number of a network's messages in flight here, and the number that
+    /// its processes have handled.
     pub(crate) fn progress(&self, network: &Name) -> (u64, u64) {
         let all = self.process_stats().filter(|it| it.name.network == *network);
         all.fold((0, 0), |(in_flight, handled), it| {
@@ -88,7 +89,8 @@ impl Flow {
         })
     }
 
-    /// The key of more than half of a process's backlog, by Boyer and Moore's majority vote.
+    /// Returns the key of more than half of a process's backlog, by Boyer and Moore's majority
+    /// vote.
     pub(crate) fn hot_key(&self, process: ProcessId) -> Option<Bytes> {
         let queue = &self.processes.get(process.place).filter(|it| it.run == process.run)?.queue;
         let keys = queue.iter().map(|it| &it.message.key).take(HOT_SAMPLES_MAX);
@@ -110,7 +112,7 @@ impl Flow {
         found.into_iter().flat_map(|it| it.outlets.values()).map(|exit| &self.outlets[exit.outlet])
     }
 
-    /// The processes, without callers.
+    /// Returns the statistics of all processes, excluding callers.
     pub fn process_stats(&self) -> impl Iterator<Item = ProcessStats> {
         let is_process = |sender: &Sender| matches!(sender, Sender::Process(_));
         let edge = |(to, exit): (&Name, &Exit)| {
@@ -134,7 +136,8 @@ impl Flow {
         })
     }
 
-    /// The connections, those within a partition included. Edges of cycles are part of none.
+    /// Returns the statistics of all connections, including those within a partition. Edges of
+    /// cycles belong to none.
     #[must_use]
     pub fn connection_stats(&self) -> BTreeMap<WindowName, ConnectionStats> {
         let of_window = |(name, window): (&WindowName, &usize)| {

@@ -1,21 +1,22 @@
-//! How much may be unfinished on a connection.
+//! Flow control: the limit on a connection's in-flight messages and bytes.
 //!
-//! Each edge has one place of its own, for a message of any size. Without that, a path that uses a connection twice could
-//! fill it with messages that wait for each other. Half of the rest is reserved for the edges in equal parts, so that one edge
-//! cannot starve the next; the other half is shared.
+//! Each edge has one guaranteed slot, for a message of any size. Without it, a path that uses a
+//! connection twice could fill the window with messages that wait for each other (deadlock). Half
+//! of the rest is reserved for the edges in equal parts, so that one edge cannot starve the next;
+//! the other half is shared.
 
 use std::collections::BTreeMap;
 
 /// Messages and bytes.
 type Amount = [u64; 2];
 
-/// Limits of a connection, and what is used of them.
+/// The limits of a connection, and their current usage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Window {
     limits: WindowLimits,
-    /// What each edge uses beyond its own place, by its outlet.
+    /// Each edge's usage beyond its guaranteed slot, by outlet.
     edges: BTreeMap<usize, Amount>,
-    /// None after edges or limits have changed.
+    /// A cache, cleared when edges or limits change.
     budgets: Option<[Budget; 2]>,
 }
 
@@ -24,9 +25,9 @@ pub(super) struct Window {
 struct Budget {
     max: u64,
     used: u64,
-    /// What is reserved for each edge.
+    /// The amount reserved for each edge.
     reserve: u64,
-    /// What is used or reserved.
+    /// The total amount that is used or reserved.
     committed: u64,
 }
 
@@ -41,7 +42,7 @@ impl Budget {
         }
     }
 
-    /// The budget after an edge's use has changed.
+    /// Returns the budget after an edge's usage has changed from `from` to `to`.
     fn after(self, from: u64, to: u64) -> Self {
         let committed = self.committed - from.max(self.reserve) + to.max(self.reserve);
         Self { used: self.used - from + to, committed, ..self }
@@ -53,12 +54,12 @@ impl Budget {
     }
 }
 
-/// How much may be unfinished on a connection.
+/// The in-flight limits of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WindowLimits {
-    /// Messages. With fewer than edges, each edge has one all the same.
+    /// Maximum number of messages. Each edge gets one, even if this is below the number of edges.
     pub messages_max: u64,
-    /// Bytes beyond the first message of each edge.
+    /// Maximum number of bytes, not counting the oldest message of each edge.
     pub bytes_max: u64,
 }
 
@@ -77,21 +78,22 @@ impl Window {
         }
     }
 
-    /// An edge joins with the sizes of what has a place, oldest first.
+    /// Adds an edge, given the sizes of its admitted messages, oldest first.
     pub(super) fn join(&mut self, edge: usize, sizes: impl Iterator<Item = u64>) {
         let used = sizes.skip(1).fold([0, 0], |[count, bytes], size| [count + 1, bytes + size]);
         self.edges.insert(edge, used);
         self.budgets = None;
     }
 
-    /// An edge leaves. True: nothing uses the window any more.
+    /// Removes an edge. Returns whether the window is now unused.
     pub(super) fn leave(&mut self, edge: usize) -> bool {
         self.edges.remove(&edge);
         self.budgets = None;
         self.edges.is_empty()
     }
 
-    /// Takes a place for a message beyond the edge's own. False: there is none.
+    /// Takes capacity for a message beyond the edge's guaranteed slot. Returns false if there is
+    /// none.
     pub(super) fn take(&mut self, edge: usize, bytes: u64) -> bool {
         let budgets = self.budgets.get_or_insert_with(|| {
             let places = self.limits.messages_max.saturating_sub(self.edges.len() as u64);
@@ -108,7 +110,7 @@ impl Window {
         fits
     }
 
-    /// A message of this size moves up to the edge's own place.
+    /// Frees the capacity of a message of this size, which moves into the edge's guaranteed slot.
     pub(super) fn release(&mut self, edge: usize, bytes: u64) {
         let Some(used) = self.edges.get_mut(&edge) else { return };
         let next = [used[0] - 1, used[1] - bytes];

@@ -1,6 +1,7 @@
-//! Which processes run here, and how they are connected.
+//! Starts, stops, connects and drains the processes of a flow.
 //!
-//! Whoever knows the network says what a process is to have ([`Flow::wire`]), again and again; only what differs is done.
+//! The host repeatedly declares the desired edges of a process ([`Flow::wire`]), and only the
+//! differences are applied.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -23,54 +24,55 @@ use super::{
     window::Window,
 };
 
-/// What a process has.
+/// The desired epoch, instances and edges of a process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wiring {
-    /// The epoch of its partition.
+    /// The epoch of the process's partition.
     pub epoch: Epoch,
-    /// How many instances of it run.
+    /// The number of instances.
     pub instances: usize,
-    /// Where it sends to.
+    /// The outgoing edges.
     pub outlets: Vec<OutletWiring>,
-    /// From where it receives.
+    /// The incoming edges.
     pub inlets: Vec<InletWiring>,
 }
 
-/// An edge that leaves a process.
+/// An outgoing edge of a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutletWiring {
-    /// The process that receives.
+    /// The receiving process.
     pub to: Name,
-    /// The port that it leaves from.
+    /// The output port.
     pub port: Arc<str>,
-    /// Who else gets what leaves there.
+    /// How the port's outputs are distributed among its edges.
     pub share: Share,
-    /// The window that it takes part in. None on an edge of a cycle.
+    /// The window that limits the edge. `None` on an edge of a cycle.
     pub window: Option<(WindowName, WindowLimits)>,
-    /// The worker that owns the receiving partition, and its epoch. None: nobody does.
+    /// The owner and epoch of the receiving partition. `None` if it has no owner.
     pub owner: Option<(PeerId, Epoch)>,
 }
 
-/// An edge that leads to a process.
+/// An incoming edge of a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InletWiring {
-    /// The process that sends.
+    /// The sending process.
     pub from: Name,
-    /// Whether it is part of a cycle.
+    /// Whether the edge is part of a cycle.
     pub is_cyclic: bool,
-    /// The epoch of the sender's partition, as far as is known: no lower one is accepted.
+    /// The latest known epoch of the sender's partition. Lower epochs are fenced out.
     pub epoch: Epoch,
-    /// How many messages the sender may leave unfinished.
+    /// Maximum number of in-flight messages from the sender.
     pub unfinished_max: u64,
 }
 
 impl Flow {
-    /// This worker, so that it knows what it owns itself. Before the first [`Flow::wire`].
+    /// Sets this worker's identity, by which local receivers are recognized. Call it before the
+    /// first [`Flow::wire`].
     pub fn set_own_id(&mut self, own: PeerId) {
         self.own = Some(own);
     }
 
-    /// A process begins to run, without edges. `run` is of it alone.
+    /// Starts a process without edges, replacing any of the same name. `run` must be unique.
     pub fn start(&mut self, name: ProcessName, run: RunId) -> ProcessId {
         let sender = Sender::Process(name.process.clone());
         let place = self.processes.insert(Process::new(name.clone(), sender, run));
@@ -81,13 +83,13 @@ impl Flow {
         ProcessId { place, run }
     }
 
-    /// Somebody outside the network begins to hand messages in, under a name of its own.
+    /// Starts a caller, which submits messages from outside the network and is identified by `run`.
     pub fn start_caller(&mut self, name: ProcessName, run: RunId) -> ProcessId {
         let place = self.processes.insert(Process::new(name, Sender::Caller(run), run));
         ProcessId { place, run }
     }
 
-    /// A process is over, with everything that is with it.
+    /// Stops a process, and discards its queued, begun and retained messages.
     pub fn stop(&mut self, process: ProcessId) {
         let found = self.processes.get(process.place).filter(|it| it.run == process.run);
         if let Some(it) = found {
@@ -99,7 +101,7 @@ impl Flow {
         }
     }
 
-    /// Makes the edges of a process what they are to be.
+    /// Reconciles the edges, epoch and instance count of a process with `wiring`.
     pub fn wire(&mut self, process: ProcessId, wiring: &Wiring) {
         let Some(it) = super::process_mut(&mut self.processes, process) else { return };
         let is_quiet = it.is_quiet();
@@ -146,7 +148,7 @@ impl Flow {
         }
     }
 
-    /// Opens the edge from a process of this worker, if it is one.
+    /// Opens the edge from `from`, if that process runs on this worker.
     fn connect_sender(&mut self, to: usize, from: &Name) {
         let ProcessName { network, process } = self.processes[to].name.clone();
         let sender = ProcessName { network, process: from.clone() };
@@ -231,7 +233,7 @@ impl Flow {
         }
     }
 
-    /// An edge has no way to its receiver from now on.
+    /// Closes an outlet's route to its receiver.
     fn disconnect(&mut self, place: usize) {
         let outlet = &mut self.outlets[place];
         outlet.is_queued = false;
@@ -250,7 +252,7 @@ impl Flow {
         }
     }
 
-    /// Opens an edge to where its receiver is, if that can be done now.
+    /// Opens an edge to its receiver, if that is possible now.
     pub(super) fn connect(&mut self, place: usize) {
         let outlet = &self.outlets[place];
         if outlet.route != Route::Closed {
@@ -297,7 +299,7 @@ impl Flow {
         }
     }
 
-    /// A sender opens an edge to an inlet of this worker. False: it is of an epoch that is over.
+    /// Admits a sender that opens an edge to a local inlet. Returns false if its epoch is stale.
     pub(super) fn greet(&mut self, place: usize, epoch: Epoch, run: RunId, first: u64) -> bool {
         let inlet = &mut self.inlets[place];
         if epoch < inlet.epoch() && !planted(Mutation::StaleSender) {
@@ -309,12 +311,12 @@ impl Flow {
             let to = inlet.to;
             self.processes[to].queue.take_all(|waiting| waiting.inlet == place);
         }
-        // Whoever waits for this sender to confirm has to ask it again.
+        // A move that waits for this sender's confirmation must request it again.
         self.wakers.append(&mut self.move_wakers);
         true
     }
 
-    /// Progress goes another way from now on. Whoever had the old one cannot send any more.
+    /// Replaces an inlet's return route. The sender on the old route can no longer send.
     pub(super) fn set_return_route(&mut self, place: usize, route: ReturnRoute) {
         let inlet = &mut self.inlets[place];
         inlet.is_queued = false;
@@ -357,7 +359,8 @@ impl Flow {
             ReturnRoute::Link(link, handle) => {
                 if let Some(it) = self.links.get_mut(link) {
                     it.inlets.remove(&handle);
-                    // Whoever takes its place begins with what is unfinished.
+                    // The sender reopens the edge, and redelivers the unfinished messages to the
+                    // successor.
                     it.next.closes.push(handle);
                     self.wake_link(link);
                 }
@@ -382,13 +385,15 @@ impl Flow {
         self.freed(bytes);
     }
 
-    /// Processes are about to move together: they take nothing more from others, and finish what they have begun.
+    /// Starts to drain processes that move together: they accept nothing more from other senders,
+    /// and finish what they have begun.
     pub fn prepare_move(&mut self, processes: &[ProcessId]) {
         self.set_moving(processes, true);
         self.outer_inlets(processes).into_iter().for_each(|place| self.stop_taking(place));
     }
 
-    /// A process takes nothing more from callers. Returns whether it has finished what it has received from them.
+    /// Stops a process from accepting messages from callers. Returns whether it has finished those
+    /// already received.
     pub(crate) fn hold_callers(&mut self, id: ProcessId) -> bool {
         let Some(process) = super::process_mut(&mut self.processes, id) else { return true };
         process.holds_callers = true;
@@ -407,7 +412,7 @@ impl Flow {
         }
     }
 
-    /// They stay after all.
+    /// Cancels a move: the processes accept messages again.
     pub fn cancel_move(&mut self, processes: &[ProcessId]) {
         self.set_moving(processes, false);
         for place in self.outer_inlets(processes) {
@@ -415,7 +420,7 @@ impl Flow {
             inlet.is_closed = false;
             let was_asked = std::mem::replace(&mut inlet.is_closing, false);
             if was_asked && matches!(inlet.route, ReturnRoute::Link(..)) {
-                // The sender will open another one. What it says of this one must not confirm
+                // The sender will reopen the edge. Its `closed` for this handle must not confirm
                 // the next move.
                 self.set_return_route(place, ReturnRoute::Closed);
             }
@@ -437,7 +442,7 @@ impl Flow {
         }
     }
 
-    /// Asks the sender of an edge to go on after what was received.
+    /// Asks the sender of an edge to resume after the last received message.
     fn invite(&mut self, place: usize) {
         let inlet = &self.inlets[place];
         let (received, unfinished_max) = (inlet.received(), inlet.unfinished_max);
@@ -455,12 +460,12 @@ impl Flow {
         }
     }
 
-    /// Has somebody woken when a process that is about to move has finished something or is gone.
+    /// Registers `waker` to be woken when a moving process makes progress or stops.
     pub fn park_move(&mut self, waker: &Waker) {
         self.move_wakers.push(waker.clone());
     }
 
-    /// Whether everything that processes have begun is finished.
+    /// Returns whether all messages that the processes have begun are finished.
     #[must_use]
     pub fn is_idle(&self, processes: &[ProcessId]) -> bool {
         processes.iter().all(|id| {
@@ -469,7 +474,8 @@ impl Flow {
         })
     }
 
-    /// Has the senders say that they have heard everything. See [`Flow::is_confirmed`].
+    /// Asks the senders to confirm that they have received all progress. See
+    /// [`Flow::is_confirmed`].
     pub fn confirm(&mut self, processes: &[ProcessId]) {
         for place in self.outer_inlets(processes) {
             let inlet = &mut self.inlets[place];
@@ -485,7 +491,7 @@ impl Flow {
         self.settle();
     }
 
-    /// Forgets callers that had no link when this was called before, and have none now.
+    /// Removes idle callers that had no link at the previous call, and still have none.
     pub fn forget_callers(&mut self) {
         let mut gone = Vec::new();
         for (place, inlet) in &mut self.inlets {
@@ -501,13 +507,13 @@ impl Flow {
         }
     }
 
-    /// Whether every sender has heard everything, or is gone.
+    /// Returns whether every sender has confirmed all progress, or is gone.
     #[must_use]
     pub fn is_confirmed(&self, processes: &[ProcessId]) -> bool {
         self.outer_inlets(processes).into_iter().all(|place| self.inlets[place].is_confirmed())
     }
 
-    /// The same, without the callers that have no link.
+    /// Like `is_confirmed`, but ignores callers that have no link.
     pub(crate) fn is_confirmed_except_by_lost_callers(&self, processes: &[ProcessId]) -> bool {
         self.outer_inlets(processes).into_iter().map(|place| &self.inlets[place]).all(|it| {
             it.is_confirmed()
@@ -515,7 +521,7 @@ impl Flow {
         })
     }
 
-    /// The inlets of processes whose senders are not among them.
+    /// Returns the inlets of `processes` whose senders are not among `processes`.
     fn outer_inlets(&self, processes: &[ProcessId]) -> Vec<usize> {
         let found = processes.iter().filter_map(|id| {
             self.processes.get(id.place).filter(|it| it.run == id.run).map(|it| (id.place, it))

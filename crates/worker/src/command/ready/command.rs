@@ -18,12 +18,12 @@ use crate::{
     source::{AnySource, Item, Record},
 };
 
-/// See the module.
+/// A source that emits one record per output line of a command.
 pub(super) struct CommandSource {
     spec: CommandSpec,
     context: ProcessContext,
     running: GuardedCommand,
-    /// A last line without a newline. Only the exit status shows whether it is whole.
+    /// A last line without a newline. Only the exit status shows whether it is complete.
     unterminated: Option<Vec<u8>>,
     is_closed: bool,
 }
@@ -31,7 +31,7 @@ pub(super) struct CommandSource {
 impl CommandSource {
     pub(super) fn open(spec: CommandSpec, context: &ProcessContext) -> Result<Self, Failure> {
         let mut running = GuardedCommand::start(&spec, context, context.message_bytes_max)?;
-        // It has nothing to read.
+        // A source command gets no input.
         running.stdin = None;
         Ok(Self { spec, context: context.clone(), running, unterminated: None, is_closed: false })
     }

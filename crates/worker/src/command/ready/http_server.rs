@@ -1,8 +1,10 @@
 //! TLS and authentication of an HTTP source.
 //!
-//! Its tokens are its own, not those of accounts: a worker must never see a token that coordinators accept.
+//! The source has its own tokens, separate from those of accounts: a worker must never see a token
+//! that coordinators accept.
 //!
-//! Invariant: no body is read before its post is authenticated. If the tokens cannot be read, nothing is accepted.
+//! Invariant: no body is read before its request is authenticated. If the tokens cannot be read,
+//! all requests are rejected.
 
 use std::{hint::black_box, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -25,9 +27,9 @@ use tokio_stream::wrappers::TcpListenerStream;
 
 use crate::{link::can_serve, process::Failure};
 
-/// How long tokens are used before they are read again.
+/// How long tokens are cached.
 const TOKENS_FRESH: Duration = Duration::from_secs(1);
-/// Unfinished TLS handshakes. Beyond that, the oldest is closed.
+/// Maximum number of pending TLS handshakes. Beyond it, the oldest is closed.
 const HANDSHAKES_MAX: usize = 1_024;
 
 /// The table `server` of a component.
@@ -65,21 +67,21 @@ enum Tls {
 #[derive(Debug)]
 struct Tokens {
     secret: Secret,
-    /// When they were read, and the lines. None: that failed.
+    /// The time of the last read, and its lines; `None` if it failed.
     read: Mutex<(Instant, Option<String>)>,
 }
 
-/// The connections of a source.
+/// The accepted connections of a source.
 pub(super) struct Incoming(BoxStream<'static, io::Result<(Accepted, ())>>);
 
-/// What is known of a connection.
+/// Per-connection information for request handlers.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Transport {
     lacks_tls: bool,
 }
 
 impl ServerOptions {
-    /// Reads the files. Blocks.
+    /// Validates `table` and reads the files that it names. Blocks.
     pub(in super::super) fn new(table: ServerTable) -> Result<Self, String> {
         let tls = match table.tls {
             None | Some(TlsTable::OfWorker(false)) => Tls::Off,
@@ -100,7 +102,8 @@ impl ServerOptions {
         Ok(Self { tls, tokens: tokens.transpose()? })
     }
 
-    /// What is unprotected. A loopback address is trusted unless the cluster has TLS.
+    /// Returns a warning if the source is unprotected. A loopback address is trusted unless the
+    /// cluster has TLS.
     pub(super) fn exposure(
         &self,
         address: SocketAddr,
@@ -142,7 +145,7 @@ impl ServerOptions {
         Ok(Incoming(acceptor.accept_all(sockets, HANDSHAKES_MAX).boxed()))
     }
 
-    /// The response to a post that is refused.
+    /// Returns the error response if a request fails the TLS or token check.
     pub(super) async fn refusal(
         &self,
         transport: Transport,
@@ -187,7 +190,7 @@ impl Listener for Incoming {
 
     async fn accept(&mut self) -> (Stream, Transport) {
         while let Some(next) = self.0.next().await {
-            // The acceptor logs what fails.
+            // The acceptor logs failures.
             if let Ok((accepted, ())) = next {
                 return (accepted.stream, Transport { lacks_tls: accepted.is_refused });
             }
@@ -206,7 +209,7 @@ impl Connected<IncomingStream<'_, Incoming>> for Transport {
     }
 }
 
-/// Takes the same time wherever the two differ.
+/// Compares in constant time, regardless of where the strings differ.
 fn is_equal(a: &str, b: &str) -> bool {
     let differences = a.bytes().zip(b.bytes()).fold(0, |all, (a, b)| black_box(all | (a ^ b)));
     a.len() == b.len() && differences == 0

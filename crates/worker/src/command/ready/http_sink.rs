@@ -17,11 +17,12 @@ use crate::{
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// See the module. Each instance of a process has a clone.
+/// A process that sends each message as an HTTP POST. Each instance has a clone.
 #[derive(Clone)]
 pub(in super::super) struct HttpSink {
     endpoint: Arc<Endpoint>,
-    /// Until when the server asked all instances to wait, and with which response.
+    /// The end of the server's `Retry-After` period, shared by all instances, and the failure to
+    /// return until then.
     pause: Arc<Mutex<Option<(Instant, Failure)>>>,
     current: Option<MessageId>,
     /// How often the current message was rejected.

@@ -1,4 +1,4 @@
-//! A source that emits what is posted to `/`.
+//! A source that emits the body of each POST to `/`.
 //!
 //! Invariants: a post gets 2xx only after the source's runner has taken it, so nothing accepted waits in a queue here.
 //! Bodies are bounded in size and in the time that they may take to arrive; large ones also share a memory budget.
@@ -59,16 +59,16 @@ pub(in super::super) enum Respond {
     Finished,
 }
 
-/// A message, and where to report that it was taken.
+/// A message, and the channel that reports that the runner has taken it.
 type Post = (Item, oneshot::Sender<()>);
 
-/// See the module.
+/// An HTTP server whose requests are the records of a source.
 pub(super) struct HttpSource {
     posts: mpsc::Receiver<Post>,
     closed: CancellationToken,
 }
 
-/// What the request handlers share.
+/// State shared by the request handlers.
 struct Intake {
     posts: mpsc::Sender<Post>,
     closed: CancellationToken,
@@ -107,7 +107,7 @@ impl HttpSource {
         let server =
             axum::serve(incoming, routes).with_graceful_shutdown(closed.clone().cancelled_owned());
         tasks.spawn(async move {
-            // It retries failed accepts, and never returns an error.
+            // The server retries failed accepts, and never returns an error.
             let mut server = pin!(server.into_future());
             tokio::select! {
                 _ = &mut server => {}
@@ -150,13 +150,14 @@ impl Drop for HttpSource {
 }
 
 impl Intake {
-    /// Reads a post and offers it to the source. Never returns once it is offered, so that it keeps its memory.
+    /// Reads a post and offers it to the source. Never returns after the offer, so that the memory
+    /// reservation stays held.
     async fn offer(&self, key: Bytes, body: Body, post: impl FnOnce(Record) -> Post) -> Response {
         let (data, _memory) = match self.read(body, key.len()).await {
             Ok(read) => read,
             Err(refusal) => return refusal.into_response(),
         };
-        // It fails only when the source is closed, which the handler notices.
+        // Sending fails only if the source is closed, which the handler notices.
         let _ = self.posts.send(post(Record::new(data).key(key))).await;
         std::future::pending().await
     }
@@ -214,7 +215,7 @@ async fn handle(
     };
     let is_taken = tokio::select! {
         taken = &mut taken => taken.is_ok(),
-        // It may have been taken just before the source was closed, but not after.
+        // The post may have been taken just before the source was closed, but not after.
         () = intake.closed.cancelled() => taken.try_recv().is_ok(),
         refusal = intake.offer(key, body, post) => return refusal,
     };

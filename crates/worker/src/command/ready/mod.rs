@@ -27,7 +27,8 @@ use crate::{
 /// The HTTP header with a message's key.
 const KEY_HEADER: &str = "message-key";
 
-/// Opens a source. `spec`, `respond` and `server` hold the keys that stand beside `source` in its table.
+/// Opens a source. `spec`, `respond` and `server` hold the sibling keys of `source` in the
+/// component's table.
 pub(super) fn open(
     table: &LocalSource,
     spec: &CommandSpec,

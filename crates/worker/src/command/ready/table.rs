@@ -33,7 +33,7 @@ pub(in super::super) enum LocalSource {
     Follow(String),
     /// The lines of the files of a directory.
     Directory(String),
-    /// What is posted to this address.
+    /// The bodies of POST requests to this address.
     Http(SocketAddr),
     /// The lines that a command writes.
     Command(Vec<String>),
