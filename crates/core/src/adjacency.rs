@@ -1,9 +1,9 @@
-//! Which connections a partition has.
+//! The index of connections by partition.
 //!
-//! Those that begin at it are a prefix of their keys; those that end at it are kept here.
+//! Outgoing connections share a key prefix, so only incoming connections need this index.
 //!
-//! Invariant: follows from the records, and is kept with every change of them, so that what
-//! concerns one partition costs its connections and not all.
+//! Invariant: the index is derived from the records and updated with every change, so an operation
+//! on one partition scans only that partition's connections.
 
 use std::ops::Bound;
 
@@ -14,11 +14,11 @@ use crate::{
     state::State,
 };
 
-/// The connections by the partition at which they end, with the one from which they come.
+/// Connections as pairs of destination partition and source partition index.
 pub(crate) type IncomingConnections = imbl::OrdSet<(PartitionId, u32)>;
 
 impl State {
-    /// The connections of a partition: those that begin at it, then those that end at it.
+    /// Returns a partition's outgoing connections, followed by its incoming ones.
     pub fn connections_of(&self, id: &PartitionId) -> Vec<ConnectionId> {
         let range = KeyRange::from_partition(id);
         let outgoing = self.range(&range).filter_map(|(key, _)| key.as_connection());
@@ -30,7 +30,8 @@ impl State {
         outgoing.chain(incoming).collect()
     }
 
-    /// What the end of all connections of a partition counts for in that of its owner's session.
+    /// Returns the bytes that ending all of a partition's connections adds to the size of ending
+    /// its owner's session.
     pub(crate) fn bytes_of_connections(&self, id: &PartitionId) -> u64 {
         let count = self.range(&KeyRange::from_partition(id)).count() + self.incoming(id).count();
         size::ending_of_connection(&id.network).saturating_mul(count as u64)
@@ -42,7 +43,7 @@ impl State {
         self.incoming.range::<_, (PartitionId, u32)>(range)
     }
 
-    /// Takes note of a connection that comes or goes.
+    /// Updates the indexes when a connection is created or deleted.
     pub(crate) fn connect(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         if before.is_some() == after.is_some() {
             return;

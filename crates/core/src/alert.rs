@@ -1,7 +1,7 @@
-//! Alerts: what is not as it should be, as records, so that every coordinator tells the same.
+//! Alerts, stored as records so that every coordinator reports the same ones.
 //!
-//! Owns their shape, their names and what is valid. Who finds something out is no business of
-//! this module: it comes in a command.
+//! Defines their fields, ids and validation. Problems are detected elsewhere and arrive in a
+//! command.
 
 use std::fmt;
 
@@ -12,67 +12,67 @@ use crate::{name::Name, state::State};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::Raised;
 
-/// Something that is not as it should be.
+/// A problem that a health check has detected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
-    /// How much it matters.
+    /// The alert's severity.
     pub severity: Severity,
-    /// What is wrong, for people: as it was when the alert was raised, or its severity changed.
+    /// A human-readable description, as of when the alert was raised or its severity last changed.
     pub message: String,
-    /// When it was raised, by the state's clock, milliseconds since 1970.
+    /// When the alert was raised, by the state's clock, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// What was measured, in the check's unit. 0 where nothing is.
+    /// The measured value, in the check's unit. 0 if the check measures nothing.
     pub value: u64,
 }
 
 impl State {
-    /// The alerts that are raised.
+    /// Returns the active alerts.
     pub fn alerts(&self) -> impl Iterator<Item = (AlertId, &Alert)> {
         self.all::<Alert>()
     }
 }
 
-/// What a health check says of a problem. The state adds the time.
+/// A health check's report of a problem. Apply adds the timestamp.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertContent {
-    /// How much it matters.
+    /// The alert's severity.
     pub severity: Severity,
-    /// What is wrong, for people; at most [`AlertContent::MESSAGE_BYTES_MAX`].
+    /// A human-readable description, of at most [`AlertContent::MESSAGE_BYTES_MAX`] bytes.
     pub message: String,
-    /// What was measured, in the check's unit. 0 where nothing is.
+    /// The measured value, in the check's unit. 0 if the check measures nothing.
     pub value: u64,
 }
 
 impl AlertContent {
-    /// Most bytes of a message.
+    /// Maximum message length, in bytes.
     pub const MESSAGE_BYTES_MAX: usize = 512;
 }
 
 named_enums! {
-    /// How much an alert matters.
+    /// The urgency of an alert.
     Severity {
-        /// Somebody should look at it.
+        /// An operator should investigate.
         Warning = "warning",
-        /// Somebody must act.
+        /// An operator must act.
         Critical = "critical",
     }
 }
 
-/// Names an alert: the check that found it, and what it is about. `worker_lost/w1`.
+/// The id of an alert: the check that raised it and its subject, such as `worker_lost/w1`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AlertId {
-    /// The check.
+    /// The name of the health check.
     pub check: Name,
-    /// What it is about: a worker's name, a partition's id, a member's id, or whatever the check
-    /// says. Valid by [`AlertId::is_subject`].
+    /// The subject: a worker name, a partition id, a member id or any other string that the check
+    /// chooses. Must satisfy [`AlertId::is_subject`].
     pub subject: String,
 }
 
 impl AlertId {
-    /// Most bytes of a subject: a connection's id fits.
+    /// Maximum subject length, in bytes. Large enough for a connection id.
     pub const SUBJECT_BYTES_MAX: usize = 320;
 
-    /// Reads `check/subject`. None when the text is no alert's id.
+    /// Parses `check/subject`. Returns `None` if `text` is not a valid alert id.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (check, subject) = text.split_once('/')?;
@@ -80,7 +80,7 @@ impl AlertId {
         Self::is_subject(subject).then(|| Self { check, subject: subject.to_owned() })
     }
 
-    /// Whether an alert may be about this: 1 to 320 bytes, without control characters.
+    /// Returns whether `text` is a valid subject: 1 to 320 bytes, without control characters.
     #[must_use]
     pub fn is_subject(text: &str) -> bool {
         let length = 1..=Self::SUBJECT_BYTES_MAX;

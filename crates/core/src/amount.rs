@@ -1,13 +1,14 @@
-//! Amounts of resources as people write them: `cpu = 0.5`, `memory = "32 GiB"`, `gpu = 2`.
+//! Parsing of human-readable resource amounts: `cpu = 0.5`, `memory = "32 GiB"`, `gpu = 2`.
 //!
 //! `cpu` counts cores and `memory` bytes, in any letter case; both are stored under the names in
 //! [`Resources`]. Every other resource keeps its name and counts whole numbers.
 //!
-//! Invariant: an amount is exact or refused. Only a part of a byte, as in `1.3GiB`, is rounded up.
+//! Invariant: an amount is either represented exactly or rejected. Only a fraction of a byte, as in
+//! `1.3GiB`, is rounded up.
 
 use crate::{name::Name, resources::Resources};
 
-/// Units of bytes, the longer ones first where one ends like another.
+/// Byte units. A unit comes before any shorter unit that is its suffix.
 const BYTE_UNITS: [(&str, u64); 14] = [
     ("kib", 1 << 10),
     ("mib", 1 << 20),
@@ -25,10 +26,10 @@ const BYTE_UNITS: [(&str, u64); 14] = [
     ("b", 1),
 ];
 
-/// Powers of ten beyond this are no amount of anything.
+/// The largest accepted magnitude of a decimal exponent.
 const EXPONENT_MAX: i32 = 30;
 
-/// How a resource is counted.
+/// The unit in which a resource's amount is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Measure {
     /// In cores, stored as thousandths.
@@ -42,7 +43,7 @@ enum Measure {
 }
 
 impl Measure {
-    /// The stored name of a resource, and how people count it under the name that they wrote.
+    /// Returns the stored name and the unit for a resource name as the user wrote it.
     fn of(name: &str) -> (&str, Self) {
         let known = [
             ("cpu", Resources::CPU_MILLIS, Self::Cores),
@@ -84,18 +85,18 @@ impl Measure {
     }
 }
 
-/// Why a resource with its amount was refused.
+/// The reason why a resource name or amount was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAmount {
-    /// The resource cannot have this name.
+    /// The resource name is invalid.
     #[error("a resource's name must match {}", Name::PATTERN)]
     Name,
-    /// The amount is none of this resource. Says what is.
+    /// The amount is invalid for this resource. Holds the rule for valid amounts.
     #[error("{0}")]
     Amount(&'static str),
 }
 
-/// Reads an amount of a resource: gives the name and the number under which it is stored.
+/// Parses an amount of a resource, and returns the name and the number under which it is stored.
 ///
 /// ```
 /// use quorate_core::amount::read;
@@ -106,7 +107,7 @@ pub enum InvalidAmount {
 /// ```
 ///
 /// # Errors
-/// [`InvalidAmount`].
+/// Fails with [`InvalidAmount`] if the name or the amount is invalid.
 pub fn read(name: &str, amount: &str) -> Result<(Name, u64), InvalidAmount> {
     let (name, measure) = Measure::of(name);
     let name = Name::new(name).map_err(|_| InvalidAmount::Name)?;
@@ -114,13 +115,13 @@ pub fn read(name: &str, amount: &str) -> Result<(Name, u64), InvalidAmount> {
     Ok((name, amount))
 }
 
-/// Reads a whole number of at least 0, also written as `12_000_000.0` or `1.2e7`.
+/// Parses a non-negative integer, which may also be written as `12_000_000.0` or `1.2e7`.
 #[must_use]
 pub fn whole(text: &str) -> Option<u64> {
     Decimal::parse(text)?.times(1)
 }
 
-/// A number of at least 0, as it is written: `digits` x 10^`exponent`.
+/// An exact non-negative decimal number: `digits` x 10^`exponent`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Decimal {
     digits: u128,
@@ -147,7 +148,7 @@ impl Decimal {
         Some(Self { digits, exponent })
     }
 
-    /// This many times `factor`, when that is whole.
+    /// Multiplies by `factor`. Returns `None` unless the product is an integer that fits in `u64`.
     pub(crate) fn times(self, factor: u64) -> Option<u64> {
         let (whole, rest) = self.divided(factor)?;
         (rest == 0).then_some(whole)

@@ -1,7 +1,7 @@
-//! A state in pieces, for whoever stores or sends it, and back.
+//! Splits a state into records and events for a checkpoint (the Raft snapshot), and reassembles it.
 //!
-//! Invariant: [`Builder::finish`] gives a state only if it is the one that was taken apart: counts,
-//! revisions, hash and invariants are checked. Must not know how pieces are stored or sent.
+//! Invariant: [`Builder::finish`] returns a state only if it equals the original: counts,
+//! revisions, hash and invariants are checked. Must not know how the pieces are stored or sent.
 
 use std::{borrow::Cow, iter, mem, ops::Bound, sync::Arc};
 
@@ -20,19 +20,19 @@ use crate::{
     state::{Identity, State},
 };
 
-/// What a checkpoint says of its state, ahead of records and events. The state's level stands before it,
-/// as the format version.
+/// The header of a checkpoint, which precedes its records and events. The state's feature level
+/// comes before it, as the format version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
-    /// Which cluster it belongs to.
+    /// The cluster that the state belongs to.
     pub identity: Identity,
     /// The revision of the last change.
     pub revision: Revision,
-    /// The clock.
+    /// The state's clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// How many records there are.
+    /// The number of records.
     pub records: u64,
-    /// How many events the history has.
+    /// The number of events in the history.
     pub events: u64,
     /// The oldest revision from which a stream can start.
     pub oldest: Revision,
@@ -43,34 +43,34 @@ pub struct Summary {
 /// A record of a state, with its key.
 pub type RecordRef<'a> = (Cow<'a, Key>, Cow<'a, Arc<Versioned<Record>>>);
 
-/// The pieces do not make the state that the summary describes.
+/// The error for records and events that do not match the checkpoint's summary.
 #[derive(Debug, thiserror::Error)]
 #[error("checkpoint does not match its summary: {0}")]
 pub struct Mismatch(pub String);
 
-/// Puts a state together from its pieces: records and events, in any mixture.
+/// Reassembles a state from its records and events, which may be interleaved.
 #[derive(Debug)]
 pub struct Builder {
     summary: Summary,
     state: State,
-    /// The last record of an internal kind. These come after all others.
+    /// The key of the last internal record. Internal kinds sort after all others.
     last: Option<Key>,
 }
 
 impl Builder {
-    /// Starts with the summary.
+    /// Starts building the state that `summary` describes.
     #[must_use]
     pub fn new(summary: Summary) -> Self {
         let mut state = State::new(summary.identity);
         state.revision = summary.revision;
         state.time_ms = summary.time_ms;
         state.history = History::starting_at(summary.oldest);
-        // What was deleted before is not known.
+        // Earlier deletions of roles and accounts are unknown, so assume the latest revision.
         state.access_changed = summary.revision;
         Self { summary, state, last: None }
     }
 
-    /// The state is at this level; without it, at the released one.
+    /// Sets the state's feature level. The default is `Level::RELEASED`.
     #[must_use]
     pub fn at_level(mut self, level: Level) -> Self {
         self.state.level = level;
@@ -80,7 +80,7 @@ impl Builder {
     /// Adds a record. Records come in key order.
     ///
     /// # Errors
-    /// [`Mismatch`] when the order is broken or there are too many.
+    /// Fails with [`Mismatch`] if the record is out of order or exceeds the summary's count.
     pub fn record(&mut self, key: Key, record: Arc<Versioned<Record>>) -> Result<(), Mismatch> {
         // No key is cloned: the first clone of `Bytes` allocates.
         let last = self.last.as_ref().or_else(|| self.state.records.get_max().map(|(key, _)| key));
@@ -111,7 +111,7 @@ impl Builder {
     /// Adds an event of the history. Events come in order.
     ///
     /// # Errors
-    /// [`Mismatch`] when the order is broken or there are too many.
+    /// Fails with [`Mismatch`] if the event is out of order or exceeds the summary's count.
     pub fn event(&mut self, event: Arc<Event>) -> Result<(), Mismatch> {
         let events = self.state.history.len() as u64;
         if events >= self.summary.events {
@@ -127,16 +127,16 @@ impl Builder {
         Ok(())
     }
 
-    /// Checks everything and gives the state.
+    /// Verifies and returns the state.
     ///
     /// # Errors
-    /// [`Mismatch`] when it is not the state that the summary describes.
+    /// Fails with [`Mismatch`] if the state does not match the summary or violates an invariant.
     pub fn finish(self) -> Result<State, Mismatch> {
         let found = self.state.summary();
         if found != self.summary {
             return Err(Mismatch(format!("found {found:?} instead of {:?}", self.summary)));
         }
-        // The totals were computed from the pieces just now.
+        // The totals were just computed from the pieces, so they need no check.
         match self.state.check_rules() {
             Ok(()) => Ok(self.state),
             Err(violations) => {
@@ -148,7 +148,7 @@ impl Builder {
 }
 
 impl State {
-    /// Describes this state.
+    /// Returns the checkpoint summary of this state.
     #[must_use]
     pub fn summary(&self) -> Summary {
         Summary {
@@ -162,8 +162,8 @@ impl State {
         }
     }
 
-    /// The records from one key on and before another, in key order, of internal kinds too. Internal records
-    /// are built on demand; the others are borrowed.
+    /// Returns the records from `from` (inclusive) to `to` (exclusive) in key order, including
+    /// internal kinds. Internal records are built on demand; the others are borrowed.
     pub fn records_between<'a>(
         &'a self,
         from: &'a Key,
@@ -177,8 +177,8 @@ impl State {
         records.map(|(key, record)| (Cow::Borrowed(key), Cow::Borrowed(record))).chain(internal)
     }
 
-    /// All records in key order, of internal kinds too. Lets go of each as it is taken, so a copy that is read
-    /// slowly keeps fewer overwritten records in memory.
+    /// Returns all records in key order, including internal kinds. Each is released as it is
+    /// yielded, so a copy that is read slowly keeps fewer overwritten records in memory.
     #[doc(hidden)]
     pub fn into_records(mut self) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         self.history = History::starting_at(self.revision);
@@ -190,8 +190,9 @@ impl State {
         records.into_iter().chain(internal)
     }
 
-    /// The keys whose records differ between `older` and this state, in key order. Costs what
-    /// differs, not what there is, when one state came from the other.
+    /// Returns the keys whose records differ between `older` and this state, in key order. If one
+    /// state derives from the other, the cost is proportional to the difference, not to the size of
+    /// the state.
     #[must_use]
     pub fn changed_since(&self, older: &State) -> Vec<Key> {
         let key = |item| match item {

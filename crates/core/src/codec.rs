@@ -1,12 +1,13 @@
-//! How values of this crate are stored and sent between coordinators: a format version byte, then
-//! bincode's standard configuration.
+//! The encoding of this crate's values on disk and between coordinators: a format version byte,
+//! then bincode's standard configuration.
 //!
-//! The version is the lowest level at which the value is known ([`crate::level`]), [`FORMAT`] for all that
-//! the first release knows. Fields and variants are stored by position: new variants go to the end of
-//! their enum and name their level, and only `extensible!` structs gain fields. A test holds the bytes of each.
+//! The version is the lowest feature level that can decode the value ([`crate::level`]); it is
+//! `FORMAT` for everything in the first release. Fields and variants are stored by position: new
+//! variants go at the end of their enum and declare their level, and only `extensible!` structs
+//! gain fields. A test pins the bytes of each.
 //!
-//! Invariant: decoding never panics and allocates in proportion to what it was given, whatever
-//! the bytes claim.
+//! Invariant: decoding never panics, and allocates in proportion to the input size regardless of
+//! the lengths that the input claims.
 
 use std::borrow::Cow;
 
@@ -14,51 +15,51 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::level::Level;
 
-/// The version of what the first release knows: the released level.
+/// The format version of the first release, equal to `Level::RELEASED`.
 pub const FORMAT: u8 = 5;
 
-/// The lowest level at which encoded bytes can be read; None: there are none.
+/// Returns the lowest feature level that can decode `bytes`, or `None` if `bytes` is empty.
 #[must_use]
 pub fn level(bytes: &[u8]) -> Option<Level> {
     bytes.first().copied().map(Level::new)
 }
 
-/// What most values take at most, so that encoding them allocates once.
+/// The initial buffer capacity. Most values fit, so encoding them allocates once.
 const USUAL: usize = 512;
 
-/// The bytes are not what they should be.
+/// The error for bytes that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// There are no bytes.
+    /// The input is empty.
     #[error("empty")]
     Empty,
-    /// Written by another version.
+    /// The input has an unsupported format version.
     #[error("format version {0}, this build reads version {FORMAT}")]
     Format(u8),
-    /// Written at a level that is not known here.
+    /// The input was written at a feature level that this release does not support.
     #[error(
         "written at feature level {level}, but this release supports only {known}: use a \
              newer release"
     )]
     Newer {
-        /// The level.
+        /// The feature level of the input.
         level: Level,
-        /// What is known.
+        /// The highest supported feature level.
         known: Level,
     },
-    /// Not decodable.
+    /// The input is corrupt.
     #[error("corrupt: {0}")]
     Damaged(String),
 }
 
-/// Encodes a value of the released level.
+/// Encodes a value at the feature level of the first release.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     encode_at(Level::RELEASED, value)
 }
 
-/// Encodes a value that is known since this level.
+/// Encodes a value that requires feature level `level`.
 #[must_use]
 pub fn encode_at<T: Serialize>(level: Level, value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(USUAL);
@@ -68,7 +69,7 @@ pub fn encode_at<T: Serialize>(level: Level, value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a value into `room`; one that takes more, into memory of its own.
+/// Encodes a value into the buffer `room`, or into a new allocation if it does not fit.
 pub(crate) fn encode_within<'a, T: Serialize>(room: &'a mut [u8], value: &T) -> Cow<'a, [u8]> {
     let config = bincode::config::standard();
     room[0] = FORMAT;
@@ -81,7 +82,7 @@ pub(crate) fn encode_within<'a, T: Serialize>(room: &'a mut [u8], value: &T) -> 
 /// Decodes a value; all bytes must be used.
 ///
 /// # Errors
-/// [`DecodeError`] when the bytes are not one whole value of this format.
+/// Fails with [`DecodeError`] unless the bytes are exactly one value in a supported format.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (&version, rest) = bytes.split_first().ok_or(DecodeError::Empty)?;
     check_version(version, Level::NEWEST)?;
@@ -89,11 +90,12 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     if used == rest.len() { Ok(value) } else { Err(DecodeError::Damaged("trailing bytes".into())) }
 }
 
-/// The level of a format version, if whoever knows `known` can read it.
+/// Returns the feature level of a format version, if a reader that supports levels up to `known`
+/// can decode it.
 ///
 /// # Errors
-/// [`DecodeError::Format`] for one from before the first release, [`DecodeError::Newer`] for one that is
-/// too high.
+/// Fails with [`DecodeError::Format`] if the version predates the first release, and with
+/// `DecodeError::Newer` if it is above `known`.
 pub fn check_version(version: u8, known: Level) -> Result<Level, DecodeError> {
     match Level::new(version) {
         level if level < Level::RELEASED => Err(DecodeError::Format(version)),
@@ -102,14 +104,14 @@ pub fn check_version(version: u8, known: Level) -> Result<Level, DecodeError> {
     }
 }
 
-/// Decodes a value that bytes begin with, without the version byte, and tells how many it took.
-/// For formats that hold several values and say themselves which version they are of.
+/// Decodes a value without a version byte from the start of `bytes`, and returns it with the number
+/// of bytes consumed. For formats that hold several values and carry their own version.
 ///
 /// # Errors
-/// [`DecodeError::Damaged`] when the bytes do not begin with a value.
+/// Fails with [`DecodeError::Damaged`] if the bytes do not start with a valid value.
 pub fn decode_part<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), DecodeError> {
-    // bincode counts what it reads before it allocates, numbers at their full width: up to eight
-    // times what they take. The limit is a constant of the type, hence the steps.
+    // bincode checks its limit before it allocates, and counts integers at their full width: up to
+    // eight times their encoded size. The limit is a const generic, hence the size classes.
     match bytes.len() {
         len if len <= SMALL => decode_within::<T, { 16 * SMALL }>(bytes),
         len if len <= MIDDLE => decode_within::<T, { 16 * MIDDLE }>(bytes),

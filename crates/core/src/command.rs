@@ -1,8 +1,8 @@
-//! What can be asked of the state. Everything that changes it is a [`Command`].
+//! The commands of the state machine. Every change to the state is a [`Command`].
 //!
-//! A command is data: logged, replicated, applied. Ids, times and random numbers that it needs
-//! are in it. Checks of its own shape (sizes, names) happen in [`crate::apply()`], so that no
-//! sender can get around them.
+//! A command is plain data that is logged, replicated and applied. It contains any ids, times and
+//! random numbers that it needs. Its sizes and names are validated in [`crate::apply()`], so that
+//! no sender can bypass the checks.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -29,7 +29,7 @@ use crate::{
     throughput::Throughput,
 };
 
-/// A change to the state. At most one revision each.
+/// A change to the state. Each creates at most one revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Reads and writes of entries and settings, under preconditions on any records.
@@ -43,50 +43,52 @@ pub enum Command {
     },
     /// Opens a session. Its id is the revision of the command.
     OpenSession {
-        /// How long it lives after its last keep-alive, milliseconds.
+        /// The time to live after the last keep-alive, in milliseconds.
         ttl_ms: u64,
-        /// What its holder calls itself. May be empty.
+        /// A label that identifies the client. May be empty.
         label: String,
     },
-    /// Ends a session as its holder asked.
+    /// Ends a session at its holder's request.
     CloseSession {
         /// The session.
         id: SessionId,
     },
-    /// Ends a session whose keep-alives stopped. Only from the leader of the term of its log entry.
+    /// Ends a session whose keep-alives have stopped. Accepted only from the leader of the log
+    /// entry's term.
     ExpireSession {
         /// The session.
         id: SessionId,
         /// The term in which the proposer leads.
         term: Term,
     },
-    /// Registers a worker, or changes what it says of itself.
+    /// Registers a worker, or updates its address, capacity and labels.
     RegisterWorker(RegisterWorker),
-    /// Asks a worker to give its partitions away, or no longer.
+    /// Asks a worker to release its partitions, or cancels the drain.
     DrainWorker {
         /// The worker.
         name: Name,
         /// True: drain. False: take partitions again.
         drain: bool,
     },
-    /// Removes a worker; what it owns is nobody's from now on.
+    /// Removes a worker. Its partitions become unassigned.
     LeaveWorker {
         /// The worker.
         name: Name,
-        /// The session that must have it. None: only a worker that is down leaves.
+        /// The session that must hold the worker. With `None`, only a worker that is down can be
+        /// removed.
         session: Option<SessionId>,
     },
-    /// Notes observed loads. What is unknown is left out.
+    /// Records observed loads. Loads of unknown subjects are skipped.
     ReportLoads {
-        /// By whose they are.
+        /// The loads, each with its subject.
         loads: Vec<(LoadId, Load)>,
     },
-    /// Grants partitions that nobody owns. Grants that do not fit any more are left out.
+    /// Grants unowned partitions. Grants that are no longer valid are skipped.
     AssignPartitions {
         /// The grants, at most one per partition.
         grants: Vec<Grant>,
     },
-    /// Gives a partition back.
+    /// Releases a partition's ownership.
     ReleasePartition {
         /// The partition.
         id: PartitionId,
@@ -95,116 +97,122 @@ pub enum Command {
     },
     /// Asks the owner of partitions to release them.
     MovePartitions {
-        /// The partitions with the worker that is to have each next. None: whoever is chosen.
+        /// The partitions, each with its target worker. `None` leaves the choice to placement.
         moves: Vec<(PartitionId, Option<Name>)>,
-        /// What the moves were planned on: when it has changed, the command is rejected. Empty: nothing.
+        /// The records that the moves were planned on. The command is rejected if they have
+        /// changed. An empty basis checks nothing.
         basis: Basis,
     },
-    /// Notes that a coordinator joins, so that its id is not used again.
+    /// Records a joining coordinator, so that its id is never reused.
     AddMember {
-        /// Its id.
+        /// The member id.
         id: MemberId,
-        /// Where its peers reach it, host:port.
+        /// The address for peers, as `host:port`.
         peer: String,
-        /// Where clients reach it, host:port.
+        /// The address for clients, as `host:port`.
         client: String,
     },
-    /// Notes that a coordinator is gone for good.
+    /// Records that a coordinator was permanently removed.
     RetireMember {
-        /// Its id.
+        /// The member id.
         id: MemberId,
     },
-    /// Notes what the owner of one end saw of connections. What is of other epochs is left out.
+    /// Records connection states observed by the owner of one end. Reports for other epochs are
+    /// skipped.
     ReportConnections {
-        /// The session that owns an end of each.
+        /// The session that owns one end of each connection.
         session: SessionId,
-        /// What it saw.
+        /// The observations.
         reports: Vec<ConnectionReport>,
     },
-    /// Does what is due for connections. What is due no more is left out.
+    /// Applies connection timeouts and retries. Steps that are no longer due are skipped.
     ManageConnections {
-        /// What is due, at most once for each.
+        /// The due steps, at most one per connection.
         steps: Vec<ConnectionStep>,
     },
-    /// Lets a connection that is broken or has failed connect again, as if for the first time.
+    /// Makes a broken or failed connection reconnect, with its attempt count reset.
     RetryConnection {
         /// The connection.
         id: ConnectionId,
     },
-    /// Creates or replaces a pool. What is granted of it must still be there, and whom networks name.
+    /// Creates or replaces a pool. The new pool must cover existing grants and keep the tenants
+    /// that networks name.
     PutPool {
-        /// Its name.
+        /// The pool name.
         name: Name,
-        /// What it should be.
+        /// The new definition of the pool.
         pool: Pool,
     },
-    /// Deletes a pool of which nobody has an allocation, and which no network names.
+    /// Deletes a pool that has no allocations and that no network names.
     DeletePool {
-        /// Its name.
+        /// The pool name.
         name: Name,
     },
-    /// Asks for an amount of a pool. It waits until it is granted.
+    /// Requests resources from a pool. The allocation waits until it is granted.
     RequestAllocation(RequestAllocation),
-    /// Grants allocations that wait, in this order. What does not fit any more is left out.
+    /// Grants waiting allocations in order. Those that no longer fit are skipped.
     GrantAllocations {
-        /// Which.
+        /// The allocations to grant.
         ids: Vec<AllocationId>,
     },
-    /// Gives an allocation back, or withdraws one that waits. What is required stays.
+    /// Releases a granted allocation, or withdraws a waiting one. An allocation that a network
+    /// requires cannot be released.
     ReleaseAllocation {
-        /// Which.
+        /// The allocation.
         id: AllocationId,
-        /// The epoch of its grant. None: it waits.
+        /// The epoch of its grant. `None` for a waiting allocation.
         epoch: Option<Epoch>,
     },
-    /// Asks holders of grants to give them back within the pool's grace. What has ended meanwhile is left out.
+    /// Asks holders to release their grants within the pool's grace period. Grants that have
+    /// already ended are skipped.
     RevokeAllocations {
-        /// Which.
+        /// The grants to revoke.
         revocations: Vec<Revocation>,
     },
-    /// Ends grants. What is in use, or in its grace, or has ended meanwhile, is left out.
+    /// Ends grants. Skips those that are in use, are within their grace period or have already
+    /// ended.
     EndAllocations {
-        /// Which.
+        /// The grants to end.
         ends: Vec<GrantEnd>,
     },
     /// Changes how many instances of processes run.
     ScaleProcesses(ScaleProcesses),
     /// Raises alerts and clears others.
     SetAlerts {
-        /// What is not as it should be. One that is raised already keeps its time.
+        /// The alerts to raise. One that is already active keeps its start time.
         raise: Vec<(AlertId, AlertContent)>,
-        /// What is as it should be again. What is not raised is left out.
+        /// The alerts to clear. Those that are not active are skipped.
         clear: Vec<AlertId>,
     },
-    /// Makes what partitions require of pools what their networks' policies and their demand say. What
-    /// is so already, and what a pool has no place for, is left out.
+    /// Reconciles partitions' required allocations with their networks' policies and their demand.
+    /// Skips those that are up to date, or whose pool has reached `allocations_max`.
     RequireAllocations {
-        /// Whose requirements.
+        /// The partitions to reconcile.
         partitions: Vec<PartitionId>,
     },
-    /// Raises the level of the cluster. Proposed by the leader, once every member knows the level. One
-    /// that is in force already changes nothing.
+    /// Raises the cluster's feature level (cluster version). The leader proposes it once every
+    /// member supports the level. A level that is already in effect changes nothing.
     RaiseLevel {
-        /// The level.
+        /// The new feature level.
         to: Level,
     },
-    /// Sets the state's clock back, because it is ahead of the time of day. One that is not ahead stays.
+    /// Sets the state's clock back if it is ahead of wall-clock time. Otherwise changes nothing.
     SetClockBack {
-        /// The time of day, milliseconds since 1970.
+        /// The wall-clock time, in milliseconds since the Unix epoch.
         to_ms: u64,
     },
-    /// Changes who may do what.
+    /// Changes a role, an account or a token.
     SetAccess(AccessChange),
-    /// Notes what went through the processes of partitions. What is unknown is left out.
+    /// Records the throughput of partitions' processes. Unknown partitions are skipped.
     ReportThroughput {
-        /// By partition.
+        /// The throughput by partition.
         seen: Vec<(PartitionId, Arc<Throughput>)>,
     },
-    /// Applies a network with other partitions than its author asked for.
+    /// Applies a network with a partitioning that differs from the one its author asked for.
     ReshapeNetwork(ReshapeNetwork),
     /// Creates or replaces a network together with its options.
     DefineNetwork(Box<DefineNetwork>),
-    /// Sets or removes a quota, or reports the memory of a member. Takes no revision.
+    /// Sets or removes a quota, or reports a member's memory. Creates no revision.
     SetQuota(SetQuota),
     /// Stops the renewal of a session, which then expires after its TTL.
     Evict(Eviction),
@@ -217,158 +225,162 @@ pub enum Command {
 pub struct ReshapeNetwork {
     /// The network with its new partitions.
     pub network: ApplyNetwork,
-    /// Those that its author asked for.
+    /// The partitioning that the network's author asked for.
     pub described: DescribedPartitions,
 }
 
-/// Asks for an amount of a pool.
+/// A request for resources from a pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestAllocation {
     /// The pool.
     pub pool: Name,
-    /// For whom it counts.
+    /// The tenant that the allocation is charged to.
     pub tenant: Name,
-    /// How much.
+    /// The requested resources.
     pub amount: Resources,
-    /// Who goes first among the same tenant's; higher first.
+    /// The priority among the same tenant's requests. Higher values are served first.
     pub priority: u32,
-    /// With whom it ends.
+    /// The allocation is released when this holder ends.
     pub holder: Holder,
-    /// For a partition: its epoch. None: whoever owns it.
+    /// If the holder is a partition, the ownership epoch that fences the request. `None` accepts
+    /// any owner, or none.
     pub epoch: Option<Epoch>,
 }
 
-/// Asks a holder for its grant.
+/// A request that a holder release its grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocation {
     /// The allocation.
     pub id: AllocationId,
     /// The epoch of its grant.
     pub epoch: Epoch,
-    /// Why.
+    /// The reason for the preemption.
     pub why: Preemption,
 }
 
-/// A grant that ends without its holder.
+/// A grant that is ended without its holder releasing it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantEnd {
     /// The allocation.
     pub id: AllocationId,
     /// The epoch of its grant.
     pub epoch: Epoch,
-    /// Why.
+    /// The reason why the grant ends.
     pub why: EndReason,
 }
 
-/// Why a grant ends without its holder.
+/// The reason why a grant is ended without its holder releasing it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum EndReason {
-    /// It was revoked, and the grace is over: it waits again.
+    /// The grant was revoked and its grace period has expired. The allocation returns to waiting.
     GraceOver,
-    /// Nobody used it for the pool's idle time-out: it is gone.
+    /// The grant was unused for the pool's idle timeout. The allocation is deleted.
     Idle,
 }
 
-/// What is proposed: a command, with what apply must know of its sender.
+/// A proposal: a command, with the information about its sender that apply needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// What to do.
+    /// The command to apply.
     pub command: Command,
-    /// Set when it must be applied at most once, however often it is sent.
+    /// The deduplication id. If set, the command is applied at most once, however often it is sent.
     pub call: Option<Call>,
-    /// Who asks, and why.
+    /// The sender and its reason for the change.
     pub origin: Origin,
 }
 
 impl From<Command> for Request {
-    /// Without a session: sent twice, it is applied twice.
+    /// Wraps a command without deduplication: if it is sent twice, it is applied twice.
     fn from(command: Command) -> Self {
         Self { command, call: None, origin: Origin::default() }
     }
 }
 
-/// Names a request within its session.
+/// The id of a request within its session, used for deduplication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
     /// The session.
     pub session: SessionId,
-    /// The request's number, never used for another request of the session.
+    /// The request's sequence number, unique within the session.
     pub serial: Serial,
-    /// Every reply to a serial up to this one has arrived, or is not wanted any more.
+    /// The sequence number up to which the client has received all replies, or no longer wants
+    /// them.
     pub acknowledged: Serial,
-    /// Tells this request from others: [`digest`] of what the client asked for.
+    /// The [`digest`] of the client's request, which detects a sequence number reused for a
+    /// different request.
     pub digest: u64,
 }
 
-/// A digest of what a client asked for: the XXH3 hash (64 bit) of its encoding.
+/// Returns the digest of a client's request: the 64-bit XXH3 hash of its encoding.
 #[must_use]
 pub fn digest<T: Serialize>(asked: &T) -> u64 {
     xxhash_rust::xxh3::xxh3_64(&codec::encode_within(&mut [0; 1024], asked))
 }
 
-/// Who changed something, and why: kept with every revision.
+/// The author of a change and the reason for it, stored with every revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// What the client calls itself. May be empty. Of a client with an account, its name stands before that:
-    /// [`Origin::attribution`] and [`Origin::own_label`] tell the two apart.
+    /// The client's label. May be empty. If the client has an account, the account name is a
+    /// prefix: `Origin::attribution` and [`Origin::own_label`] return the two parts.
     #[serde(with = "crate::text")]
     pub label: Arc<str>,
-    /// Why, in a person's words. May be empty.
+    /// A human-readable reason for the change. May be empty.
     #[serde(with = "crate::text")]
     pub reason: Arc<str>,
 }
 
 impl Origin {
-    /// What a client says of itself and of what it does.
+    /// Creates an origin from a client's label and its reason for the change.
     #[must_use]
     pub fn new(label: &str, reason: &str) -> Self {
         Self { label: text::shared(label), reason: text::shared(reason) }
     }
 }
 
-/// What a worker says of itself.
+/// A worker's registration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterWorker {
-    /// Its name.
+    /// The worker's name.
     pub name: Name,
-    /// The session that it holds.
+    /// The session that keeps the worker alive.
     pub session: SessionId,
-    /// Where its peers reach it, host:port.
+    /// The address for other workers, as `host:port`.
     pub address: String,
-    /// What it can give.
+    /// The resources that the worker offers.
     pub capacity: Resources,
-    /// What placement may ask for.
+    /// Labels that placement matches against the requirements of processes.
     pub labels: BTreeMap<String, String>,
 }
 
-/// A partition for a worker.
+/// The assignment of a partition to a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     /// The partition.
     pub partition: PartitionId,
-    /// Its owner to be.
+    /// The new owner.
     pub owner: Owner,
 }
 
-/// If all preconditions hold, runs `success`, else `failure`; all or nothing.
+/// An atomic transaction: runs `success` if all preconditions hold, otherwise `failure`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// All must hold. An empty list holds.
+    /// The conditions that select the branch. All must hold for `success`; an empty list holds.
     pub preconditions: Vec<Precondition>,
-    /// Run when they hold.
+    /// The operations to run if all preconditions hold.
     pub success: Vec<Operation>,
-    /// Run when they do not.
+    /// The operations to run otherwise.
     pub failure: Vec<Operation>,
-    /// All must hold, or the transaction is rejected.
+    /// Fencing conditions. The transaction is rejected unless all hold.
     pub guards: Vec<Guard>,
 }
 
-/// What the sender of a transaction must still have.
+/// A fencing condition: a session or an ownership that the sender of a transaction must still hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Guard {
-    /// The session is alive. Else `SessionExpired`.
+    /// The session must be alive. Otherwise the transaction is rejected with `SessionExpired`.
     Session(SessionId),
-    /// The partition has an owner, with this epoch. Else `StaleEpoch`.
+    /// The partition must be owned in this epoch. Otherwise the transaction is rejected with
+    /// `StaleEpoch`.
     Partition {
         /// The partition.
         id: PartitionId,
@@ -377,16 +389,16 @@ pub enum Guard {
     },
 }
 
-/// A condition on the records that a range names.
+/// A condition on the records in a range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Precondition {
-    /// Which records.
+    /// The records to test.
     pub target: KeyRange,
-    /// What must hold.
+    /// The test that they must pass.
     pub test: Test,
 }
 
-/// What must hold of the records that a precondition names.
+/// The test that a precondition applies to its records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Test {
     /// At least one exists.
@@ -399,30 +411,30 @@ pub enum Test {
     Value(bytes::Bytes),
 }
 
-/// One operation of a transaction. Sees the effects of those before it.
+/// One operation of a transaction. It sees the effects of the preceding operations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Reads records in key order, at most `limit` (0: the limit in the settings).
     Get {
-        /// Which records.
+        /// The records to read.
         range: KeyRange,
-        /// At most so many.
+        /// The maximum number of records. 0 means `range_records_max`.
         limit: u32,
     },
     /// Writes one record: an entry or a setting.
     Put {
-        /// Where.
+        /// The key to write.
         key: Key,
-        /// What; its kind is the key's.
+        /// The new record, whose kind must match the key's.
         record: Record,
-        /// Return the record as it was before.
+        /// Whether to return the previous record.
         return_previous: bool,
     },
     /// Deletes records: entries or settings.
     Delete {
-        /// Which records.
+        /// The records to delete.
         range: KeyRange,
-        /// Return the records as they were before.
+        /// Whether to return the deleted records.
         return_previous: bool,
     },
 }
@@ -433,13 +445,13 @@ pub enum Operation {
 pub struct ApplyNetwork {
     /// The network.
     pub name: Name,
-    /// What it should be. Apply brings it into canonical order.
+    /// The new spec. Apply sorts it into canonical order.
     pub spec: NetworkSpec,
     /// The plan: for each process of the canonical (sorted by id) spec, its partition's number.
     /// Every number below `spec.policy.partitions` occurs.
     pub assignment: Vec<u32>,
-    /// What the plan was based on: the `modified` of the network's record, or None when the
-    /// network must not exist. Otherwise the command is rejected as a stale plan.
+    /// The `modified` revision of the network's record that the plan was based on, or `None` if the
+    /// network must not exist. On a mismatch the command is rejected as a stale plan.
     pub basis: Option<crate::id::Revision>,
 }
 
@@ -450,22 +462,23 @@ pub struct ScaleProcesses {
     pub network: Name,
     /// The processes, each at most once.
     pub changes: Vec<ScaledProcess>,
-    /// What the changes were planned on: when it has changed, the command is rejected. Empty: nothing.
+    /// The records that the changes were planned on. The command is rejected if they have changed.
+    /// An empty basis checks nothing.
     pub basis: Basis,
 }
 
-/// How many instances of a process there are to be.
+/// The new parallelism of one process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScaledProcess {
     /// The number of its partition.
     pub partition: u32,
     /// The process.
     pub process: Name,
-    /// How many, within the bounds of the process.
+    /// The number of instances, within the bounds of the process.
     pub parallelism: u32,
 }
 
-/// What one log entry holds: requests that were proposed together, in order.
+/// The payload of one log entry: requests that were proposed together, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     /// The leader's wall clock when it proposed this, in milliseconds since 1970.

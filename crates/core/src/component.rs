@@ -1,7 +1,9 @@
-//! Which components workers can run: labels whose names begin with [`COMPONENT_LABEL`] say it.
+//! The components that a worker can run, declared by labels whose names start with
+//! [`COMPONENT_LABEL`].
 //!
-//! A partition goes only to a worker that has the components of all its processes. A worker without such labels takes any
-//! partition: it stands for programs that know by themselves what they run.
+//! A partition is placed only on a worker that has the components of all its processes. A worker
+//! without such labels accepts any partition; this supports programs that decide for themselves
+//! what they run.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +12,27 @@ use crate::{
     record::{NetworkSpec, PlacedProcess},
 };
 
-/// What the name of a label begins with that names a component.
+/// The name prefix of labels that declare a component.
 pub const COMPONENT_LABEL: &str = "component:";
 
-/// The value of such a label.
+/// The value of a label that declares a component.
 pub const COMPONENT_VALUE: &str = "known";
 
-/// The name of the label that says that a worker has a component.
+/// Returns the name of the label that declares `component`.
 #[must_use]
 pub fn component_label(component: &str) -> String {
     format!("{COMPONENT_LABEL}{component}")
 }
 
-/// Whether labels say which components a worker has.
+/// Returns whether `labels` declare any components.
 #[must_use]
 pub fn names_components(labels: &BTreeMap<String, String>) -> bool {
     let next = labels.range(COMPONENT_LABEL.to_owned()..).next();
     next.is_some_and(|(name, _)| name.starts_with(COMPONENT_LABEL))
 }
 
-/// The first component of processes that a worker with these labels lacks.
+/// Returns the first component of `processes` that a worker with these labels lacks. `None` if it
+/// has them all, or declares no components.
 #[must_use]
 pub fn lacked_component<'a>(
     labels: &BTreeMap<String, String>,
@@ -42,7 +45,7 @@ pub fn lacked_component<'a>(
     components(spec, processes).find(|component| !labels.contains_key(&component_label(component)))
 }
 
-/// The components of processes of a network.
+/// Returns the component of each of `processes`.
 pub fn components<'a>(
     spec: &'a NetworkSpec,
     processes: &[PlacedProcess],
@@ -53,7 +56,7 @@ pub fn components<'a>(
     })
 }
 
-/// What a label stands for, for a person: "label zone=a", or "component score".
+/// Describes a label for messages: "label zone=a", or "component score".
 pub(crate) fn label_text(label: &str) -> String {
     if let Some(permission) = permission_text(label) {
         return permission.to_owned();

@@ -1,8 +1,8 @@
-//! Connections between partitions: what one carries and by which rules, and how it is doing.
+//! Connections between partitions: their edges, policy and status.
 //!
-//! Two records under one id. [`Connection`] follows from the network alone; [`ConnectionStatus`]
-//! from who owns the two partitions and from what was seen, so that a partition that moves does
-//! not rewrite the edges of its connections.
+//! Each connection has two records under one id. `Connection` derives from the network alone, and
+//! [`ConnectionStatus`] from the owners of the two partitions and their reports. Moving a partition
+//! therefore does not rewrite the edges of its connections.
 //!
 //! ```text
 //! an end has no owner: no status
@@ -14,7 +14,8 @@
 //!       +---+----------- broken -----------------------------------+---> failed
 //! ```
 //!
-//! Invariant: a status names exactly the grants of both ends; a grant that ends takes it along.
+//! Invariant: a status names exactly the current grants of both ends, and ends when either grant
+//! ends.
 
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ use crate::{
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{Due, Seen};
 
-/// Most bytes of what is kept of an error.
+/// Maximum length of a stored connection error, in bytes.
 pub const CONNECTION_ERROR_BYTES_MAX: usize = 128;
 
 /// The process edges that cross from one partition to another of the same network.
@@ -40,34 +41,35 @@ pub const CONNECTION_ERROR_BYTES_MAX: usize = 128;
 pub struct Connection {
     /// The edges, sorted by (from, to). Never empty.
     pub edges: Vec<ProcessEdge>,
-    /// By which rules: complete, as it was when the network was applied.
+    /// The policy, with defaults resolved from the settings when the network was applied.
     pub policy: ConnectionPolicy,
 }
 
-/// By which rules partitions are connected. 0: left to the settings, which only a description does.
+/// The retry, timeout and flow-control policy of connections. A field of 0 defers to the cluster
+/// setting, and occurs only in a network spec.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionPolicy {
-    /// Most retries in a row; then it has failed.
+    /// Maximum number of consecutive retries before the connection is marked as failed.
     pub attempts_max: u64,
-    /// Every back-off is this part of the one before, percent.
+    /// Each backoff as a percentage of the previous one.
     pub backoff_factor_percent: u64,
-    /// The first back-off, milliseconds.
+    /// The initial backoff, in milliseconds.
     pub backoff_ms: u64,
-    /// The longest back-off, milliseconds.
+    /// The maximum backoff, in milliseconds.
     pub backoff_ms_max: u64,
-    /// Most bytes under way, not acknowledged yet.
+    /// Maximum number of unacknowledged bytes in flight.
     pub bytes_in_flight_max: u64,
-    /// It must be up so soon, milliseconds.
+    /// The time within which the connection must come up, in milliseconds.
     pub connect_timeout_ms: u64,
-    /// Most messages under way, not acknowledged yet.
+    /// Maximum number of unacknowledged messages in flight.
     pub messages_in_flight_max: u64,
-    /// What is sent must be answered so soon, milliseconds.
+    /// The time within which a request must get a response, in milliseconds.
     pub request_timeout_ms: u64,
 }
 
 impl ConnectionPolicy {
-    /// The fields by name. Each has the bounds and the default of the setting of its name, after
-    /// `connection_`.
+    /// Returns the fields with their names. Each has the bounds and the default of the setting with
+    /// the same name prefixed by `connection_`.
     #[must_use]
     pub const fn fields(&self) -> [(&'static str, u64); 8] {
         [
@@ -82,7 +84,7 @@ impl ConnectionPolicy {
         ]
     }
 
-    /// The field of this name. None: there is none.
+    /// Returns the field with this name, or `None` if there is no such field.
     pub fn field_mut(&mut self, name: &str) -> Option<&mut u64> {
         match name {
             "attempts_max" => Some(&mut self.attempts_max),
@@ -97,7 +99,7 @@ impl ConnectionPolicy {
         }
     }
 
-    /// The smallest and the largest value of a field.
+    /// Returns the minimum and maximum value of a field.
     #[must_use]
     pub fn bounds(field: &str) -> (u64, u64) {
         let name = Name::new(&format!("connection_{field}"));
@@ -105,16 +107,16 @@ impl ConnectionPolicy {
         definition.map_or((1, u64::MAX), |it| (it.min, it.max))
     }
 
-    /// Whether everything is left to the settings.
+    /// Returns whether every field is 0, and so defers to the settings.
     #[must_use]
     pub fn is_open(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Checks what is given.
+    /// Validates the fields that are set.
     ///
     /// # Errors
-    /// The first rule that is broken, with the path of the field in a network's description.
+    /// Fails with the first violated rule and the field's path in the network spec.
     pub fn validate(&self) -> Result<(), Rejection> {
         for (name, value) in self.fields().into_iter().filter(|(_, value)| *value > 0) {
             let (min, max) = Self::bounds(name);
@@ -130,8 +132,8 @@ impl ConnectionPolicy {
         Ok(())
     }
 
-    /// The same with what is not given from the settings. The longest back-off is no shorter than
-    /// the first.
+    /// Returns a copy with unset fields taken from the settings. The maximum backoff is raised to
+    /// at least the initial one.
     #[must_use]
     pub fn resolved(&self, settings: &Settings) -> Self {
         let or = |given: u64, setting: u64| if given > 0 { given } else { setting };
@@ -158,7 +160,7 @@ impl ConnectionPolicy {
         }
     }
 
-    /// How long to wait after a break, with so many retries made before it.
+    /// Returns the backoff in milliseconds after a break that follows `attempts` retries.
     #[must_use]
     pub fn backoff_after(&self, attempts: u32) -> u64 {
         let mut backoff = self.backoff_ms;
@@ -175,29 +177,30 @@ impl ConnectionPolicy {
 }
 
 impl NetworkSpec {
-    /// The rules of its connections, with what it does not say from the settings.
+    /// Returns the network's connection policy, with unset fields taken from the settings.
     #[must_use]
     pub fn connection_policy(&self, settings: &Settings) -> ConnectionPolicy {
         self.connection.resolved(settings)
     }
 }
 
-/// How a connection is doing whose two partitions have owners.
+/// The status of a connection whose two partitions both have owners.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionStatus {
-    /// The grant of the partition that sends.
+    /// The grant of the sending partition.
     pub from: ConnectionEnd,
-    /// The grant of the partition that receives.
+    /// The grant of the receiving partition.
     pub to: ConnectionEnd,
-    /// What it is doing.
+    /// The current state.
     pub state: ConnectionState,
-    /// How often it was retried since it was up for long enough, or since its ends have these owners.
+    /// The number of retries since the connection was last up for longer than the maximum backoff,
+    /// or since its owners changed.
     pub attempts: u32,
-    /// Since when it does that, by the state's clock.
+    /// When the connection entered this state, in milliseconds by the state's clock.
     pub since_ms: u64,
-    /// When it is to be retried, by the state's clock. 0: it is not.
+    /// When the next retry is due, in milliseconds by the state's clock. 0 if none is scheduled.
     pub retry_at_ms: u64,
-    /// What went wrong last, since it was up. At most [`CONNECTION_ERROR_BYTES_MAX`] bytes.
+    /// The last error since the connection was up. At most [`CONNECTION_ERROR_BYTES_MAX`] bytes.
     pub error: Arc<str>,
 }
 
@@ -211,58 +214,60 @@ pub struct ConnectionEnd {
 }
 
 named_enums! {
-    /// What a connection is doing whose two partitions have owners.
+    /// The state of a connection whose two partitions both have owners.
     ConnectionState {
-        /// Its ends are to connect.
+        /// The owners are expected to establish the connection.
         Connecting = "connecting",
-        /// It carries messages.
+        /// The connection carries messages.
         Up = "up",
-        /// It does not; it is retried after a back-off.
+        /// The connection is down, and is retried after a backoff.
         Broken = "broken",
-        /// It was retried as often as its policy allows.
+        /// The connection has used all the retries that its policy allows.
         Failed = "failed",
     }
 }
 
-/// What the owner of an end saw of a connection.
+/// A report on a connection from the owner of one end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionReport {
     /// The connection.
     pub id: ConnectionId,
-    /// The epoch of the partition that sends.
+    /// The epoch of the sending partition.
     pub from_epoch: Epoch,
-    /// The epoch of the partition that receives.
+    /// The epoch of the receiving partition.
     pub to_epoch: Epoch,
-    /// What was seen.
+    /// The observed state.
     pub seen: ConnectionObservation,
 }
 
-/// What was seen of a connection.
+/// The state of a connection as a worker observed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConnectionObservation {
-    /// It carries messages.
+    /// The connection carries messages.
     Up,
-    /// It does not, for this reason.
+    /// The connection is down, with this error.
     Broken(String),
 }
 
-/// What is due for a connection.
+/// A timeout or retry that is due for a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionStep {
     /// The connection.
     pub id: ConnectionId,
-    /// The revision of the status that it is due for. Another one: it is due no more.
+    /// The `modified` revision of the status that the step applies to. The step is skipped if the
+    /// status has changed.
     pub modified: Revision,
-    /// What is due.
+    /// The action that is due.
     pub due: ConnectionAction,
 }
 
-/// What is due for a connection after some time.
+/// A timer-driven transition of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConnectionAction {
-    /// It is broken and its back-off is over: it is to connect again, or has failed.
+    /// The backoff of a broken connection has elapsed: it reconnects, or fails if it has no retries
+    /// left.
     Retry,
-    /// It is connecting for too long: it is broken.
+    /// The connect timeout has elapsed: the connection becomes broken.
     TimeOut,
 }
 

@@ -1,8 +1,8 @@
-//! Which processes of a network must be in one partition, and which must not.
+//! Affinity constraints: which processes of a network must share a partition, and which must not.
 //!
-//! Processes of one affinity group are in one partition. Those of one anti-affinity group are in
-//! different ones, and so are those that require different values of one label. Must not know how an
-//! assignment is found.
+//! Processes of one affinity group share a partition. Processes of one anti-affinity group are in
+//! different partitions, as are processes that require different values of one label. Must not know
+//! how an assignment is found.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,32 +17,32 @@ use crate::{
     rejection::Rejection,
 };
 
-/// Two processes are not where their constraints allow.
+/// A violated constraint between two processes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{:?} and {:?} {rule}", first.as_str(), second.as_str())]
 pub struct Conflict {
-    /// The first of the two, in the order in which they were given.
+    /// The process that comes first in the input.
     pub first: Name,
-    /// The other one.
+    /// The other process.
     pub second: Name,
-    /// The place of the second, from 0.
+    /// The zero-based index of the second process.
     pub at: usize,
-    /// What they must keep.
+    /// The violated constraint.
     pub rule: Constraint,
 }
 
-/// What two processes must keep.
+/// A constraint between two processes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Constraint {
-    /// They are of this affinity group.
+    /// Both are in this affinity group.
     Together(Name),
-    /// They are of this anti-affinity group.
+    /// Both are in this anti-affinity group.
     Apart(Name),
     /// They require different values of one label.
     Label {
-        /// The label.
+        /// The label's name.
         name: String,
-        /// What they require, in their order.
+        /// The values that the first and the second process require.
         values: [String; 2],
     },
 }
@@ -71,7 +71,7 @@ impl fmt::Display for Constraint {
 /// Checks that each process may be in the partition that is given for it.
 ///
 /// # Errors
-/// The first conflict.
+/// Fails with the first conflict.
 pub fn check(processes: &[Process], partitions: &[u32]) -> Result<(), Conflict> {
     let mut groups: BTreeMap<&Name, (usize, u32)> = BTreeMap::new();
     let mut meeting = Meeting::default();
@@ -92,7 +92,8 @@ fn conflict(processes: &[Process], first: usize, at: usize, rule: Constraint) ->
     Conflict { first: id(first), second: id(at), at, rule }
 }
 
-/// Processes that meet in numbered places.
+/// The anti-affinity groups and label requirements seen so far in each numbered partition or
+/// affinity group.
 #[derive(Default)]
 struct Meeting<'a> {
     apart: BTreeMap<(u32, &'a Name), usize>,
@@ -100,7 +101,8 @@ struct Meeting<'a> {
 }
 
 impl<'a> Meeting<'a> {
-    /// One more process comes to a place.
+    /// Adds the process at index `at` to `place`. Fails if it conflicts with a process already
+    /// there.
     fn join(&mut self, processes: &'a [Process], at: usize, place: u32) -> Result<(), Conflict> {
         let process = &processes[at];
         if let Some(group) = &process.anti_affinity {
@@ -123,9 +125,10 @@ impl<'a> Meeting<'a> {
 }
 
 impl NetworkSpec {
-    /// How many partitions the constraints of its processes allow: at least as many as the largest
-    /// anti-affinity group has processes and one label has values; at most as many as there are processes,
-    /// those of one affinity group being one. Not every number between them need be possible.
+    /// Returns the range of partition counts that the constraints allow. The minimum is the size of
+    /// the largest anti-affinity group or the most values required of one label, whichever is
+    /// greater. The maximum is the number of processes, counting each affinity group as one. Not
+    /// every count in the range is necessarily feasible.
     #[must_use]
     pub fn partitions_possible(&self) -> RangeInclusive<u32> {
         let Counts { apart, values, units } = Counts::of(&self.processes);
@@ -136,8 +139,8 @@ impl NetworkSpec {
         count(least)..=count(units)
     }
 
-    /// Checks that its processes' constraints can be kept, as far as can be told without looking for
-    /// an assignment.
+    /// Checks that the constraints are satisfiable, as far as that can be decided without searching
+    /// for an assignment.
     pub(crate) fn validate_constraints(&self) -> Result<(), Rejection> {
         let processes = &self.processes;
         for (at, process) in processes.iter().enumerate() {
@@ -184,7 +187,7 @@ impl NetworkSpec {
     }
 }
 
-/// Two processes of one affinity group must not be together.
+/// Builds the rejection for two processes of one affinity group that may not share a partition.
 fn contradiction(conflict: Conflict, group: &Name) -> Rejection {
     let (Conflict { first, at, rule, .. }, group) = (conflict, group.as_str());
     let (field, rule) = match rule {
@@ -200,13 +203,13 @@ fn contradiction(conflict: Conflict, group: &Name) -> Rejection {
     Rejection::invalid(format!("processes[{at}].{field}"), rule)
 }
 
-/// What bounds the number of partitions.
+/// The counts that bound the number of partitions.
 struct Counts<'a> {
-    /// The places of the processes of each anti-affinity group.
+    /// The indices of the processes in each anti-affinity group.
     apart: BTreeMap<&'a Name, Vec<usize>>,
     /// The values that are required of each label.
     values: BTreeMap<&'a str, BTreeSet<&'a str>>,
-    /// How many processes there are, those of one affinity group being one.
+    /// The number of processes, counting each affinity group as one.
     units: usize,
 }
 

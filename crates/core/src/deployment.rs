@@ -30,7 +30,7 @@ pub const STOP: &str = "stop";
 /// The value of the pause key once no message is in flight. Until then, callers may have messages to redeliver.
 pub const DRAINED: &str = "drained";
 
-/// An accepted definition that is not in force.
+/// An accepted network definition that is not yet in effect.
 ///
 /// It is stored as a line of text and a body. Apply reads only the line, whose format is fixed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,24 +38,24 @@ pub const DRAINED: &str = "drained";
 pub enum Deployment {
     /// The leader applies it once the network has drained.
     Pending(Box<PendingDefinition>),
-    /// The cluster rejected it then, for this reason.
+    /// The cluster rejected it after the drain, for this reason.
     Failed(String),
 }
 
-/// What an apply has asked for.
+/// The definition that an apply request submitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PendingDefinition {
-    /// As it was sent.
+    /// The spec as it was submitted.
     pub spec: NetworkSpec,
-    /// None: the stored options stay.
+    /// The new options. `None` keeps the stored options.
     pub options: Option<NetworkOptions>,
     /// Whether to switch without a drain.
     pub force: bool,
 }
 
 impl PendingDefinition {
-    /// See the fields.
+    /// Creates a pending definition. `force` switches without a drain.
     #[must_use]
     pub fn new(spec: NetworkSpec, options: Option<NetworkOptions>, force: bool) -> Self {
         Self { spec, options, force }
@@ -63,7 +63,7 @@ impl PendingDefinition {
 }
 
 impl Deployment {
-    /// The value of its entry.
+    /// Encodes the value of the `deploy/pending` entry.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         match self {
@@ -75,7 +75,8 @@ impl Deployment {
         }
     }
 
-    /// None: it is corrupt, or uses another pool than the one that its writer was authorized for.
+    /// Decodes an entry's value. Returns `None` if it is corrupt, or uses a different pool than its
+    /// writer was authorized for.
     #[must_use]
     pub fn decode(value: &[u8]) -> Option<Self> {
         if let Some(why) = value.strip_prefix(b"failed\n") {
@@ -97,7 +98,7 @@ pub(crate) fn pool_of(value: &[u8]) -> Option<Name> {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Found<'a> {
-    /// Its value and session.
+    /// The entry's value and session.
     pub entry: &'a Entry,
     /// The revision of its last change.
     pub modified: Revision,
@@ -110,13 +111,13 @@ impl<'a> Found<'a> {
     }
 }
 
-/// The entry with this key.
+/// Returns the entry with this key, if it exists.
 #[must_use]
 pub fn find(state: &State, key: String) -> Option<Found<'_>> {
     Found::of(state.get(&Key::entry(key))?)
 }
 
-/// The entries below a prefix, each with the rest of its key.
+/// Returns the entries below a prefix, each with the rest of its key.
 pub fn below(state: &State, prefix: String) -> impl Iterator<Item = (&[u8], Found<'_>)> {
     let start = Key::entry(prefix);
     state.records.range(start.clone()..).map_while(move |(key, record)| {
@@ -124,7 +125,7 @@ pub fn below(state: &State, prefix: String) -> impl Iterator<Item = (&[u8], Foun
     })
 }
 
-/// Whether every member that can lead carries out deployments.
+/// Returns whether the feature level guarantees that any leader can carry out deployments.
 #[must_use]
 pub fn has_deployments(state: &State) -> bool {
     state.level() >= WITH_DEPLOYMENTS
@@ -142,7 +143,7 @@ pub fn pending_key(network: &Name) -> String {
     deploy_prefix(network) + "pending"
 }
 
-/// The prefix of the keys that give orders to workers.
+/// Returns the prefix of the keys that instruct workers to drain or stop.
 #[must_use]
 pub fn orders_prefix(network: &Name) -> String {
     format!("networks/{network}/suspend/")
@@ -166,26 +167,27 @@ pub fn pause_key(network: &Name) -> String {
     orders_prefix(network) + "pause"
 }
 
-/// Followed by a worker's name, the key of its confirmation.
+/// Returns the prefix of workers' confirmation keys. The worker's name follows it.
 #[must_use]
 pub fn confirmations_prefix(network: &Name) -> String {
     format!("networks/{network}/suspended/")
 }
 
-/// Identifies a source in messages and deduplication records. The highest bit is that of callers.
+/// Returns the id of a source in messages and deduplication records. The highest bit is clear: it
+/// is reserved for external callers.
 #[must_use]
 pub fn source_id(network: &str, process: &str) -> u64 {
     xxh3_64(format!("{network}/{process}").as_bytes()) & (u64::MAX >> 1)
 }
 
-/// The source of a record in `commits/`, and the number of its newest message.
+/// Parses a record in `commits/` into its source id and the number of its newest message.
 #[must_use]
 pub fn counted_up_to(record: &[u8]) -> Option<(u64, u64)> {
     let ((_format, source, number), _): ((u8, u64, u64), _) = codec::decode_part(record).ok()?;
     Some((source, number))
 }
 
-/// The first two numbers of an entry in `position/` or `sent/`.
+/// Parses the first two numbers of an entry in `position/` or `sent/`.
 #[must_use]
 pub fn two_numbers(value: &[u8]) -> Option<(u64, u64)> {
     let mut parts = value.split(|byte| *byte == b' ');
@@ -193,7 +195,7 @@ pub fn two_numbers(value: &[u8]) -> Option<(u64, u64)> {
     Some((number()?, number()?))
 }
 
-/// Whether an entry in `timers/` holds the unfinished outputs of a firing.
+/// Returns whether an entry in `timers/` holds the unacknowledged outputs of a fired timer.
 #[must_use]
 pub fn has_fired(timer: &[u8]) -> bool {
     timer.first() == Some(&1)

@@ -1,26 +1,27 @@
-//! How many partitions the author of a network asked for, while the leader has split some.
+//! The partitioning that a network's author asked for, kept while the leader has split partitions.
 
 use serde::{Deserialize, Serialize};
 
 use crate::record::PartitionPolicy;
 
-/// The partitions that a network's author asked for. The leader has others in force.
+/// The partitioning that a network's author asked for, while the leader has put a different one
+/// into effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DescribedPartitions {
-    /// How many.
+    /// The number of partitions.
     pub count: u32,
-    /// How large each is to be beside the others. Empty: all alike.
+    /// The relative size of each partition. Empty means equal sizes.
     pub shares: Vec<u32>,
 }
 
 impl DescribedPartitions {
-    /// Those that a policy asks for.
+    /// Returns the partitioning that a policy asks for.
     #[must_use]
     pub fn from_policy(policy: &PartitionPolicy) -> Self {
         Self { count: policy.count(), shares: policy.shares.clone() }
     }
 
-    /// Whether a policy asks for the same again, or leaves the number open.
+    /// Returns whether a policy asks for this same partitioning, or leaves the count unspecified.
     #[must_use]
     pub fn is_meant_by(&self, policy: &PartitionPolicy) -> bool {
         policy.count() == 0 || Self::from_policy(policy) == *self

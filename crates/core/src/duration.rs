@@ -1,15 +1,18 @@
-//! Durations as people write them: `500ms`, `1.5 s`, `10m`, `2h`, or a number whose unit the place implies.
+//! Parsing of human-readable durations: `500ms`, `1.5 s`, `10m`, `2h`, or a bare number whose unit
+//! the context implies.
 
 use crate::amount::Decimal;
 
-/// Units, with their length in milliseconds. The longer names first where one ends like another.
+/// Units, with their length in milliseconds. A unit comes before any shorter unit that is its
+/// suffix.
 const UNITS: [(&str, u64); 6] =
     [("ms", 1), ("min", 60_000), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
-/// What a duration looks like, for messages.
+/// The rule for valid durations, for error messages.
 pub const RULE: &str = "must be a number and a unit, such as 500ms, 5s, 1m or 2h";
 
-/// Reads a duration, in milliseconds. `bare`: how many milliseconds one of a number without a unit is.
+/// Parses a duration into milliseconds. A number without a unit is multiplied by `bare`
+/// milliseconds.
 ///
 /// ```
 /// use quorate_core::duration::millis;

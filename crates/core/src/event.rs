@@ -1,6 +1,6 @@
-//! What one revision changed.
+//! Events: the changes of one revision.
 //!
-//! Owns the shape that apply returns, history keeps and change streams deliver.
+//! Defines the type that apply returns, the history keeps and change streams deliver.
 
 use std::sync::{Arc, OnceLock};
 
@@ -23,7 +23,7 @@ pub struct Event {
     pub time_ms: u64,
     /// The changes.
     pub changes: Vec<Change>,
-    /// Who made them, and why.
+    /// The author of the changes and the reason for them.
     pub origin: Origin,
 }
 
@@ -36,14 +36,14 @@ pub struct Change {
     pub current: Option<Arc<Versioned<Record>>>,
     /// The record before the change; None: the key was absent.
     pub previous: Option<Arc<Versioned<Record>>>,
-    /// A place for the one encoding of this change that all subscribers share: filled by whoever
-    /// encodes it first. `[0]` without the previous record, `[1]` with it. No part of the value.
+    /// A cache of the change's encoding, shared by all subscribers and filled by the first to
+    /// encode it: `[0]` without the previous record, `[1]` with it. Not serialized or compared.
     #[serde(skip)]
     pub encoded: [OnceLock<Bytes>; 2],
 }
 
 impl Change {
-    /// Makes a change.
+    /// Creates a change with an empty encoding cache.
     #[must_use]
     pub fn new(
         key: Key,

@@ -1,6 +1,6 @@
-//! Which changes a subscriber wants to see.
+//! Filters that select the changes a subscriber receives.
 //!
-//! Keys in a state are canonical; of others nothing is promised.
+//! Keys in a state are canonical. Results for other keys are unspecified.
 
 use bytes::Bytes;
 
@@ -13,7 +13,8 @@ use crate::{
     record::Record,
 };
 
-/// Every condition that is set must hold. The default matches everything.
+/// A filter on changes and records. Every condition that is set must hold; the default matches
+/// everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
     /// Only these kinds. Empty: all.
@@ -29,7 +30,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// The same for a subscriber that knows this level: all kinds are all that it can decode.
+    /// Narrows an empty `kinds` to the kinds that a subscriber at feature level `known` can decode.
     #[must_use]
     pub fn at_level(mut self, known: Level) -> Self {
         if self.kinds.is_empty() {
@@ -38,7 +39,7 @@ impl Filter {
         self
     }
 
-    /// Whether a change is wanted.
+    /// Returns whether a change passes the filter.
     #[must_use]
     pub fn matches(&self, change: &Change) -> bool {
         let Change { key, current, previous, .. } = change;
@@ -49,14 +50,15 @@ impl Filter {
         self.matches_key(key) && self.worker.as_ref().is_none_or(of)
     }
 
-    /// Whether a record is wanted.
+    /// Returns whether a record passes the filter.
     #[must_use]
     pub fn matches_record(&self, key: &Key, record: &Record) -> bool {
         let of = |worker: &Name| record.is_of_worker(key, worker);
         self.matches_key(key) && self.worker.as_ref().is_none_or(of)
     }
 
-    /// What can be said of a key alone: false is no, whatever its record is.
+    /// Checks the conditions that depend only on the key. If it returns false, no record with this
+    /// key matches.
     #[must_use]
     pub fn matches_key(&self, key: &Key) -> bool {
         let place = key.kind.place();
@@ -70,7 +72,7 @@ impl Filter {
             && self.partition.as_ref().is_none_or(touches)
     }
 
-    /// The ranges that hold every record that can match, in key order.
+    /// Returns the ranges that contain every record that can match, in key order.
     pub fn ranges(&self) -> impl Iterator<Item = KeyRange> {
         let partition = self.partition.as_ref().map(|partition| &partition.network);
         let network = self.network.as_ref().or(partition);
@@ -82,7 +84,7 @@ impl Filter {
     }
 }
 
-/// The kinds that are known at a level; empty when all are.
+/// Returns the kinds that feature level `known` supports, or an empty list if it supports all.
 fn known_kinds(all: impl IntoIterator<Item = (Kind, Level)>, known: Level) -> Vec<Kind> {
     let (old, new): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, since)| *since <= known);
     if new.is_empty() { Vec::new() } else { old.into_iter().map(|(kind, _)| kind).collect() }

@@ -1,7 +1,7 @@
-//! Values for tests of all crates.
+//! Test fixtures for all crates.
 //!
-//! Compiled always, and in no documentation: behind a feature, every crate above this one would be
-//! compiled twice, with it and without. Must not be used outside of tests: what is not valid panics.
+//! Always compiled, and hidden from the documentation: behind a feature, every dependent crate
+//! would be compiled twice. Must not be used outside of tests, because invalid input panics.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -27,31 +27,31 @@ use crate::{
     state::{Identity, State},
 };
 
-/// A name.
+/// Parses a name.
 #[must_use]
 pub fn name(text: &str) -> Name {
     text.parse().expect("a name in a test is valid")
 }
 
-/// A partition's id: `net/0`.
+/// Parses a partition id such as `net/0`.
 #[must_use]
 pub fn partition(text: &str) -> PartitionId {
     PartitionId::parse(text).expect("a partition's id in a test is valid")
 }
 
-/// A connection's id: `net/0->net/1`.
+/// Parses a connection id such as `net/0->net/1`.
 #[must_use]
 pub fn connection(text: &str) -> ConnectionId {
     ConnectionId::parse(text).expect("a connection's id in a test is valid")
 }
 
-/// Amounts by resource.
+/// Builds resources from pairs of name and amount.
 #[must_use]
 pub fn resources<const N: usize>(amounts: [(&str, u64); N]) -> Resources {
     amounts.into_iter().map(|(resource, amount)| (name(resource), amount)).collect()
 }
 
-/// Puts one record, without a condition.
+/// Builds a command that puts one record unconditionally.
 #[must_use]
 pub fn put(key: Key, record: Record) -> Command {
     let put = Operation::Put { key, record, return_previous: false };
@@ -70,7 +70,7 @@ pub fn accept(state: &mut State, command: &Command) -> Reply {
     applied.outcome.result.expect("a command in a test is accepted")
 }
 
-/// Opens a session of this label.
+/// Opens a session with this label.
 pub fn open_session(state: &mut State, label: &str) -> SessionId {
     match accept(state, &Command::OpenSession { ttl_ms: 5_000, label: label.into() }) {
         Reply::OpenSession { id, .. } => id,
@@ -108,8 +108,8 @@ pub fn chain(network: &str, partitions: u32) -> ApplyNetwork {
     ApplyNetwork { name: name(network), spec, assignment: (0..partitions).collect(), basis: None }
 }
 
-/// A state with at least one record of every kind: networks `n` and `m` with three partitions each, which
-/// workers `a` and `b` own but for the last, an entry, a setting, and so on.
+/// Builds a state with at least one record of every kind: networks `n` and `m` with three
+/// partitions each, of which workers `a` and `b` own the first two, an entry, a setting, and so on.
 #[must_use]
 pub fn every_kind() -> State {
     let mut state = empty_state();

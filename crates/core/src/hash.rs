@@ -1,8 +1,8 @@
-//! The parts of the state hash: one number per record and per event, added up.
+//! The components of the state hash, which is the sum of one hash per record and per event.
 //!
-//! A sum does not depend on order, so a change costs one subtraction and one addition, whatever
-//! the size of the state. The numbers are XXH3 (64 bit, <https://xxhash.com>), seeded by what came
-//! before; they are the same on every platform. They guard against divergence, not against an
+//! A sum does not depend on order, so a change costs one subtraction and one addition regardless of
+//! the size of the state. The hashes are 64-bit XXH3 (<https://xxhash.com>), chained through the
+//! seed, and are the same on every platform. They detect divergence, and are no defense against an
 //! adversary.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -19,7 +19,8 @@ pub(crate) fn fold<const N: usize>(seed: u64, numbers: [u64; N]) -> u64 {
     numbers.into_iter().fold(seed, |seed, number| xxh3_64_with_seed(&number.to_le_bytes(), seed))
 }
 
-/// A record under its key. Never 0 on purpose: 0 stands for "absent" where events are hashed.
+/// Hashes a record with its key. Never returns 0, which stands for an absent record in event
+/// hashes.
 pub(crate) fn record(key: &Key, record: &Versioned<Record>) -> u64 {
     let seed = xxh3_64_with_seed(&key.bytes, key.kind as u64);
     let value = match &record.value {
@@ -30,7 +31,8 @@ pub(crate) fn record(key: &Key, record: &Versioned<Record>) -> u64 {
     versioned(value, [record.created.0, record.modified.0, record.version])
 }
 
-/// A window as a record under its session's key: what [`record`] says, at a fraction of the cost.
+/// Hashes a request window under its session's key. Equals [`record`] of the same data, but is much
+/// cheaper.
 pub(crate) fn window(session: SessionId, at: Revision, window: Window) -> u64 {
     let seed = xxh3_64_with_seed(&session.to_bytes(), Kind::Window as u64);
     let value = Record::Window(window);
@@ -38,7 +40,7 @@ pub(crate) fn window(session: SessionId, at: Revision, window: Window) -> u64 {
     versioned(value, [at.0, at.0, 1])
 }
 
-/// The hash of a value, with what its record has beside it.
+/// Combines the hash of a value with its record's revisions and version.
 fn versioned(value: u64, [created, modified, version]: [u64; 3]) -> u64 {
     let mut numbers = [0; 24];
     numbers[..8].copy_from_slice(&created.to_le_bytes());
@@ -47,17 +49,17 @@ fn versioned(value: u64, [created, modified, version]: [u64; 3]) -> u64 {
     xxh3_64_with_seed(&numbers, value).max(1)
 }
 
-/// A text, after what came before.
+/// Folds a string into a hash.
 pub(crate) fn text(seed: u64, text: &str) -> u64 {
     xxh3_64_with_seed(text.as_bytes(), seed)
 }
 
-/// A record that may be absent.
+/// Hashes a record, or returns 0 if it is absent.
 pub(crate) fn optional(key: &Key, versioned: Option<&Versioned<Record>>) -> u64 {
     versioned.map_or(0, |versioned| record(key, versioned))
 }
 
-/// Starts the hash of something else than a record, so that the two cannot be mixed up.
+/// Returns a seed for hashing something other than a record (domain separation).
 pub(crate) fn domain(name: &str) -> u64 {
     xxh3_64(name.as_bytes())
 }

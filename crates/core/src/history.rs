@@ -1,12 +1,12 @@
-//! The newest changes, kept so that subscribers can resume: bounded by bytes and age, trimmed in
-//! apply by the state's clock, so that every replica keeps the same history.
+//! The most recent events, kept so that subscribers can resume. The history is bounded by bytes and
+//! age, and apply trims it by the state's clock, so every replica keeps the same events.
 //!
-//! Times rise with the revisions, until the clock is set back: then older events can have later
-//! times. They are too old with the first event after them that is.
+//! Event times are monotonic unless the clock is set back; then older events can have later times.
+//! Such events expire together with the first later event that expires.
 //!
 //! Invariants: the revisions are contiguous and end at the state's revision; the newest event is
-//! kept whatever its size and age; bytes and hash are those of the events that are kept; what is
-//! dropped follows from the events and the clock alone, however the history came to be here.
+//! kept regardless of its size and age; the byte count and hash cover exactly the retained events;
+//! trimming depends only on the events and the clock, not on how the replica obtained its history.
 
 use std::sync::Arc;
 
@@ -20,16 +20,17 @@ use crate::{
     size,
 };
 
-/// The newest changes, without a gap. A clone is cheap.
+/// The most recent events, without gaps. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct History {
     events: imbl::Vector<Kept>,
     oldest: Revision,
     bytes: u64,
     sum: u64,
-    /// Revision and time of each event that is earlier than the one before it.
+    /// The revision and time of each event whose time is earlier than its predecessor's.
     falls: imbl::Vector<(Revision, u64)>,
-    /// The ids that clients chose for the leases which end in these events: their past keys still show them.
+    /// The client-chosen ids of leases that end in these events. Past versions of their keys still
+    /// report them.
     ended_leases: imbl::OrdMap<SessionId, i64>,
 }
 
@@ -42,7 +43,7 @@ struct Kept {
 }
 
 impl History {
-    /// No events yet; the first will be at this revision.
+    /// Creates an empty history whose first event will have revision `oldest`.
     pub(crate) fn starting_at(oldest: Revision) -> Self {
         let (events, falls, ended_leases) = Default::default();
         Self { events, oldest, bytes: 0, sum: 0, falls, ended_leases }
@@ -54,33 +55,33 @@ impl History {
         self.oldest
     }
 
-    /// How many revisions are kept.
+    /// Returns the number of retained revisions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.events.len()
     }
 
-    /// Whether no revision is kept.
+    /// Returns whether no revision is retained.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.events.is_empty()
     }
 
-    /// What the events count for against `history_bytes_max`.
+    /// Returns the accounted size of the events, which `history_bytes_max` limits.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The event of one revision, if it is kept.
+    /// Returns the event of one revision, if it is retained.
     #[must_use]
     pub fn get(&self, revision: Revision) -> Option<&Arc<Event>> {
         let index = revision.0.checked_sub(self.oldest.0)?;
         self.events.get(usize::try_from(index).ok()?).map(|kept| &kept.event)
     }
 
-    /// The events from this revision on, in order. The caller checked `from >= oldest()`. Costs
-    /// what is taken, not what is skipped.
+    /// Returns the events from this revision on, in order. The caller must check
+    /// `from >= oldest()`. The cost depends on the events consumed, not on those skipped.
     pub fn from(&self, from: Revision) -> impl Iterator<Item = &Arc<Event>> {
         let skipped = usize::try_from(from.0.saturating_sub(self.oldest.0)).unwrap_or(usize::MAX);
         let skipped = skipped.min(self.events.len());
@@ -96,19 +97,19 @@ impl History {
         self.sum
     }
 
-    /// Bytes and sum as they are kept.
+    /// Returns the incrementally maintained byte count and hash sum.
     pub(crate) fn totals(&self) -> (u64, u64) {
         (self.bytes, self.sum)
     }
 
-    /// Bytes and sum as they should be.
+    /// Recomputes the byte count and hash sum from the events.
     pub(crate) fn recomputed_totals(&self) -> (u64, u64) {
         self.events.iter().fold((0, 0), |(bytes, sum): (u64, u64), kept| {
             (bytes + size::event(&kept.event), sum.wrapping_add(event_hash(&kept.event)))
         })
     }
 
-    /// Adds the next event, whose hash is known.
+    /// Appends the next event with its precomputed hash.
     pub(crate) fn push(&mut self, event: Arc<Event>, hash: u64) {
         let bytes = size::event(&event);
         if self.events.back().is_some_and(|last| event.time_ms < last.event.time_ms) {
@@ -120,7 +121,7 @@ impl History {
         self.events.push_back(Kept { event, bytes, hash });
     }
 
-    /// Drops what is too old or too much, but for the newest event.
+    /// Drops events that exceed the age or size limit, but never the newest.
     pub(crate) fn trim(&mut self, time_ms: u64, age_ms_max: u64, bytes_max: u64) {
         let born = time_ms.saturating_sub(age_ms_max);
         while self.events.len() > 1
@@ -160,7 +161,7 @@ pub(crate) fn event_hash(event: &Event) -> u64 {
     })
 }
 
-/// Where the hash of an event begins, for who knows the hashes of its records.
+/// Returns the seed of an event's hash, for callers that already have the hashes of its records.
 pub(crate) fn event_seed(revision: Revision, time_ms: u64, origin: &Origin) -> u64 {
     let seed = hash::fold(hash::domain("event"), [revision.0, time_ms]);
     hash::text(hash::text(seed, &origin.label), &origin.reason)

@@ -21,13 +21,13 @@ macro_rules! number {
         }
 
         impl $name {
-            /// The number itself.
+            /// Returns the raw number.
             #[must_use]
             pub const fn get(self) -> u64 {
                 self.0
             }
 
-            /// The number after this one.
+            /// Returns the next number.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0 + 1)
@@ -37,7 +37,8 @@ macro_rules! number {
 }
 
 number! {
-    /// A point in the one order of changes: the n-th command that changed a record. 0: none yet.
+    /// A position in the total order of changes: the n-th command that changed a record. 0 means
+    /// that there is none yet.
     Revision
 }
 number! {
@@ -49,12 +50,12 @@ number! {
     Term
 }
 number! {
-    /// A coordinator. Never 0, never used again after removal.
+    /// A coordinator's id. Never 0, and never reused after removal.
     MemberId
 }
 
 impl MemberId {
-    /// Reads an id. None when the text is no member's id, or not in its one form.
+    /// Parses a member id. Returns `None` if `text` is invalid or not in canonical form.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let id = Self(text.parse().ok()?);
@@ -63,20 +64,21 @@ impl MemberId {
 }
 
 number! {
-    /// Counts the changes of a network's spec, from 1.
+    /// The version of a network's spec. Starts at 1 and increases with every change.
     Generation
 }
 number! {
-    /// Grows with every restore from a backup.
+    /// A counter that increases with every restore from a backup.
     RestoreEpoch
 }
 
 number! {
-    /// Numbers the requests of a session, from 1, in the order its holder chooses.
+    /// A request's sequence number within its session. Starts at 1, in the order that the session's
+    /// holder chooses.
     Serial
 }
 
-/// A session: the restore epoch and the revision at which it was opened. Never used again.
+/// A session's id: the restore epoch and the revision at which it was opened. Never reused.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -94,10 +96,10 @@ impl fmt::Display for SessionId {
 }
 
 impl SessionId {
-    /// Before all sessions.
+    /// A lower bound for all session ids.
     pub(crate) const LOWEST: Self = Self { restore: RestoreEpoch(0), revision: Revision(0) };
 
-    /// Reads `restore.revision`. None when the text is no session id, or not in its one form.
+    /// Parses `restore.revision`. Returns `None` if `text` is invalid or not in canonical form.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (restore, revision) = text.split_once('.')?;
@@ -106,7 +108,7 @@ impl SessionId {
         (id.to_string() == text).then_some(id)
     }
 
-    /// Its bytes in keys: sessions in the order in which they were opened.
+    /// Encodes the id for keys, so that sessions sort in the order in which they were opened.
     pub(crate) fn to_bytes(self) -> [u8; 16] {
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&self.restore.0.to_be_bytes());
@@ -114,7 +116,7 @@ impl SessionId {
         bytes
     }
 
-    /// The session of a key that begins with its bytes.
+    /// Decodes the session id at the start of a key.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (restore, rest) = bytes.split_first_chunk()?;
         let revision = rest.first_chunk()?;
@@ -125,14 +127,15 @@ impl SessionId {
     }
 }
 
-/// A cluster, drawn at random when it is created or restored. Never 0. Shown as 16 hex digits.
+/// A cluster's id, chosen at random when it is created or restored. Never 0. Displayed as 16 hex
+/// digits.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct ClusterId(pub u64);
 
 impl ClusterId {
-    /// The number itself.
+    /// Returns the raw number.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
@@ -155,8 +158,8 @@ impl fmt::Display for StateHash {
     }
 }
 
-/// An ownership epoch: grows with every grant and whenever an owned partition gets or loses processes,
-/// across restores too, and is never reused.
+/// An ownership epoch, used as a fencing token. It increases with every grant and whenever an owned
+/// partition gains or loses processes, also across restores, and is never reused.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -168,7 +171,7 @@ pub struct Epoch {
 }
 
 impl Epoch {
-    /// Reads `restore.revision`. None when the text is no epoch, or not in its one form.
+    /// Parses `restore.revision`. Returns `None` if `text` is invalid or not in canonical form.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let SessionId { restore, revision } = SessionId::parse(text)?;

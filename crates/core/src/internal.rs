@@ -39,7 +39,7 @@ pub mod deployment {
     };
 }
 
-/// What serves etcd's v3 API.
+/// The state machine's support for etcd's v3 API.
 pub mod etcd {
     pub use crate::etcd::{
         Compare, EtcdCommand, EtcdReply, Fault, KeyValue, Op, Operand, Relation, Selection,

@@ -1,49 +1,49 @@
-//! Names of accounts.
+//! Account names.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-/// The name of an account: what a certificate says of its holder, such as `alice`, `web@example.org` or a URI.
-/// 1 to 253 printable ASCII characters without spaces. Cheap to clone.
+/// An account name: the subject that a certificate identifies, such as `alice`, `web@example.org`
+/// or a URI. 1 to 253 printable ASCII characters without spaces. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct AccountName(Arc<str>);
 
-/// The text is no name of an account.
+/// The error for a string that is not a valid account name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("must have {}", AccountName::RULE)]
 pub struct InvalidAccountName;
 
 impl AccountName {
-    /// What a name must have, for error messages.
+    /// The rule for valid names, for error messages.
     pub const RULE: &'static str = "1 to 253 printable ASCII characters, without spaces";
-    /// The account whose roles count for callers that show no account.
+    /// The name of the account whose roles apply to unauthenticated callers.
     pub const ANONYMOUS: &'static str = "anonymous";
 
-    /// Checks and makes a name.
+    /// Validates `text` as an account name.
     ///
     /// # Errors
-    /// When the text is none.
+    /// Fails if `text` is not a valid account name.
     pub fn new(text: &str) -> Result<Self, InvalidAccountName> {
         let is_valid =
             (1..=253).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
         if is_valid { Ok(Self(text.into())) } else { Err(InvalidAccountName) }
     }
 
-    /// The account of callers that show none.
+    /// Returns the account of unauthenticated callers.
     #[must_use]
     pub fn anonymous() -> Self {
         Self(Self::ANONYMOUS.into())
     }
 
-    /// The text.
+    /// Returns the name as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Reads what [`fmt::Display`] writes.
+    /// Parses the output of [`fmt::Display`].
     pub(crate) fn parse(text: &str) -> Option<Self> {
         Self::new(text).ok()
     }

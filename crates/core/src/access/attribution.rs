@@ -1,35 +1,36 @@
-//! Who made a change, beside what it calls itself.
+//! Attribution of changes and sessions to the authenticated account, in addition to the client's
+//! own label.
 //!
-//! Stored types keep their shape, so the account stands in front of the label, in one text with it. No label that a
-//! caller chooses has the characters between the two.
+//! The layout of stored types is frozen, so the account is stored as a prefix of the label string.
+//! A label chosen by a caller never contains the separator characters.
 
 use std::sync::Arc;
 
 use super::AccountName;
 use crate::{command::Origin, etcd::LEASE_MARK, record::Session, text};
 
-/// Between an account and the label, when the account may do what its roles allow.
+/// The separator between account and label if the account is limited by its roles.
 const LIMITED: char = '\u{1f}';
-/// The same, when whoever let the caller in allowed everything.
+/// The separator if the caller was admitted with full permissions.
 const UNLIMITED: char = '\u{1e}';
 
 /// The account that made a change or opened a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attribution {
-    /// Its name.
+    /// The account name.
     pub account: AccountName,
-    /// Whether it may do only what its roles allow.
+    /// Whether the account is limited to the permissions of its roles.
     pub is_limited: bool,
 }
 
 impl Attribution {
-    /// Puts it in front of a label.
+    /// Returns `label` prefixed with this attribution.
     fn with_label(&self, label: &str) -> Arc<str> {
         let end = if self.is_limited { LIMITED } else { UNLIMITED };
         text::shared(&format!("{}{end}{label}", self.account))
     }
 
-    /// Takes a text apart: who, if it says that, and the label.
+    /// Splits a stored label into its attribution, if any, and the client's own label.
     fn split(text: &str) -> (Option<Self>, &str) {
         let (who, label) = parts(text);
         let who = who.and_then(|(account, is_limited)| {
@@ -39,7 +40,7 @@ impl Attribution {
     }
 }
 
-/// The account in a text with whether its roles limit it, if there is one, and the label.
+/// Splits a stored label into the optional `(account, is_limited)` prefix and the rest.
 fn parts(text: &str) -> (Option<(&str, bool)>, &str) {
     match text.find([LIMITED, UNLIMITED]) {
         Some(at) => (Some((&text[..at], text[at..].starts_with(LIMITED))), &text[at + 1..]),
@@ -47,8 +48,8 @@ fn parts(text: &str) -> (Option<(&str, bool)>, &str) {
     }
 }
 
-/// Takes the label of a session or a change apart: the account in front, if there is one, and what its client calls
-/// itself.
+/// Splits the label of a session or a change into the account prefix, if any, and the client's own
+/// label.
 #[must_use]
 pub fn account_and_label(text: &str) -> (Option<&str>, &str) {
     let (who, label) = parts(text);
@@ -56,25 +57,25 @@ pub fn account_and_label(text: &str) -> (Option<&str>, &str) {
 }
 
 impl Origin {
-    /// The same, by an account.
+    /// Returns a copy that is attributed to `who`.
     #[must_use]
     pub fn by(&self, who: &Attribution) -> Self {
         Self { label: who.with_label(self.own_label()), reason: self.reason.clone() }
     }
 
-    /// The account that made the change. None: it is not known.
+    /// Returns the account that made the change, or `None` if it is unknown.
     #[must_use]
     pub fn attribution(&self) -> Option<Attribution> {
         Attribution::split(&self.label).0
     }
 
-    /// Its name alone.
+    /// Returns the name of the account that made the change, if known.
     #[must_use]
     pub fn account(&self) -> Option<&str> {
         account_and_label(&self.label).0
     }
 
-    /// What the client calls itself, without its account.
+    /// Returns the client's own label, without the account prefix.
     #[must_use]
     pub fn own_label(&self) -> &str {
         account_and_label(&self.label).1
@@ -82,25 +83,25 @@ impl Origin {
 }
 
 impl Session {
-    /// The account that opened it. None: it is not known.
+    /// Returns the account that opened the session, or `None` if it is unknown.
     #[must_use]
     pub fn attribution(&self) -> Option<Attribution> {
         Attribution::split(&self.label).0
     }
 
-    /// Its name alone.
+    /// Returns the name of the account that opened the session, if known.
     #[must_use]
     pub fn account(&self) -> Option<&str> {
         account_and_label(&self.label).0
     }
 
-    /// What its holder calls itself, without its account.
+    /// Returns the holder's own label, without the account prefix.
     #[must_use]
     pub fn own_label(&self) -> &str {
         account_and_label(&self.label).1
     }
 
-    /// The same, opened by an account.
+    /// Returns a copy that is attributed to `who`.
     #[must_use]
     pub fn by(&self, who: &Attribution) -> Self {
         Self { label: who.with_label(self.own_label()), ..self.clone() }

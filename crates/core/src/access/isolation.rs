@@ -1,4 +1,5 @@
-//! The rules that keep tenants apart and end access, beyond what a command's own needs say.
+//! Rules for tenant isolation and access revocation, in addition to the permissions that a command
+//! itself requires.
 //!
 //! Coordinators check them when a request arrives, at any feature level. Apply checks them only from
 //! [`WITH_ISOLATION`](crate::level::WITH_ISOLATION) on, because members of older releases do not know them.
@@ -15,10 +16,10 @@ use crate::{
     state::State,
 };
 
-/// Checks that an account exists and may do all of this.
+/// Checks that `account` exists and has permissions for all of `needs`.
 ///
 /// # Errors
-/// [`Reason::PermissionDenied`], with the missing permission.
+/// Fails with [`Reason::PermissionDenied`], which names the missing permission.
 pub fn authorize(state: &State, account: &AccountName, needs: &[Need]) -> Result<(), Rejection> {
     state.existing_account(account)?;
     state.allows(account, needs)?;
@@ -30,11 +31,12 @@ pub fn authorize(state: &State, account: &AccountName, needs: &[Need]) -> Result
     state.allows(account, &implied)
 }
 
-/// [`authorize_holdings`] for the account that opened a session, if roles limited it then. The result changes
-/// only with [`State::access_changed`], or when the session gives something up.
+/// Runs `authorize_holdings` for the account that opened the session, if it was limited by roles at
+/// that time. The result changes only with [`State::access_changed`], or when the session releases
+/// a record.
 ///
 /// # Errors
-/// [`Reason::PermissionDenied`], with the missing permission.
+/// Fails with [`Reason::PermissionDenied`], which names the missing permission.
 pub fn authorize_renewal(state: &State, id: SessionId) -> Result<(), Rejection> {
     let opened_by = state.session(id).and_then(Session::attribution);
     let Some(Attribution { account, is_limited: true }) = opened_by else { return Ok(()) };
@@ -44,7 +46,7 @@ pub fn authorize_renewal(state: &State, id: SessionId) -> Result<(), Rejection> 
 /// Checks that an account exists, and may write everything that a session holds.
 ///
 /// # Errors
-/// [`Reason::PermissionDenied`], with the missing permission.
+/// Fails with [`Reason::PermissionDenied`], which names the missing permission.
 pub fn authorize_holdings(
     state: &State,
     account: &AccountName,
@@ -69,7 +71,7 @@ pub fn is_visible(state: &State, account: &AccountName, key: &Key, record: &Reco
         || state.allows(account, [&Need::of(Right::Read, key.clone())]).is_ok()
 }
 
-/// Checks what a command needs because of the records that it refers to.
+/// Checks the permissions that a command requires because of the records it refers to.
 pub(super) fn authorize_targets(
     state: &State,
     account: &AccountName,
@@ -85,7 +87,8 @@ pub(super) fn authorize_targets(
     }
 }
 
-/// A network may keep the tenant that it has, whoever chose it.
+/// Checks that `account` may use the network's tenant. A network may always keep its current
+/// tenant.
 fn may_charge(
     state: &State,
     account: &AccountName,
@@ -134,7 +137,8 @@ fn may_release(state: &State, account: &AccountName, id: &AllocationId) -> Resul
     administers(state, account, &id.pool, &format!("allocation {id} belongs to another account"))
 }
 
-/// A pool's administrators may act for all of its tenants. `why` says why that is needed.
+/// Checks that `account` administers `pool`, and so may act for all its tenants. `why` goes into
+/// the error message.
 fn administers(
     state: &State,
     account: &AccountName,

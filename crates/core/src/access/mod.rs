@@ -1,4 +1,4 @@
-//! Who may do what.
+//! Role-based access control (RBAC).
 //!
 //! ```text
 //! account --> roles --> permissions: a right on an area, or on some names of it
@@ -6,8 +6,8 @@
 //! command, filter, read --> needs: each is covered by a permission, or all is refused
 //! ```
 //!
-//! Owns what roles and accounts hold, and what each command needs. Must not know how a caller shows which
-//! account it has, or what callers without one may do.
+//! Defines roles, accounts and the permissions that each command requires. Must not know how
+//! callers authenticate, or what unauthenticated callers may do.
 
 mod account;
 mod attribution;
@@ -39,78 +39,79 @@ use crate::{
     state::State,
 };
 
-/// What accounts that have it may do.
+/// A set of permissions that can be assigned to accounts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
-    /// Each allows something; what none allows is refused.
+    /// The granted permissions. Anything that none of them allows is denied.
     pub permissions: BTreeSet<Permission>,
 }
 
-/// Somebody who uses the cluster: a person or a program. Known by the name in a certificate, or by a token.
+/// A user of the cluster: a person or a program. Authenticates with the name in a certificate, or
+/// with a token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
-    /// Its roles: it may do what any of them allows.
+    /// The account's roles. It has the union of their permissions.
     pub roles: BTreeSet<Name>,
-    /// Its tokens.
+    /// The account's tokens, by id.
     pub tokens: BTreeMap<Name, Token>,
 }
 
-/// What is kept of a token. The token itself is known to its holder alone.
+/// The stored form of a token. Only the holder knows the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// The SHA-256 hash of its secret, which is random and as long.
+    /// The SHA-256 hash of the secret, which is 32 random bytes.
     pub sha256: [u8; 32],
-    /// It is worth nothing from then on, milliseconds since 1970.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub ends_ms: u64,
 }
 
-/// A change of roles and accounts.
+/// A change to a role or an account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessChange {
     /// Creates or replaces a role.
     PutRole {
-        /// Its name.
+        /// The role name.
         name: Name,
-        /// What it should be.
+        /// The new definition of the role.
         role: Role,
     },
-    /// Deletes a role that no account has.
+    /// Deletes a role that is not assigned to any account.
     DeleteRole {
-        /// Its name.
+        /// The role name.
         name: Name,
     },
-    /// Creates an account, or gives it other roles. Its tokens stay.
+    /// Creates an account, or replaces its roles. Its tokens are kept.
     PutAccount {
-        /// Its name.
+        /// The account name.
         name: AccountName,
-        /// Its roles.
+        /// The complete new set of roles.
         roles: BTreeSet<Name>,
     },
     /// Deletes an account with its tokens.
     DeleteAccount {
-        /// Its name.
+        /// The account name.
         name: AccountName,
     },
     /// Adds a token to an account.
     AddToken {
         /// The account.
         account: AccountName,
-        /// What the token is called.
+        /// The token's id within the account.
         id: Name,
-        /// The token.
+        /// The token's hash and expiry time.
         token: Token,
     },
-    /// Takes a token from an account.
+    /// Revokes one of an account's tokens.
     RemoveToken {
         /// The account.
         account: AccountName,
-        /// What the token is called.
+        /// The token's id within the account.
         id: Name,
     },
 }
 
 impl State {
-    /// An account.
+    /// Returns the account with this name, if it exists.
     #[must_use]
     pub fn account(&self, name: &AccountName) -> Option<&Account> {
         self.value::<Account>(&Key::of::<Account>(name))
@@ -122,25 +123,26 @@ impl State {
         })
     }
 
-    /// Whether there are any accounts. Without them, nobody is limited.
+    /// Returns whether any account exists. Without accounts, access is unrestricted.
     #[must_use]
     pub fn has_accounts(&self) -> bool {
         self.accounts > 0
     }
 
-    /// Whether there can be accounts, and changes can name theirs.
+    /// Returns whether the cluster's feature level supports accounts and the attribution of
+    /// changes.
     #[must_use]
     pub fn has_access(&self) -> bool {
         self.level() >= WITH_ACCESS
     }
 
-    /// When roles or accounts changed last, or a revision after that.
+    /// Returns the revision of the last change to a role or an account, or a later revision.
     #[must_use]
     pub fn access_changed(&self) -> Revision {
         self.access_changed
     }
 
-    /// Whether an account may do all of this.
+    /// Checks that the account has permissions for all of `needs`.
     ///
     /// # Errors
     /// [`Reason::PermissionDenied`]: says which permission it lacks.
@@ -172,11 +174,12 @@ impl State {
         }
     }
 
-    /// Whether an account may ask for a command. None: somebody without an account, who may do everything but use
-    /// the sessions of others.
+    /// Checks that `who` may submit `command`. `None` is a caller without an account, which may do
+    /// everything except use the sessions of accounts.
     ///
     /// # Errors
-    /// [`Reason::PermissionDenied`].
+    /// Fails with [`Reason::PermissionDenied`] if a permission is missing or a session belongs to
+    /// another account.
     pub fn permits(
         &self,
         who: Option<&Attribution>,
@@ -186,7 +189,8 @@ impl State {
         self.permits_at(Level::NEWEST, who, command, call)
     }
 
-    /// [`Self::permits`] by the rules that all members of this feature level know.
+    /// Like [`Self::permits`], but uses only the rules that all members at feature level `level`
+    /// know.
     pub(crate) fn permits_at(
         &self,
         level: Level,
@@ -208,7 +212,8 @@ impl State {
         isolation::authorize_targets(self, account, command)
     }
 
-    /// Whether somebody may use a session. One that was opened without an account belongs to everybody.
+    /// Checks that `account` may use the session. Any caller may use a session that was opened
+    /// without an account.
     ///
     /// # Errors
     /// [`Reason::PermissionDenied`]: it is somebody else's.
@@ -226,14 +231,14 @@ impl State {
         }
     }
 
-    /// Whether the account of a worker may run partitions of a network.
+    /// Returns whether the worker's account may run partitions of `network`.
     #[must_use]
     pub fn may_run(&self, worker: &Worker, network: &Name) -> bool {
         let need = Need::new(Right::Write, KeyRange::Single(Key::network(network)));
         worker.session.is_none_or(|session| self.session_allows(session, &need).is_ok())
     }
 
-    /// Whether who opened a session may do this.
+    /// Checks that the account that opened the session has permission for `need`.
     pub(crate) fn session_allows(&self, id: SessionId, need: &Need) -> Result<(), Rejection> {
         match self.session(id).and_then(Session::attribution) {
             Some(Attribution { account, is_limited: true }) => self.allows(&account, [need]),
@@ -242,19 +247,20 @@ impl State {
     }
 }
 
-/// What the name of a label begins with that says which network a worker may run: for placement, no worker has it.
+/// The name prefix of the synthetic labels that tell placement which networks a worker may run. No
+/// worker has such a label itself.
 const PERMISSION_LABEL: &str = "permission for network ";
 
-/// The value of such a label.
+/// The value of a synthetic permission label (see `permission_label`).
 pub const PERMISSION_VALUE: &str = "granted";
 
-/// The name of the label that says that a worker may run a network.
+/// Returns the name of the synthetic label that marks a worker as permitted to run `network`.
 #[must_use]
 pub fn permission_label(network: &Name) -> String {
     format!("{PERMISSION_LABEL}{network}")
 }
 
-/// What such a label stands for, for a person. None: it is another label.
+/// Returns the human-readable meaning of a permission label, or `None` for any other label.
 pub(crate) fn permission_text(label: &str) -> Option<&str> {
     label
         .strip_suffix(PERMISSION_VALUE)?

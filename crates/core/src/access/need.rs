@@ -1,7 +1,7 @@
-//! What commands and filters need.
+//! The permissions that commands and filters require.
 //!
-//! Invariant: the match over commands has no wildcard, so that whoever adds one says what it needs and which
-//! sessions it uses.
+//! Invariant: the match over commands has no wildcard arm, so every new command must declare the
+//! permissions it requires and the sessions it uses.
 
 use std::iter;
 
@@ -18,47 +18,49 @@ use crate::{
     record::{Entry, Record},
 };
 
-/// Something that must be allowed.
+/// A required access, which one of the caller's permissions must cover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Need {
-    /// What is done.
+    /// The required right.
     pub right: Right,
-    /// To what.
+    /// The area that is accessed.
     pub(super) area: Area,
-    /// To which records. None: to no records.
+    /// The records that are accessed. `None` if the access concerns the area and no particular
+    /// records.
     pub(super) range: Option<KeyRange>,
 }
 
 impl Need {
-    /// Something is done to records.
+    /// Requires `right` on the records in `range`.
     #[must_use]
     pub fn new(right: Right, range: KeyRange) -> Self {
         Self { right, area: range.kind().area(), range: Some(range) }
     }
 
-    /// Records are read.
+    /// Requires read access to the records in `range`.
     #[must_use]
     pub fn read(range: KeyRange) -> Self {
         Self::new(Right::Read, range)
     }
 
-    /// Something is done to an area as a whole.
+    /// Requires `right` on an area as a whole.
     #[must_use]
     pub fn of_area(right: Right, area: Area) -> Self {
         Self { right, area, range: None }
     }
 
-    /// Whether there can be no record in its range: it asks only who answers, as of when.
+    /// Returns whether the range is empty. Such a read only reveals which member responds, and at
+    /// which revision.
     pub(super) fn is_of_nothing(&self) -> bool {
         matches!(&self.range, Some(KeyRange::Bounds { start, end, .. }) if !end.is_empty() && start >= end)
     }
 
-    /// Something is done to one record.
+    /// Requires `right` on one record.
     pub(super) fn of(right: Right, key: Key) -> Self {
         Self::new(right, KeyRange::Single(key))
     }
 
-    /// The smallest permission that covers it and can be written.
+    /// Returns the narrowest valid permission that covers this access.
     #[must_use]
     pub fn permission(&self) -> Permission {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
@@ -83,8 +85,9 @@ impl Need {
 }
 
 impl Filter {
-    /// What a subscriber needs. A filter by worker alone can match partitions of any network, so the caller must
-    /// also leave out those that the subscriber may not read.
+    /// Returns the accesses that a subscriber requires. A filter by worker alone can match
+    /// partitions of any network, so the caller must also omit those that the subscriber may not
+    /// read.
     #[must_use]
     pub fn needs(&self) -> Vec<Need> {
         let worker = self.worker.iter().map(|name| Need::of(Right::Read, Key::worker(name)));
@@ -95,11 +98,11 @@ impl Filter {
     }
 }
 
-/// What somebody needs who asks for a command: what must be allowed, and the sessions that must be its own.
+/// The accesses that a command requires, and the sessions that its caller must own.
 pub(super) type Needs = (Vec<Need>, Vec<SessionId>);
 
 impl Command {
-    /// What somebody needs who asks for it.
+    /// Returns the accesses that the caller of this command requires.
     #[must_use]
     pub fn needs(&self) -> Vec<Need> {
         self.all_needs().0
@@ -178,7 +181,7 @@ impl Command {
 }
 
 impl EtcdCommand {
-    /// Apply checks whose leases it uses.
+    /// Lease ownership is not covered here: apply checks it.
     fn needs(&self) -> Vec<Need> {
         match self {
             Self::Txn(txn) => txn.needs(),
@@ -225,13 +228,13 @@ impl Transaction {
     }
 }
 
-/// The right to change records of a kind: keys are used, settings are defined.
+/// Returns the right required to change records of `kind`: `Write` for keys, otherwise `Admin`.
 fn change(kind: Kind) -> Right {
     if kind.area() == Area::Keys { Right::Write } else { Right::Admin }
 }
 
 impl QuotaId {
-    /// The area whose administrators may set it.
+    /// Returns the area whose administrators may set this quota.
     fn area(&self) -> Area {
         match self {
             Self::Store | Self::Prefix(_) | Self::Floor => Area::Settings,
@@ -246,7 +249,7 @@ impl QuotaId {
 }
 
 impl LoadId {
-    /// The record whose load it is.
+    /// Returns the key of the record that this load describes.
     fn subject(&self) -> Key {
         match self {
             Self::Worker(name) => Key::worker(name),

@@ -1,4 +1,5 @@
-//! Permissions: a right on an area, or on some names of it. As text: `write keys:orders/*`.
+//! Permissions: a right on an area, optionally restricted to certain names. Text form:
+//! `write keys:orders/*`.
 
 use std::{fmt, str::FromStr};
 
@@ -8,16 +9,16 @@ use super::Need;
 use crate::{key::KeyRange, name::Name};
 
 named_enums! {
-    /// What may be done. Each includes those before it.
+    /// An access level. Each right includes the preceding ones.
     Right {
-        /// See it.
+        /// Read access.
         Read = "read",
-        /// Use it: write keys, run partitions, take resources.
+        /// Operational access: write keys, run partitions, allocate resources.
         Write = "write",
-        /// Define it: networks, pools, settings, members, roles.
+        /// Administrative access: define networks, pools, settings, members and roles.
         Admin = "admin",
     }
-    /// What something is done to.
+    /// A class of objects that a permission applies to.
     Area {
         /// Keys and their values.
         Keys = "keys",
@@ -25,48 +26,48 @@ named_enums! {
         Networks = "networks",
         /// Workers.
         Workers = "workers",
-        /// Pools of resources, and what is allocated of them.
+        /// Resource pools and their allocations.
         Pools = "pools",
         /// Settings of the cluster.
         Settings = "settings",
         /// Coordinators, sessions and alerts.
         Members = "members",
-        /// Backups, which hold everything.
+        /// Backups, which contain the whole state.
         Backups = "backups",
         /// Roles and accounts.
         Access = "access",
-        /// All of these.
+        /// All areas.
         All = "all",
     }
 }
 
-/// Allows something.
+/// A right on an area, optionally restricted by name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Permission {
-    /// What may be done.
+    /// The granted right.
     pub right: Right,
-    /// To what.
+    /// The area that the right applies to.
     pub area: Area,
-    /// To which of them: one name, or with a star at its end all that begin with it. Empty: to all.
+    /// The names covered: one exact name, or a prefix followed by `*`. Empty means all names.
     pub names: String,
 }
 
-/// A permission that cannot be.
+/// The error for an invalid permission. Its message states the violated rule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidPermission(String);
 
-/// What keys begin with that belong to networks. The name of one follows, and a slash.
+/// The prefix of keys that belong to networks. It is followed by the network name and a slash.
 const NETWORKS: &str = "networks/";
 
-/// Most bytes of the names.
+/// Maximum length of `Permission::names`, in bytes.
 const NAMES_BYTES_MAX: usize = 1_024;
 
 impl Permission {
-    /// Checks it.
+    /// Checks that `names` is valid for the area.
     ///
     /// # Errors
-    /// The rule that it breaks.
+    /// Fails with the violated rule.
     pub fn validate(&self) -> Result<(), InvalidPermission> {
         let Self { area, names, .. } = self;
         let invalid = |rule: String| Err(InvalidPermission(rule));
@@ -92,7 +93,7 @@ impl Permission {
         }
     }
 
-    /// Whether it allows what is needed.
+    /// Returns whether this permission allows the required access.
     pub(crate) fn covers(&self, need: &Need) -> bool {
         let is_there = match &need.range {
             _ if self.area == Area::All => true,
@@ -110,7 +111,7 @@ impl Permission {
         is_there && self.right >= need.right
     }
 
-    /// What the keys begin with in which processes of its networks keep their state.
+    /// Returns the key prefix under which processes of the covered networks store their state.
     fn keys_of_networks(&self) -> String {
         match self.names.strip_suffix('*') {
             Some(stem) => format!("{NETWORKS}{stem}"),
@@ -119,15 +120,15 @@ impl Permission {
         }
     }
 
-    /// Whether its one name is that of every record in a range. But for keys, a record's name ends with it or
-    /// goes on after a slash: `net/0`.
+    /// Returns whether the exact name in `names` covers every record in `range`. Outside the `keys`
+    /// area it also covers records below it, so `net` covers `net/0`.
     fn names_all(&self, range: &KeyRange) -> bool {
         let is_it = matches!(range, KeyRange::Single(key) if key.bytes == self.names.as_bytes());
         is_it || self.area != Area::Keys && is_within(range, format!("{}/", self.names).as_bytes())
     }
 }
 
-/// Whether all that can be in a range begins with these bytes.
+/// Returns whether every possible key in `range` starts with `stem`.
 pub(super) fn is_within(range: &KeyRange, stem: &[u8]) -> bool {
     match range {
         KeyRange::Single(key) => key.bytes.starts_with(stem),
@@ -139,7 +140,7 @@ pub(super) fn is_within(range: &KeyRange, stem: &[u8]) -> bool {
     }
 }
 
-/// Whether these bytes are the first after all that begin with the stem.
+/// Returns whether `end` is the exclusive upper bound of all keys that start with `stem`.
 fn follows(end: &[u8], stem: &[u8]) -> bool {
     match (end.split_last(), stem.split_last()) {
         (Some((end, end_rest)), Some((stem, stem_rest))) => {

@@ -1,6 +1,6 @@
 //! Roles and accounts.
 //!
-//! Invariants: an account has only roles that there are; what a token's secret is, is never stored.
+//! Invariants: an account refers only to existing roles; a token's secret is never stored.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,18 +15,18 @@ use crate::{
     reply::Reply,
 };
 
-/// Most permissions of a role.
+/// Maximum number of permissions per role.
 const PERMISSIONS_MAX: usize = 256;
-/// Most roles in a cluster,
+/// Maximum number of roles in a cluster.
 const ROLES_MAX: usize = 1_000;
-/// and of an account.
+/// Maximum number of roles per account.
 const ACCOUNT_ROLES_MAX: usize = 64;
-/// Most accounts in a cluster.
+/// Maximum number of accounts in a cluster.
 const ACCOUNTS_MAX: usize = 10_000;
-/// Most tokens of an account.
+/// Maximum number of tokens per account.
 const TOKENS_MAX: usize = 16;
 
-/// Makes a change. The same again changes nothing.
+/// Applies a change to roles or accounts. Repeating it changes nothing.
 pub(super) fn set(draft: &mut Draft<'_>, change: &AccessChange) -> Result<Reply, Rejection> {
     match change {
         AccessChange::PutRole { name, role } => put_role(draft, name, role)?,
@@ -110,7 +110,7 @@ fn add_token(
     if token.ends_ms <= now {
         return Err(Rejection::invalid("ends_ms", "must be in the future"));
     }
-    // Those that have ended make room.
+    // Drop expired tokens so that they do not count against the limit.
     account.tokens.retain(|_, known| known.ends_ms > now);
     match account.tokens.get(id) {
         Some(known) if known == token => return Ok(()),
@@ -137,7 +137,7 @@ fn put(draft: &mut Draft<'_>, name: &AccountName, account: Account) {
     draft.put(&Key::of::<Account>(name), Record::Account(Arc::new(account)));
 }
 
-/// Whether there is room for one more record of the key's kind, if it is one more.
+/// Checks that writing `key` does not raise the number of records of its kind above `max`.
 fn has_room(draft: &Draft<'_>, key: &Key, max: usize) -> Result<(), Rejection> {
     if draft.get(key).is_some() {
         return Ok(());

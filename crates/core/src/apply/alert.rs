@@ -1,7 +1,7 @@
-//! Alerts: raised and cleared.
+//! Raising and clearing alerts.
 //!
-//! Invariants: an alert that stays raised keeps the time at which it was raised; the settings
-//! bound how many there are; clearing is always possible.
+//! Invariants: an alert that stays active keeps the time at which it was raised; `alerts_max`
+//! bounds the number of alerts; clearing is always possible.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,7 +14,8 @@ use crate::{
     reply::Reply,
 };
 
-/// Clears alerts, then raises others. What is so already changes nothing.
+/// Clears alerts, then raises others. Alerts that are already in the requested state are not
+/// written.
 pub(super) fn set(
     draft: &mut Draft<'_>,
     raise: &[(AlertId, AlertContent)],

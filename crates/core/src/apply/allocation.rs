@@ -1,4 +1,4 @@
-//! Allocations: asked for, granted, revoked, given back, ended.
+//! The lifecycle of allocations: requested, granted, revoked, released, ended.
 //!
 //! ```text
 //!            grant               revoke
@@ -10,15 +10,17 @@
 //! whatever it is -- its session ends, its partition is deleted --> gone
 //! ```
 //!
-//! What a partition requires ([`super::requirement`]) is granted and revoked like all others, but
-//! nobody releases it, and it is in use as long as its partition has an owner: it is never idle.
+//! An allocation that a partition requires ([`super::requirement`]) is granted and revoked like any
+//! other, but it cannot be released, and it counts as in use while its partition has an owner, so
+//! it is never idle.
 //!
-//! A grant that was revoked waits again, with its old place among the requests of its tenant: its
-//! holder still wants it. An idle one is gone, since it would be granted again at once.
+//! A revoked allocation returns to waiting and keeps its position among its tenant's requests,
+//! because its holder still wants it. An idle one is deleted, since it would immediately be granted
+//! again.
 //!
-//! Invariants: the grants of a pool are within its capacity and those of a tenant within its limit,
-//! whoever asks for them; each has a new epoch, the revision of the grant; a grant is over at the
-//! revision at which its session, or its partition's ownership, is.
+//! Invariants: a pool's grants stay within its capacity and a tenant's within its limit, regardless
+//! of who proposes them; each grant has a new epoch, the revision of the grant; a grant ends at the
+//! same revision as its session or its partition's ownership.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -37,7 +39,7 @@ use crate::{
     sums::PoolUse,
 };
 
-/// Asks for an amount of a pool.
+/// Creates a waiting allocation for an amount of a pool's resources.
 pub(super) fn request(
     draft: &mut Draft<'_>,
     command: &RequestAllocation,
@@ -86,7 +88,7 @@ fn check_holder(draft: &Draft<'_>, holder: &Holder, epoch: Option<Epoch>) -> Res
     }
 }
 
-/// The partition is there, and its network still has it.
+/// Checks that the partition exists and is still part of its network.
 fn live(draft: &Draft<'_>, id: &PartitionId) -> Result<(), Rejection> {
     match partition(draft, id) {
         Some(partition) if partition.state != PartitionState::Deleted => Ok(()),
@@ -94,7 +96,7 @@ fn live(draft: &Draft<'_>, id: &PartitionId) -> Result<(), Rejection> {
     }
 }
 
-/// Grants what waits, in order. What does not fit, or does not wait any more, is left out.
+/// Grants waiting allocations in order. Skips those that do not fit or are no longer waiting.
 pub(super) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
     let (state, epoch, at_ms) = (draft.state(), draft.epoch(), draft.state().time_ms());
     let mut pools: BTreeMap<&Name, PoolUse> = BTreeMap::new();
@@ -110,7 +112,7 @@ pub(super) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
         if allocation.state != AllocationState::Waiting || !fits(draft, id, &allocation, in_use) {
             continue;
         }
-        // What a session holds is counted already.
+        // An allocation held by a session already counts against that session's limits.
         if let Holder::Partition(_) = allocation.holder {
             let room = rooms.entry(session).or_insert_with(|| Room::of(draft, session));
             if !room.take(size::ending_of_allocation(&key, &allocation)) {
@@ -127,10 +129,11 @@ pub(super) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
     Reply::Changed { changed }
 }
 
-/// What is in use of pools while a command changes grants.
+/// The running usage of pools while a command changes grants.
 pub(super) type Uses = BTreeMap<Name, PoolUse>;
 
-/// A grant becomes one of another amount, if its pool and its tenant have that.
+/// Changes the amount of a grant if the pool's capacity and the tenant's limit allow it. Returns
+/// whether it did.
 pub(super) fn resize(
     draft: &mut Draft<'_>,
     uses: &mut Uses,
@@ -155,7 +158,8 @@ pub(super) fn resize(
     has_room
 }
 
-/// The session that would have a grant. None: nobody, as long as the partition has no owner.
+/// Returns the session that a grant would be bound to. `None` if the holding partition has no owner
+/// or is deleted.
 fn taker(draft: &Draft<'_>, allocation: &Allocation) -> Option<SessionId> {
     match &allocation.holder {
         Holder::Session(session) => Some(*session),
@@ -167,7 +171,7 @@ fn taker(draft: &Draft<'_>, allocation: &Allocation) -> Option<SessionId> {
     }
 }
 
-/// Whether a pool and its tenant have room for one more grant.
+/// Returns whether granting `asked` stays within the pool's capacity and the tenant's limit.
 fn fits(draft: &Draft<'_>, id: &AllocationId, asked: &Allocation, in_use: &PoolUse) -> bool {
     let Some(pool) = draft.state().pool(&id.pool) else { return false };
     let Some(tenant) = pool.tenants.get(&asked.tenant) else { return false };
@@ -178,7 +182,7 @@ fn fits(draft: &Draft<'_>, id: &AllocationId, asked: &Allocation, in_use: &PoolU
         && of_tenant.is_none_or(|it| it.granted.exceeded(&asked.amount, limit).is_none())
 }
 
-/// What a session may still hold.
+/// The number of records and bytes that can still be bound to a session.
 struct Room {
     records: u64,
     bytes: u64,
@@ -204,7 +208,7 @@ impl Room {
     }
 }
 
-/// Gives an allocation back, or withdraws it.
+/// Releases a granted allocation, or withdraws a waiting one.
 pub(super) fn release(
     draft: &mut Draft<'_>,
     id: &AllocationId,
@@ -238,7 +242,7 @@ pub(super) fn release(
     Ok(Reply::Done)
 }
 
-/// Asks holders for grants.
+/// Asks holders to release their grants within the pool's grace period.
 pub(super) fn revoke(draft: &mut Draft<'_>, revocations: &[Revocation]) -> Reply {
     let mut changed = 0;
     for Revocation { id, epoch, why } in revocations {
@@ -256,7 +260,7 @@ pub(super) fn revoke(draft: &mut Draft<'_>, revocations: &[Revocation]) -> Reply
     Reply::Changed { changed }
 }
 
-/// Ends grants whose grace is over, or that nobody uses.
+/// Ends grants that are idle or whose grace period has expired.
 pub(super) fn end(draft: &mut Draft<'_>, ends: &[GrantEnd]) -> Reply {
     let mut changed = 0;
     for GrantEnd { id, epoch, why } in ends {
@@ -293,7 +297,7 @@ fn is_idle(
     timeout > 0 && age >= timeout && !used && !allocation.required
 }
 
-/// The session with which an allocation, or its grant, ends, has ended.
+/// Handles the end of the session that an allocation or its grant is bound to.
 pub(super) fn session_ended(draft: &mut Draft<'_>, key: &Key) {
     let Some(allocation) = allocation(draft, key) else { return };
     match allocation.holder {
@@ -302,21 +306,21 @@ pub(super) fn session_ended(draft: &mut Draft<'_>, key: &Key) {
     }
 }
 
-/// The ownership of a partition has ended, and with it the grants that it has.
+/// Ends a partition's grants when its ownership ends. The allocations return to waiting.
 pub(super) fn ownership_ended(draft: &mut Draft<'_>, partition: &PartitionId) {
     for id in draft.state().allocations_of(partition) {
         wait_again(draft, &Key::allocation(id));
     }
 }
 
-/// A partition is no more, and what it holds neither.
+/// Deletes the allocations of a deleted partition.
 pub(super) fn partition_gone(draft: &mut Draft<'_>, partition: &PartitionId) {
     for id in draft.state().allocations_of(partition) {
         remove(draft, id);
     }
 }
 
-/// The grant ends; what was granted is asked for as if anew.
+/// Ends a grant and returns the allocation to waiting, with its waiting time reset.
 fn wait_again(draft: &mut Draft<'_>, key: &Key) {
     let Some(allocation) = allocation(draft, key) else { return };
     if allocation.state == AllocationState::Waiting {

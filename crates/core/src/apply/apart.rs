@@ -1,7 +1,7 @@
-//! Where partitions are whose groups must be on different workers.
+//! Anti-affinity: the locations of partitions whose groups must be on different workers.
 //!
-//! Looked up in one pass when the first partition of a command has a group; kept up to date as the
-//! command goes on. A command about partitions without groups costs nothing.
+//! The index is built in one pass when a command first touches a partition with a group, and is
+//! then updated incrementally. A command on partitions without groups pays nothing.
 
 use std::collections::BTreeSet;
 
@@ -14,23 +14,23 @@ use crate::{
     record::{Partition, Record},
 };
 
-/// On which worker a partition counts; None: on none.
+/// Returns the worker that a partition counts against, if any.
 type At = fn(&Partition) -> Option<&Name>;
 
-/// Partitions with groups, by where they are.
+/// The members of anti-affinity groups, indexed by worker.
 pub(super) struct GroupMembers {
     at: At,
-    /// Network, group, worker, and the partition's key. None: nobody has asked.
+    /// Tuples of network, group, worker and partition key. `None` until the first lookup.
     there: Option<BTreeSet<(Name, Name, Name, Bytes)>>,
 }
 
 impl GroupMembers {
-    /// Nothing is looked up yet.
     pub(super) fn new(at: At) -> Self {
         Self { at, there: None }
     }
 
-    /// A group of which a worker has another partition, and that.
+    /// Finds another partition on `worker` that shares a group with `partition`. Returns the group
+    /// and that partition's id.
     pub(super) fn other(
         &mut self,
         draft: &Draft<'_>,
@@ -55,7 +55,7 @@ impl GroupMembers {
         })
     }
 
-    /// A partition has changed.
+    /// Updates the index after a partition has changed.
     pub(super) fn changed(&mut self, id: &PartitionId, before: &Partition, after: &Partition) {
         let (at, Some(there)) = (self.at, &mut self.there) else { return };
         for place in places(at, id, before) {

@@ -1,5 +1,5 @@
-//! The clock, when it was ahead of the time of day: a leader had a wrong one, and everything that
-//! waits for a time would wait until the time of day has caught up.
+//! Sets the state's clock back after a leader with a wrong clock advanced it past wall-clock time.
+//! Otherwise every deadline would stall until wall-clock time caught up.
 //!
 //! ```text
 //!            the new time            the clock that was ahead
@@ -8,7 +8,7 @@
 //!              |  begins now            |  from now on as it had
 //! ```
 //!
-//! Invariant: no record tells of something that began after the clock.
+//! Invariant: no record has a start time later than the clock.
 
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ use crate::{
     reply::Reply,
 };
 
-/// Adapts the records to a clock that is set back to `to_ms`. One that is not ahead changes nothing.
+/// Adjusts timestamps in records for a clock that is set back to `to_ms`. Does nothing if the clock
+/// is not ahead of `to_ms`.
 pub(super) fn set_back(draft: &mut Draft<'_>, to_ms: u64) -> Reply {
     let state = draft.state();
     let times = Times { from_ms: state.time_ms(), to_ms };
@@ -39,19 +40,19 @@ pub(super) fn set_back(draft: &mut Draft<'_>, to_ms: u64) -> Reply {
     Reply::Changed { changed }
 }
 
-/// The clock as it was, and as it is from now on.
+/// The clock's old and new values.
 struct Times {
     from_ms: u64,
     to_ms: u64,
 }
 
 impl Times {
-    /// When something began.
+    /// Adjusts a start time, so that it is not in the future.
     fn begun(&self, at_ms: u64) -> u64 {
         at_ms.min(self.to_ms)
     }
 
-    /// When something is due.
+    /// Adjusts a deadline, preserving the time that remained.
     fn due(&self, at_ms: u64) -> u64 {
         match at_ms.checked_sub(self.from_ms) {
             Some(left_ms) => self.to_ms.saturating_add(left_ms),
@@ -59,7 +60,7 @@ impl Times {
         }
     }
 
-    /// A record with its times adapted; None: it stays.
+    /// Returns the record with adjusted timestamps, or `None` if it is unchanged.
     fn adapted(&self, record: &Record) -> Option<Record> {
         let adapted = match record {
             Record::Allocation(found) => Record::Allocation(Arc::new(self.allocation(found))),

@@ -1,9 +1,9 @@
-//! Connections: how they are doing, from who owns their ends and from what is reported.
+//! Connection statuses, derived from the owners of both ends and from workers' reports.
 //!
-//! Invariants: a connection has a status exactly while both its partitions have owners, those that
-//! release them too, and it names their grants; the revision that changes an owner changes it. What is
-//! reported or due applies to the status that it was said of, so that a repeat, or what a leader
-//! of the past asks for, changes nothing.
+//! Invariants: a connection has a status exactly while both its partitions have owners (including
+//! owners that are releasing), and the status names their grants; it changes at the same revision
+//! as an owner. A report or a due action applies only to the status it refers to, so a retry or a
+//! deposed leader's command changes nothing.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -22,12 +22,12 @@ use crate::{
     reply::Reply,
 };
 
-/// What is said of a connection that was not reported up in time.
-/// Stored, so that it stays as it is.
+/// The error of a connection that was not reported up in time. It is stored in the state, so the
+/// text must not change.
 const NO_REPORT: &str = "no report in time";
 
-/// Brings connections up to date with what the command changed of owners and networks. The one place
-/// where a status begins or ends.
+/// Updates connection statuses after the command's changes to owners and networks. This is the only
+/// place that creates or deletes a status.
 pub(super) fn follow(draft: &mut Draft<'_>) {
     let mut touched = BTreeSet::new();
     for Change { key, previous, current, .. } in draft.changes() {
@@ -46,7 +46,7 @@ pub(super) fn follow(draft: &mut Draft<'_>) {
     touched.iter().for_each(|id| settle(draft, id));
 }
 
-/// Who owns a partition now, and since when.
+/// Returns the epoch and session of a partition's current owner, if any.
 fn grant(record: Option<&Versioned<Record>>) -> Option<ConnectionEnd> {
     match &record?.value {
         Record::Partition(partition) => end(partition),
@@ -59,7 +59,7 @@ fn end(partition: &Partition) -> Option<ConnectionEnd> {
     Some(ConnectionEnd { epoch: partition.epoch?, session })
 }
 
-/// Gives a connection the status that its ends ask for: a new one, the one that it has, or none.
+/// Creates, keeps or deletes a connection's status to match the owners of its ends.
 fn settle(draft: &mut Draft<'_>, id: &ConnectionId) {
     let key = Key::connection_status(id);
     let end = |id: &PartitionId| grant(draft.get(&Key::partition(id)).map(Arc::as_ref));
@@ -67,7 +67,7 @@ fn settle(draft: &mut Draft<'_>, id: &ConnectionId) {
     let ends = draft.get(&Key::connection(id)).and_then(|_| Some((end(&from)?, end(&to)?)));
     let known = status(draft, &key).map(|(_, status)| (status.from, status.to));
     if known != ends {
-        // It was one of the connection as it was.
+        // The load was measured between the previous owners.
         draft.delete(&Key::load(&LoadId::Connection(id.clone())));
     }
     match ends {
@@ -88,7 +88,7 @@ fn settle(draft: &mut Draft<'_>, id: &ConnectionId) {
     }
 }
 
-/// Notes what the owner of one end saw.
+/// Records connection states reported by the owner of one end.
 pub(super) fn report(
     draft: &mut Draft<'_>,
     session: SessionId,
@@ -138,7 +138,7 @@ fn validate(at: usize, report: &ConnectionReport) -> Result<(), Rejection> {
     }
 }
 
-/// What a status is after this was seen. None: as it was.
+/// Returns the status after an observation, or `None` if it is unchanged.
 fn seen(
     draft: &Draft<'_>,
     id: &ConnectionId,
@@ -146,7 +146,7 @@ fn seen(
     seen: &ConnectionObservation,
 ) -> Option<ConnectionStatus> {
     match (known.state, seen) {
-        // Its owners go on trying.
+        // The owners keep retrying a failed connection, so it can recover.
         (ConnectionState::Failed, ConnectionObservation::Up)
             if draft.state().level() >= WITH_RECOVERY =>
         {
@@ -173,8 +173,8 @@ fn up(draft: &Draft<'_>, known: &ConnectionStatus) -> ConnectionStatus {
     }
 }
 
-/// A break: to be retried after the back-off. One that was up for longer than the longest back-off
-/// is retried as if for the first time.
+/// Returns a broken status that is retried after the backoff. The attempt count resets if the
+/// connection was up for longer than the maximum backoff.
 fn broken(
     draft: &Draft<'_>,
     connection: &Connection,
@@ -195,7 +195,7 @@ fn broken(
     }
 }
 
-/// Does what is due.
+/// Applies the timeouts and retries that are due.
 pub(super) fn manage(draft: &mut Draft<'_>, steps: &[ConnectionStep]) -> Reply {
     let mut changed = 0;
     for ConnectionStep { id, modified, due } in steps {
@@ -227,7 +227,8 @@ fn retried(now_ms: u64, connection: &Connection, known: &ConnectionStatus) -> Co
     ConnectionStatus { state: ConnectionState::Connecting, attempts, ..next }
 }
 
-/// Somebody asks for another try. One that connects, or is up, goes on.
+/// Restarts a broken or failed connection on request. A connection that is connecting or up is left
+/// alone.
 pub(super) fn retry(draft: &mut Draft<'_>, id: &ConnectionId) -> Result<Reply, Rejection> {
     if connection(draft, id).is_none() {
         return Err(Rejection::new(Reason::NotFound, format!("no connection {id}")));
@@ -262,7 +263,7 @@ fn connection<'a>(draft: &'a Draft<'_>, id: &ConnectionId) -> Option<&'a Connect
     }
 }
 
-/// A status with the revision that changed it last.
+/// Returns a status together with its last-modified revision.
 fn status(draft: &Draft<'_>, key: &Key) -> Option<(Revision, Arc<ConnectionStatus>)> {
     let record = draft.get(key)?;
     match &record.value {

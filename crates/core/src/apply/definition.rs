@@ -34,8 +34,8 @@ pub struct DefineNetwork {
     pub(crate) options: NetworkOptions,
 }
 
-/// The command that stores a planned network with its options. `described` is what the author asked
-/// for, if the plan keeps partitions that the leader has split.
+/// Builds the command that stores a planned network with its options. `described` is the
+/// partitioning that the author asked for, if the plan keeps partitions that the leader has split.
 #[must_use]
 pub fn define_network(
     network: ApplyNetwork,
@@ -45,10 +45,10 @@ pub fn define_network(
     Command::DefineNetwork(Box::new(DefineNetwork { network, described, options }))
 }
 
-/// Whether applying these options would change the network's entry.
+/// Returns whether applying these options would change the network's options entry.
 ///
 /// # Errors
-/// The rejection that apply would return for them.
+/// Fails with the rejection that apply would return for these options.
 pub fn changes_options(
     state: &State,
     name: &Name,
@@ -80,7 +80,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
     if draft.state().level() >= WITH_DEPLOYMENTS {
         draft.delete_range(&KeyRange::Prefix(Kind::Entry, deploy_prefix(name).into()));
         draft.delete(&Key::entry(pause_key(name)));
-        // The leader's. That of a command ends with its session.
+        // Delete only the leader's lock. A lock held by a client command ends with its session.
         let lock = Key::entry(lock_key(name));
         if draft.state().value::<Entry>(&lock).is_some_and(|it| it.session.is_none()) {
             draft.delete(&lock);
@@ -116,7 +116,7 @@ pub(super) fn authorize(
     Ok(())
 }
 
-/// The network of the entry `networks/NETWORK` + `suffix`.
+/// Returns `NETWORK` if `key` is the entry `networks/NETWORK` + `suffix`.
 fn network_of(key: &Key, suffix: &[u8]) -> Option<Name> {
     let name = key.bytes.strip_prefix(b"networks/")?.strip_suffix(suffix)?;
     Name::new(str::from_utf8(name).ok()?).ok().filter(|_| key.kind == Kind::Entry)

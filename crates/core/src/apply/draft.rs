@@ -1,7 +1,7 @@
-//! What a command would change: a layer over a state that nobody else sees.
+//! A private overlay on the state that collects a command's uncommitted changes.
 //!
-//! Invariants: the state below does not change; at most one change per key, with the record as it
-//! was before the command; reads see what was written before them.
+//! Invariants: the underlying state does not change; there is at most one change per key, which
+//! holds the record as it was before the command; reads see earlier writes of the same command.
 
 use std::{cmp::Ordering, collections::BTreeMap, iter, sync::Arc};
 
@@ -15,12 +15,12 @@ use crate::{
     state::State,
 };
 
-/// Changes that are not yet in force.
+/// The uncommitted changes of one command.
 pub(super) struct Draft<'a> {
     state: &'a State,
     revision: Revision,
     changes: Vec<Change>,
-    /// Where in `changes` a key is.
+    /// The position of each key in `changes`.
     index: BTreeMap<Key, usize>,
 }
 
@@ -30,7 +30,7 @@ impl<'a> Draft<'a> {
         Self { state, revision, changes: Vec::new(), index: BTreeMap::new() }
     }
 
-    /// The state as it was before.
+    /// Returns the state before the command.
     pub(super) fn state(&self) -> &'a State {
         self.state
     }
@@ -39,12 +39,12 @@ impl<'a> Draft<'a> {
         self.state.settings()
     }
 
-    /// How many sessions there are.
+    /// Returns the number of sessions before the command.
     pub(super) fn sessions(&self) -> usize {
         self.state.sessions().len()
     }
 
-    /// How many workers there were before the command.
+    /// Returns the number of workers before the command.
     pub(super) fn workers(&self) -> usize {
         self.state.workers()
     }
@@ -59,18 +59,19 @@ impl<'a> Draft<'a> {
         Epoch { restore: self.state.identity().restore_epoch, revision: self.revision }
     }
 
-    /// What ended with this session before the command.
+    /// Returns the keys that were bound to `session` before the command.
     pub(super) fn bound_to(&self, session: SessionId) -> Vec<Key> {
         self.state.bound_to(session).into_iter().flatten().cloned().collect()
     }
 
-    /// How many records ended with this session before the command, and what their end counts for.
+    /// Returns the number of records bound to `session` before the command, and the accounted bytes
+    /// of ending them.
     pub(super) fn held(&self, session: SessionId) -> (u64, u64) {
         let records = self.state.bound_to(session).map_or(0, imbl::OrdSet::len) as u64;
         (records, self.state.bytes_bound_to(session))
     }
 
-    /// A partition as it was before the command.
+    /// Returns a partition as it was before the command.
     pub(super) fn before(&self, key: &Key) -> Option<&Partition> {
         match &self.state.get(key)?.value {
             Record::Partition(partition) => Some(partition),
@@ -78,7 +79,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// One record, as it is now.
+    /// Returns a record, including uncommitted changes.
     pub(super) fn get(&self, key: &Key) -> Option<&Arc<Versioned<Record>>> {
         match self.index.get(key) {
             Some(&at) => self.changes[at].current.as_ref(),
@@ -86,7 +87,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The records of a range as they are now, in key order.
+    /// Returns the records of a range in key order, including uncommitted changes.
     pub(super) fn range<'b>(
         &'b self,
         range: &'b KeyRange,
@@ -100,7 +101,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Writes a record; its revisions follow from the record before the command.
+    /// Writes a record. Its creation revision and version derive from the record before the
+    /// command.
     pub(super) fn put(&mut self, key: &Key, value: Record) {
         self.write(key, |revision, previous| {
             let (created, version) =
@@ -125,13 +127,13 @@ impl<'a> Draft<'a> {
         found
     }
 
-    /// The changes so far, also of keys that were absent and are absent again.
+    /// Returns the changes so far, including keys that this command created and deleted again.
     pub(super) fn changes(&self) -> &[Change] {
         &self.changes
     }
 
-    /// The changes, in the order in which their keys were first written. A key that was absent and
-    /// is absent again did not change.
+    /// Returns the changes in the order in which their keys were first written. Omits keys that
+    /// were absent both before and after the command.
     pub(super) fn into_changes(mut self) -> Vec<Change> {
         self.changes.retain(|change| change.current.is_some() || change.previous.is_some());
         self.changes.shrink_to_fit();
@@ -151,14 +153,15 @@ impl<'a> Draft<'a> {
         let previous = self.state.get(key).cloned();
         let current = current(self.revision, previous.as_deref());
         self.index.insert(key.clone(), self.changes.len());
-        // Most commands change one record. The history keeps the list, and what it has room for.
+        // Most commands change one record, and the history retains this vector with its spare
+        // capacity.
         if self.changes.is_empty() {
             self.changes.reserve_exact(1);
         }
         self.changes.push(Change::new(key.clone(), current, previous));
     }
 
-    /// The state's records and the written ones, merged in key order; the written ones win.
+    /// Merges stored and written records in key order. Written records take precedence.
     fn merged<'b>(
         &'b self,
         range: &'b KeyRange,

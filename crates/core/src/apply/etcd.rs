@@ -16,7 +16,7 @@ use crate::{
     state::State,
 };
 
-/// etcd's bounds of a TTL with its default timing, in seconds.
+/// The minimum and maximum lease TTL of etcd with its default timing, in seconds.
 const TTL_SECONDS: (i64, i64) = (2, 9_000_000_000);
 
 pub(super) fn run(
@@ -28,17 +28,17 @@ pub(super) fn run(
     match command {
         EtcdCommand::Txn(txn) => Run { draft, origin, budget: Budget::of_write(state) }.txn(txn),
         EtcdCommand::Grant { id, ttl_seconds } => grant(draft, *id, *ttl_seconds, origin),
-        // No record: the caller raises the floor.
+        // Compaction writes no record: the caller raises the history floor.
         EtcdCommand::Compact(to) if *to > state.revision() => Err(Fault::FutureRevision.into()),
         EtcdCommand::Compact(to) if *to <= state.floor() => Err(Fault::Compacted.into()),
         EtcdCommand::Compact(_) => Ok(EtcdReply::Compact),
     }
 }
 
-/// Runs a transaction that [only reads](Txn::only_reads), beside the log.
+/// Runs a transaction that [only reads](Txn::only_reads), without going through the log.
 ///
 /// # Errors
-/// When a revision is not available, or the response is too large.
+/// Fails if a revision is not available, or the response is too large.
 pub fn read(state: &State, txn: &Txn) -> Result<EtcdReply, Rejection> {
     Run { draft: &mut Draft::new(state), origin: &Origin::default(), budget: Budget::of_read() }
         .txn(txn)
@@ -131,7 +131,8 @@ impl Run<'_, '_> {
         }
     }
 
-    /// What a put stores. None keeps that part of the present entry.
+    /// Returns the entry that a put stores. A `value` or `lease` of `None` keeps that part of the
+    /// current entry.
     fn entry(
         &self,
         key: &Key,

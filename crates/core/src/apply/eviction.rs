@@ -22,19 +22,19 @@ use crate::{
 /// The payload of [`Command::Evict`](crate::Command::Evict).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Eviction {
-    /// This session.
+    /// Evicts the session with this id.
     Session(SessionId),
-    /// The session that this worker has when the command is applied.
+    /// Evicts the session that this worker has when the command is applied.
     Worker(Name),
 }
 
-/// Whether a session that is still alive was evicted.
+/// Returns whether a live session has been evicted.
 #[must_use]
 pub fn is_evicted(state: &State, id: SessionId) -> bool {
     state.get(&Key::session(id)).is_some_and(|session| session.version > 1)
 }
 
-/// Marks the session, and drains its workers so that they get no new partitions. A repeat changes nothing.
+/// Marks the session, and drains its workers so that they get no new partitions. Idempotent.
 pub(super) fn evict(draft: &mut Draft<'_>, eviction: &Eviction) -> Result<Reply, Rejection> {
     let id = match eviction {
         Eviction::Session(id) => *id,

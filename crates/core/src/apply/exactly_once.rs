@@ -1,13 +1,13 @@
-//! Requests that are applied at most once: the window of a session and the replies in it.
+//! Request deduplication: a session's window of sequence numbers (serials) and its cached replies.
 //!
 //! ```text
 //! serials:  forgotten ... acknowledged | kept or to come, in any order | outside
 //!                                      +-------- session_window_max ---+
 //! ```
 //!
-//! Invariants: a reply is kept from the first outcome of its serial until its caller acknowledges
-//! it or the session ends; what is at or below `acknowledged` is never applied. Everything here
-//! changes internal records only: no revision, no event.
+//! Invariants: a reply is cached from the first outcome of its serial until the caller acknowledges
+//! it or the session ends; a serial at or below `acknowledged` is never applied. This module
+//! changes only internal records, so it creates no revision and no event.
 
 use crate::{
     command::Call,
@@ -20,19 +20,20 @@ use crate::{
     state::State,
 };
 
-/// What is to be done with a request.
+/// The result of checking a request for duplicates.
 pub(super) enum Admission {
-    /// It was applied before; this came of it.
+    /// The request was applied before, with this outcome.
     Repeat(Outcome),
-    /// Apply it; its outcome may count for so many bytes.
+    /// The request is new. Its cached outcome may take at most `room` bytes.
     New { room: u64 },
 }
 
-/// Looks for an earlier outcome of a request, and forgets what its caller acknowledges.
+/// Looks up a cached outcome for the request, and drops the replies that the caller acknowledges.
 pub(super) fn admit(state: &mut State, call: &Call) -> Result<Admission, Rejection> {
     let Call { session, serial, acknowledged, digest } = *call;
     if !state.is_alive(session) {
-        // The field tells it from a guard's session, which may be another one.
+        // The field distinguishes this session from a guard's session, which may be a different
+        // one.
         return Err(Rejection { field: "call.session".into(), ..expired(session) });
     }
     let mut window = state.requests.window(session);
@@ -68,8 +69,8 @@ pub(super) fn admit(state: &mut State, call: &Call) -> Result<Admission, Rejecti
     }
 }
 
-/// Keeps the outcome of a request, unless its session has ended with it. That a plan is stale is no
-/// answer to what the client asked for: the coordinator that made it plans again.
+/// Caches a request's outcome, unless the request ended its session. A stale-plan rejection is not
+/// cached, because it is not the client's result: the coordinator that made the plan replans.
 pub(super) fn keep(state: &mut State, call: &Call, outcome: &Outcome) {
     let Call { session, serial, digest, .. } = *call;
     if matches!(&outcome.result, Err(rejection) if rejection.reason == Reason::StalePlan) {
@@ -84,13 +85,13 @@ pub(super) fn keep(state: &mut State, call: &Call, outcome: &Outcome) {
     state.requests.keep(session, serial, reply, window, state.revision);
 }
 
-/// A session that is not there.
+/// Returns the rejection for a session that does not exist.
 pub(super) fn expired(session: SessionId) -> Rejection {
     Rejection::new(Reason::SessionExpired, format!("session {session} has ended"))
 }
 
 impl State {
-    /// What a request came to, if it was applied and its reply is still kept.
+    /// Returns a request's outcome, if it was applied and its reply is still cached.
     #[must_use]
     pub fn kept_reply(&self, call: &Call) -> Option<&Outcome> {
         let kept = self.requests.reply(call.session, call.serial)?;

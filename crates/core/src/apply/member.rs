@@ -1,6 +1,6 @@
-//! Coordinators that come and go: their ids are never used twice.
+//! Adding and removing coordinators. Member ids are never reused.
 //!
-//! Must not know about memberships of Raft.
+//! Must not know about Raft membership.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::{
     reply::Reply,
 };
 
-/// Notes a coordinator that joins. The same again changes nothing.
+/// Records a joining coordinator. Idempotent.
 pub(super) fn add(
     draft: &mut Draft<'_>,
     id: MemberId,
@@ -46,7 +46,7 @@ pub(super) fn add(
     Ok(Reply::Done)
 }
 
-/// Notes that a coordinator is gone for good. The same again changes nothing.
+/// Records that a coordinator was permanently removed. Idempotent.
 pub(super) fn retire(draft: &mut Draft<'_>, id: MemberId) -> Reply {
     let key = Key::member(id);
     let (peer, client) = match draft.get(&key).map(|record| &record.value) {

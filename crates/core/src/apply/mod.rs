@@ -1,4 +1,4 @@
-//! The one function that changes the state.
+//! The state machine's transition function, the only code that changes the state.
 //!
 //! ```text
 //! command -> checks -> draft (what would change) -> limits -> commit (revision, event, history)
@@ -6,9 +6,9 @@
 //!               +------------- rejection --------------+
 //! ```
 //!
-//! Invariants: a command is checked in full before the first record changes, so that a rejection
-//! needs no undo; all changes of a command are one event at one revision; a command that changes
-//! no record takes no revision.
+//! Invariants: a command is fully validated before the first record changes, so a rejection needs
+//! no rollback; all changes of a command form one event at one revision; a command that changes no
+//! record does not advance the revision.
 
 mod access;
 mod alert;
@@ -52,34 +52,34 @@ use draft::Draft;
 use exactly_once::Admission;
 pub(crate) use session::end_all as end_all_sessions;
 
-/// When a command is applied.
+/// The time and term at which a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
-    /// The leader's clock at the proposal, milliseconds since 1970. The state keeps the largest seen,
-    /// until its clock is set back.
+    /// The leader's clock at proposal, in milliseconds since the Unix epoch. The state keeps the
+    /// maximum seen, unless its clock is explicitly set back.
     pub time_ms: u64,
     /// The term of the log entry.
     pub term: Term,
 }
 
 impl Stamp {
-    /// A time outside of any term.
+    /// Returns a stamp with this time and term 0, which is no real term.
     #[must_use]
     pub const fn at(time_ms: u64) -> Self {
         Self { time_ms, term: Term(0) }
     }
 }
 
-/// What a command did.
+/// The result of applying a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// What the caller gets back.
+    /// The outcome that is returned to the caller.
     pub outcome: Outcome,
-    /// The changes that were made; None when no record changed.
+    /// The changes that were made. `None` if no record changed.
     pub event: Option<Arc<Event>>,
 }
 
-/// Applies a command that nobody sends twice. See [`apply_request`].
+/// Applies a command without deduplication. See [`apply_request`].
 pub fn apply(state: &mut State, at: Stamp, command: &Command) -> Applied {
     state.advance_clock(at.time_ms);
     let applied = match state.admits(command) {
@@ -90,13 +90,13 @@ pub fn apply(state: &mut State, at: Stamp, command: &Command) -> Applied {
     applied
 }
 
-/// Applies a request. Total and pure: every request has an outcome, and a rejected one changed
-/// nothing but the clock, and with it what history is too old to be kept.
+/// Applies a request. Total and deterministic: every request has an outcome, and a rejected one
+/// only advances the clock, which may expire old history.
 ///
-/// A request with a call is applied at most once: the first outcome, rejections included, is kept
-/// and returned to a repeat. One whose session has ended, or whose serial is outside of the
-/// session's window, is rejected, and that is not kept. Nor is one that needs a higher level than the one
-/// in force.
+/// A request with a `call` is applied at most once: its first outcome, including a rejection, is
+/// cached and returned to retries. These rejections are not cached: the session has ended, the
+/// sequence number is outside the session's window, or the command needs a higher feature level
+/// than the cluster's.
 pub fn apply_request(state: &mut State, at: Stamp, request: &Request) -> Applied {
     state.advance_clock(at.time_ms);
     let Request { command, call, origin } = request;
@@ -118,7 +118,7 @@ pub fn apply_request(state: &mut State, at: Stamp, request: &Request) -> Applied
     applied
 }
 
-/// Whether the session of a call belongs to who made it: it is looked at before the session keeps anything.
+/// Checks that the caller owns the call's session. Runs before anything is cached in that session.
 fn owns_call(state: &State, origin: &Origin, call: Option<&Call>) -> Result<(), Rejection> {
     match (origin.attribution(), call) {
         (Some(who), Some(call)) => state.owns_session(Some(&who.account), call.session),
@@ -126,7 +126,8 @@ fn owns_call(state: &State, origin: &Origin, call: Option<&Call>) -> Result<(), 
     }
 }
 
-/// Applies a command whose outcome may count for `room` bytes at most. None: the outcome is not kept.
+/// Applies a command whose cached outcome may take at most `room` bytes. `None` means that the
+/// outcome is not cached.
 fn run(
     state: &mut State,
     at: Stamp,
@@ -161,7 +162,7 @@ fn run(
     Applied { outcome, event }
 }
 
-/// Whether a session with `room` bytes left can keep an outcome.
+/// Checks that a session with `room` bytes left can cache `outcome`.
 fn can_keep(state: &State, outcome: &Outcome, room: u64) -> Result<(), Rejection> {
     let bytes = size::outcome(outcome);
     if bytes > room {
@@ -172,12 +173,12 @@ fn can_keep(state: &State, outcome: &Outcome, room: u64) -> Result<(), Rejection
     state.can_keep_reply(bytes)
 }
 
-/// An outcome that changed nothing.
+/// Builds the result of a command that changed nothing.
 fn nothing(state: &State, result: Result<Reply, Rejection>) -> Applied {
     Applied { outcome: Outcome { revision: state.revision, result }, event: None }
 }
 
-/// What a transaction would change if it were applied next.
+/// Returns the changes that a transaction would make if it were applied next.
 pub(crate) fn changes_of(
     state: &State,
     command: &Command,
@@ -186,7 +187,7 @@ pub(crate) fn changes_of(
     evaluate(state, Stamp::at(state.time_ms), command, origin).map(|(_, changes)| changes)
 }
 
-/// What the command would return and change.
+/// Computes a command's reply and changes without committing them.
 fn evaluate(
     state: &State,
     at: Stamp,
@@ -237,7 +238,7 @@ fn evaluate(
         Command::ScaleProcesses(command) => scale::scale(&mut draft, command)?,
         Command::SetAlerts { raise, clear } => alert::set(&mut draft, raise, clear)?,
         Command::RequireAllocations { partitions } => requirement::require(&mut draft, partitions),
-        // No record: `run` puts it in force.
+        // Writes no record: `run` raises the level.
         Command::RaiseLevel { .. } => Reply::Done,
         Command::SetQuota(command) => command.validate(state).map(|()| Reply::Done)?,
         Command::SetClockBack { to_ms } => clock::set_back(&mut draft, *to_ms),
@@ -250,7 +251,7 @@ fn evaluate(
     Ok((reply, changes))
 }
 
-/// The permissions, limits and quotas that depend on what a command changes.
+/// Checks the permissions, limits and quotas that depend on a command's changes.
 fn check_changes(
     state: &State,
     command: &Command,
@@ -267,9 +268,9 @@ fn check_changes(
     state.within_quotas(command, changes)
 }
 
-/// Whether the limits of what one command changes hold for it. Not for one that only ends what a
-/// session holds: that was bounded when it was bound, and must be possible whatever the limits are
-/// now. Nor for one that sets the clock back, without which nothing ends by time.
+/// Returns whether the per-command change limits apply. Commands that only release what a session
+/// holds are exempt: that was limited when it was bound, and releasing must work under any later
+/// limits. So is setting the clock back, without which no deadline would expire.
 fn is_bounded(command: &Command) -> bool {
     !matches!(
         command,
@@ -283,9 +284,9 @@ fn is_bounded(command: &Command) -> bool {
     )
 }
 
-/// A revision is never split over messages, so what one command changes is bounded.
-/// What was seen of partitions, and asked for before they were split, ends with them and does not count: else a network could
-/// become too large to be deleted. Nor does the options entry of a deleted network.
+/// Bounds the changes of one command, because a revision is never split across messages. Throughput
+/// records and described partitions are deleted with their partitions and do not count; otherwise a
+/// network could grow too large to delete. Nor does the options entry of a deleted network.
 fn within_limits(
     command: &Command,
     changes: &[Change],

@@ -1,11 +1,12 @@
-//! Networks: from a description and a plan to partitions and connections.
+//! Applies networks: turns a spec and a plan into partition and connection records.
 //!
-//! Invariants: everything of a network changes at one revision; records whose value stays the same
-//! are not written; a kept partition keeps its owner and state; a kept process runs as often as before,
-//! within its bounds; a partition that goes while somebody owns it stays as deleted until the ownership
-//! ends; a process that goes to another partition stays listed with its former owner, in a partition that the network does not
-//! have any more, until that has stopped it. An epoch stands for one set of processes: a partition with an owner that gets or loses some, or
-//! goes, has a new epoch, so that nobody who still runs what went elsewhere is taken for its owner.
+//! Invariants: all of a network's records change at one revision; unchanged records are not
+//! written; a retained partition keeps its owner and state; a retained process keeps its
+//! parallelism, within its bounds; a partition that is removed while owned stays as a tombstone
+//! (`Deleted`) until the ownership ends; a process that moves to another partition stays listed in
+//! such a tombstone until its former owner has stopped it. An epoch identifies one set of
+//! processes: an owned partition that gains or loses processes, or is removed, gets a new epoch,
+//! which fences a worker that still runs the moved processes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,7 +47,8 @@ pub(super) fn apply(
     Ok(Reply::ApplyNetwork { outcome, generation })
 }
 
-/// Stores a network. `described`, the partitions that its author asked for, is kept while others are in force.
+/// Stores a network. `described`, the partitioning that its author asked for, is stored only while
+/// it differs from the one in effect.
 pub(super) fn store(
     draft: &mut Draft<'_>,
     network: &ApplyNetwork,
@@ -127,7 +129,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
     Ok(Reply::DeleteNetwork { partitions, connections })
 }
 
-/// Whether a partition's network still has it.
+/// Returns whether a partition is still part of its network, and not a tombstone.
 fn is_live(record: &Record) -> bool {
     !matches!(record, Record::Partition(partition) if partition.state == PartitionState::Deleted)
 }
@@ -168,7 +170,7 @@ fn validate_basis(
     Err(Rejection { field: "basis".into(), ..Rejection::new(Reason::StalePlan, message) })
 }
 
-/// The partitions that the plan describes, by key.
+/// Builds the partition records that the plan describes, by key.
 fn partitions(
     draft: &Draft<'_>,
     network: &Name,
@@ -187,7 +189,7 @@ fn partitions(
         let key = Key::partition(&PartitionId { network: network.clone(), index });
         let (owner, epoch, state, target) = match draft.get(&key).map(|record| &record.value) {
             Some(Record::Partition(kept)) => {
-                // Who owns what was deleted must release it before anybody else has it.
+                // The owner of a deleted partition must release it before it can be granted again.
                 let state = match kept.state {
                     PartitionState::Deleted => PartitionState::Releasing,
                     state => state,
@@ -223,7 +225,8 @@ fn partitions(
     members.into_iter().map(record).collect()
 }
 
-/// Partitions for processes that go elsewhere while somebody runs them, for each owner that is to stop some.
+/// Builds tombstone partitions that list running processes which move to another partition, so that
+/// their current owners stop them.
 fn leaving(
     draft: &Draft<'_>,
     network: &Name,
@@ -246,7 +249,7 @@ fn leaving(
     let indices = keys.filter_map(Key::as_partition).map(|id| id.index);
     let free = indices.max().map_or(0, |last| last.saturating_add(1))..;
     let left = known.into_iter().filter_map(|(key, before)| {
-        // One that goes as a whole is listed as it is.
+        // A partition that is removed entirely becomes a tombstone itself.
         let after = of(partitions.get(key)?)?;
         let stays = |id: &Name| after.processes.binary_search_by(|it| it.id.cmp(id)).is_ok();
         let goes = |it: &&PlacedProcess| !stays(&it.id) && all.contains(&logical(draft, &it.id));
@@ -271,18 +274,20 @@ fn leaving(
     free.zip(left).map(record).collect()
 }
 
-/// A resharded process moves like any other, although its shards change their names.
+/// Returns a process's name without its shard suffix, so that a resharded process moves like any
+/// other although its shards are renamed.
 fn logical(draft: &Draft<'_>, process: &Name) -> Name {
     if draft.state().level() < WITH_DEFINITIONS { process.clone() } else { logical_name(process) }
 }
 
-/// Whether a partition has exactly these processes now. Both are sorted by id; what was deleted has none.
+/// Returns whether a partition currently has exactly these processes. Both lists are sorted by id.
+/// A deleted partition has none.
 fn has_processes(partition: &Partition, members: &[&Process]) -> bool {
     let now = partition.processes.iter().map(|it| &it.id);
     partition.state != PartitionState::Deleted && now.eq(members.iter().map(|it| &it.id))
 }
 
-/// How many instances of each process of a network run now.
+/// Returns the current number of instances of each of a network's processes.
 fn parallelism(draft: &Draft<'_>, network: &Name) -> BTreeMap<Name, u32> {
     let range = KeyRange::in_network(Kind::Partition, network);
     let partitions = draft.range(&range);
@@ -295,8 +300,8 @@ fn parallelism(draft: &Draft<'_>, network: &Name) -> BTreeMap<Name, u32> {
         .collect()
 }
 
-/// The network must be able to go again at one revision, with the status of all its connections and with
-/// what its partitions require of a pool.
+/// Checks that the network can be deleted in one revision, together with its connection statuses
+/// and its partitions' required allocations.
 fn can_go(
     settings: &Settings,
     name: &Name,
@@ -313,7 +318,7 @@ fn can_go(
                 count += 1;
                 bytes += size::ending_of_connection(name);
             }
-            // Its load goes with it.
+            // A partition's load record is deleted with it.
             Kind::Partition => {
                 count += 1;
                 bytes += size::removal_of_load(key);
@@ -335,7 +340,8 @@ fn can_go(
     }
 }
 
-/// The connections between partitions: the edges that cross, by key, with the rules in force now.
+/// Builds the connection records by key: the edges that cross partitions, with the policy currently
+/// in effect.
 fn connections(
     settings: &Settings,
     network: &Name,

@@ -1,4 +1,4 @@
-//! Who owns a partition: granted, moved, released.
+//! Partition ownership: grants, moves and releases.
 //!
 //! ```text
 //!                  assign                 move, drain
@@ -9,12 +9,12 @@
 //! assigned, releasing -- its network has it no more --> deleted -- released, session ends --> gone
 //! ```
 //!
-//! Invariants: a grant goes to a worker that takes partitions, has the labels that are required, has no
-//! other partition of its groups, gives what all its partitions need, and holds the session named, of a
-//! partition that nobody owns; each has a new epoch, the revision of the grant (a network that gives an
-//! owned partition other processes does, too: see `network`); no worker is granted
-//! more than the settings allow. Nobody but the owner's release, or the end of its session, ends an
-//! ownership.
+//! Invariants: only an unowned partition is granted, and only to a worker that is active, has the
+//! required labels, owns no other partition of the same anti-affinity groups, has capacity for all
+//! its partitions, and holds the named session. Each grant has a new epoch, the revision of the
+//! grant (changing an owned partition's processes also starts one: see `network`). No worker is
+//! granted more than the settings allow. An ownership ends only when the owner releases it or its
+//! session ends.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,11 +45,11 @@ use crate::{
     sums::Sums,
 };
 
-/// Grants partitions. What does not fit the state any more is left out.
+/// Grants partitions. Skips grants that are no longer valid in the current state.
 pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, Rejection> {
     let epoch = draft.epoch();
     let mut granted: BTreeMap<&Name, (u64, SessionId)> = BTreeMap::new();
-    // What is being moved counts where it is until it is released.
+    // A partition that is being moved counts against its current owner until it is released.
     let mut apart = GroupMembers::new(|it| it.owner.as_ref().map(|owner| &owner.worker));
     let mut needed: BTreeMap<&Name, Sums> = BTreeMap::new();
     for Grant { partition: id, owner } in grants {
@@ -90,8 +90,8 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     Ok(Reply::Changed { changed })
 }
 
-/// Whether a worker gives what it owns and one more partition need together. Of what it does not
-/// declare it gives without limit.
+/// Returns whether a worker has capacity for its current partitions plus this one. Resources that
+/// the worker does not declare are unlimited.
 fn has_capacity<'a>(
     draft: &Draft<'_>,
     needed: &mut BTreeMap<&'a Name, Sums>,
@@ -112,7 +112,7 @@ fn has_room(field: &str, count: u64, settings: &Settings) -> Result<(), Rejectio
     Err(Rejection::limit(field, "worker_partitions_max", count, max))
 }
 
-/// How many partitions a worker owned before this command, those to be released too.
+/// Returns how many partitions a worker owned before this command, including those being released.
 fn owned_before(draft: &Draft<'_>, worker: &Name, session: SessionId) -> u64 {
     let keys = draft.bound_to(session);
     let owned = keys.iter().filter(|key| {
@@ -122,7 +122,8 @@ fn owned_before(draft: &Draft<'_>, worker: &Name, session: SessionId) -> u64 {
     owned.count() as u64
 }
 
-/// Ends the ownership of this epoch. A repeat finds another epoch, or no owner.
+/// Ends the ownership with this epoch. A retry is rejected, because it finds another epoch or no
+/// owner.
 pub(super) fn release(
     draft: &mut Draft<'_>,
     id: &PartitionId,
@@ -133,7 +134,7 @@ pub(super) fn release(
     Ok(Reply::Done)
 }
 
-/// The partition must have an owner of this epoch.
+/// Checks that the partition is owned in this epoch.
 pub(super) fn guard(draft: &Draft<'_>, id: &PartitionId, epoch: Epoch) -> Result<(), Rejection> {
     let found = partition(draft, &Key::partition(id));
     let found = found.filter(|partition| partition.owner.is_some());
@@ -155,7 +156,7 @@ pub(super) fn move_partitions(
     not_stale(draft, basis)?;
     let mut changed = 0;
     let mut targets = BTreeSet::new();
-    // What is on its way counts where it goes.
+    // A partition that is being moved counts against its target.
     let mut apart = GroupMembers::new(counts_on);
     for (id, target) in moves {
         let key = Key::partition(id);
@@ -195,7 +196,8 @@ pub(super) fn move_partitions(
     Ok(Reply::Changed { changed })
 }
 
-/// Nothing that was planned on may have changed. Nothing was drafted yet.
+/// Checks that no record in the plan's basis has changed. Must be called before the draft is
+/// written to.
 pub(super) fn not_stale(draft: &Draft<'_>, basis: &Basis) -> Result<(), Rejection> {
     let Some(key) = basis.changed(draft.state()) else { return Ok(()) };
     let message = format!("{key} has changed since this was planned");
@@ -207,7 +209,8 @@ fn lacks<'a>(worker: &Worker, partition: &'a Partition) -> Option<(&'a String, &
     partition.requires.iter().find(|(label, value)| worker.labels.get(*label) != Some(*value))
 }
 
-/// The first component of a partition that a worker lacks, which says which it has.
+/// Returns the first of a partition's components that the worker lacks, if the worker declares its
+/// components.
 fn lacked_component(
     draft: &Draft<'_>,
     id: &PartitionId,
@@ -226,13 +229,14 @@ fn lacked_component(
     }
 }
 
-/// Whether the account of a worker may run partitions of this network.
+/// Checks that the worker's account may run partitions of this network.
 fn may_run(draft: &Draft<'_>, session: SessionId, id: &PartitionId) -> Result<(), Rejection> {
     let range = KeyRange::Single(Key::partition(id));
     draft.state().session_allows(session, &Need::new(Right::Write, range))
 }
 
-/// The worker may be another tenant's, so its account and roles are not named.
+/// Explains why a worker may not run a partition. The worker may be another tenant's, so its
+/// account and roles are not named.
 fn why_not_run(draft: &Draft<'_>, session: SessionId, id: &PartitionId) -> Option<String> {
     let denied = may_run(draft, session, id).err()?;
     if draft.state().level() < WITH_ISOLATION {
@@ -241,7 +245,8 @@ fn why_not_run(draft: &Draft<'_>, session: SessionId, id: &PartitionId) -> Optio
     Some(format!("its account lacks the permission \"write networks:{}\"", id.network))
 }
 
-/// The worker that is to have a partition must be there, take partitions, and have the labels.
+/// Checks that the target worker exists, is active, and has the labels, components and permission
+/// for the partition.
 fn takes_partition(
     draft: &Draft<'_>,
     target: &Name,
@@ -273,7 +278,7 @@ fn takes_partition(
     Err(Rejection { field: "target".into(), ..rejection })
 }
 
-/// What a worker owns, and what else is to come to it.
+/// The partitions that a worker owns, and those being moved to it.
 #[derive(Default)]
 struct ExpectedLoad {
     owned: u64,
@@ -281,8 +286,8 @@ struct ExpectedLoad {
     bytes: u64,
 }
 
-/// Workers must have room for what they own and all that they are to have: what does not fit would
-/// go to another, or to nobody. Looks at all partitions once.
+/// Checks that each target has capacity for the partitions it owns plus all that are moving to it.
+/// Otherwise the excess would go to another worker or stay unassigned. Scans all partitions once.
 fn fit(draft: &Draft<'_>, targets: &BTreeSet<&Name>) -> Result<(), Rejection> {
     if targets.is_empty() {
         return Ok(());
@@ -324,7 +329,8 @@ fn has_room_for(draft: &Draft<'_>, target: &Name, one: &ExpectedLoad) -> Result<
     }
 }
 
-/// The owner is to keep it after all, as long as it has not released it.
+/// Cancels a move that the owner has not yet completed by releasing. Returns whether anything
+/// changed.
 fn keep(draft: &mut Draft<'_>, key: &Key, partition: &Partition) -> bool {
     let kept = Partition { state: PartitionState::Assigned, target: None, ..partition.clone() };
     let changes = kept != *partition;
@@ -334,7 +340,7 @@ fn keep(draft: &mut Draft<'_>, key: &Key, partition: &Partition) -> bool {
     changes
 }
 
-/// Asks a worker to release a partition, if it owns it. Tells whether that changed anything.
+/// Asks a worker to release a partition, if it owns it. Returns whether anything changed.
 pub(super) fn request_release(
     draft: &mut Draft<'_>,
     key: &Key,
@@ -361,7 +367,7 @@ pub(super) fn request_release(
     changes
 }
 
-/// The ownership of a partition ends, whoever has it.
+/// Ends a partition's ownership unconditionally.
 pub(super) fn relinquish(draft: &mut Draft<'_>, key: &Key) {
     let Some(partition) = partition(draft, key) else { return };
     if let Some(id) = key.as_partition() {
@@ -375,7 +381,8 @@ pub(super) fn relinquish(draft: &mut Draft<'_>, key: &Key) {
     put(draft, key, Partition { owner: None, state, ..(*partition).clone() });
 }
 
-/// A network no longer has this partition: it is gone at once, or with its ownership.
+/// Removes a partition from its network: immediately if it is unowned, otherwise as a tombstone
+/// until the ownership ends.
 pub(super) fn bury(draft: &mut Draft<'_>, key: &Key) {
     let Some(partition) = partition(draft, key) else { return };
     if let Some(id) = key.as_partition() {
@@ -389,7 +396,8 @@ pub(super) fn bury(draft: &mut Draft<'_>, key: &Key) {
     }
     let state = PartitionState::Deleted;
     if partition.state != state {
-        // Its processes may run elsewhere at once: what it did for them is refused from now on.
+        // Its processes may start elsewhere immediately, so a new epoch fences the owner's writes
+        // for them.
         let epoch = Some(draft.epoch());
         put(draft, key, Partition { state, epoch, target: None, ..(*partition).clone() });
     }

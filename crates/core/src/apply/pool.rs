@@ -1,7 +1,7 @@
-//! Pools: created, replaced, deleted.
+//! Creating, replacing and deleting pools.
 //!
-//! Invariants: what is granted of a pool is within its capacity, and of a tenant within its limit,
-//! whatever the pool is replaced by; who has allocations stays a tenant, and so does whom a network names.
+//! Invariants: replacing a pool never leaves its grants above its capacity, or a tenant's above its
+//! limit; a tenant cannot be removed while it has allocations or a network names it.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::{
     sums::{PoolUse, Sums},
 };
 
-/// Creates or replaces a pool. The same again changes nothing.
+/// Creates or replaces a pool. Idempotent.
 pub(super) fn put(draft: &mut Draft<'_>, name: &Name, pool: &Pool) -> Result<Reply, Rejection> {
     let settings = draft.settings();
     let (tenants, tenants_max) = (pool.tenants.len() as u64, settings.pool_tenants_max);
@@ -57,7 +57,7 @@ fn holds_what_is_granted(pool: &Pool, in_use: &PoolUse) -> Result<(), Rejection>
     Ok(())
 }
 
-/// The pool and the tenant that a network's policy names must be there.
+/// Checks that the pool and the tenant named by a network's policy exist.
 pub(super) fn has_source(draft: &Draft<'_>, policy: &PartitionPolicy) -> Result<(), Rejection> {
     let Some((name, tenant)) = policy.source() else { return Ok(()) };
     let Some(pool) = draft.state().pool(name) else {

@@ -1,10 +1,10 @@
-//! What partitions require of pools, made as it is to be.
+//! Reconciles the allocations that partitions require from pools.
 //!
-//! Invariants: a partition has at most one required allocation, which is of the amount that it needed and
-//! of the pool and tenant that its network named when it was made; a repeat changes nothing; what callers
-//! asked for is left alone; what waits for another amount than before has waited since before; a grant becomes one
-//! of another amount where its pool has that ([`super::allocation::resize`]). Who leads decides when to look
-//! ([`Command::RequireAllocations`]), so a requirement may lag behind its partition.
+//! Invariants: a partition has at most one required allocation, with the amount, pool and tenant
+//! that applied when it was created; the command is idempotent; allocations requested by clients
+//! are left alone; a waiting allocation whose amount changes keeps its waiting time; a grant is
+//! resized if its pool has the capacity (`allocation::resize`). The leader decides when to
+//! reconcile ([`Command::RequireAllocations`]), so a requirement may lag behind its partition.
 //!
 //! [`Command::RequireAllocations`]: crate::command::Command::RequireAllocations
 
@@ -27,7 +27,8 @@ use crate::{
     state::State,
 };
 
-/// Makes what partitions require what it should be. Tells how many partitions that concerned.
+/// Reconciles the required allocations of `partitions`. The reply counts the partitions that were
+/// affected.
 pub(super) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Reply {
     let state = draft.state();
     let mut made: BTreeMap<Name, Made> = BTreeMap::new();
@@ -61,7 +62,8 @@ pub(super) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Repl
     Reply::Changed { changed }
 }
 
-/// Makes a grant one of what is wanted now, if it is of the same tenant and the pool has that.
+/// Resizes a grant to the wanted amount, if its pool and tenant are unchanged and there is
+/// capacity. Returns whether it did.
 fn follow(draft: &mut Draft<'_>, uses: &mut Uses, id: &AllocationId, wanted: &Requirement) -> bool {
     let state = draft.state();
     let is_same = id.pool == wanted.pool
@@ -69,22 +71,23 @@ fn follow(draft: &mut Draft<'_>, uses: &mut Uses, id: &AllocationId, wanted: &Re
     is_same && state.level() >= WITH_RESIZED_GRANTS && resize(draft, uses, id, &wanted.amount)
 }
 
-/// Since when an allocation has waited, milliseconds, if it was for the same tenant of the same pool.
+/// Returns when a waiting allocation began to wait, in milliseconds, if it is for the wanted pool
+/// and tenant.
 fn waiting_since(state: &State, id: &AllocationId, wanted: &Requirement) -> Option<u64> {
     let before = state.allocation(id).filter(|_| id.pool == wanted.pool)?;
     let waits = before.state == AllocationState::Waiting && before.tenant == wanted.tenant;
     waits.then_some(before.waiting_since_ms)
 }
 
-/// What a command has made of a pool so far, and ended.
+/// The number of allocations that the command has created and deleted in one pool so far.
 #[derive(Default)]
 struct Made {
     asked: u32,
     ended: u64,
 }
 
-/// Asks for what a partition requires, unless there is no place for one more. What takes the place of
-/// another needs none.
+/// Creates a partition's required allocation, unless that would exceed `allocations_max`. A
+/// replacement for another allocation is always allowed.
 fn ask(
     draft: &mut Draft<'_>,
     made: &mut BTreeMap<Name, Made>,
@@ -115,7 +118,7 @@ fn ask(
     true
 }
 
-/// What each partition of a network needs must be an amount that can be asked for.
+/// Checks that each partition's demand is a valid amount for an allocation.
 pub(super) fn possible(
     policy: &PartitionPolicy,
     partitions: &BTreeMap<Key, Record>,
@@ -136,8 +139,8 @@ pub(super) fn possible(
     }
 }
 
-/// What counts when a partition goes with what it requires: that, and what is known of its use. None: it
-/// requires nothing.
+/// Returns the accounted bytes of deleting a partition's required allocation and its load record.
+/// `None` if the partition requires nothing.
 pub(super) fn going(policy: &PartitionPolicy, record: &Record) -> Option<u64> {
     let (pool, tenant) = policy.source()?;
     let Record::Partition(partition) = record else { return None };

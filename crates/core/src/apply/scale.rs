@@ -1,9 +1,9 @@
-//! How many instances of processes run.
+//! Changes the parallelism (number of instances) of processes.
 //!
-//! Invariants: parallelism stays within the bounds of the process; demand and declared load of a
-//! partition follow from it, and so does what a pool has granted to it; no change makes a worker own more of a
-//! resource that it declares than it has, or a partition need more than its pool can grant, whoever asks. What a
-//! worker does not declare is not limited, as in placement.
+//! Invariants: parallelism stays within the process's bounds; a partition's demand, declared load
+//! and pool grant follow from it; regardless of who proposes it, no change overcommits a resource
+//! that a worker declares, or makes a partition need more than its pool can grant. Resources that a
+//! worker does not declare are unlimited, as in placement.
 
 #[cfg(test)]
 mod tests;
@@ -30,7 +30,8 @@ use crate::{
     sums::Sums,
 };
 
-/// Changes parallelism: all of it or, when one is refused, nothing. Tells how many processes changed.
+/// Applies all parallelism changes, or none if one is rejected. The reply counts the changed
+/// processes.
 pub(super) fn scale(draft: &mut Draft<'_>, command: &ScaleProcesses) -> Result<Reply, Rejection> {
     not_stale(draft, &command.basis)?;
     let network = match draft.get(&Key::network(&command.network)).map(|it| &it.value) {
@@ -70,7 +71,7 @@ pub(super) fn scale(draft: &mut Draft<'_>, command: &ScaleProcesses) -> Result<R
     Ok(Reply::Changed { changed })
 }
 
-/// What pools have granted to partitions becomes what these need now.
+/// Resizes the partitions' pool grants to their new demand.
 fn regrant(draft: &mut Draft<'_>, needs: &[(PartitionId, Resources)]) -> Result<(), Rejection> {
     let state = draft.state();
     if state.level() < WITH_RESIZED_GRANTS {
@@ -87,7 +88,7 @@ fn regrant(draft: &mut Draft<'_>, needs: &[(PartitionId, Resources)]) -> Result<
     let mut resize = |(_, grant, demand): &(&PartitionId, &AllocationId, &Resources)| {
         resize(draft, &mut uses, grant, demand)
     };
-    // What some give back is there for others.
+    // Failed resizes are retried once, because shrinking some grants frees capacity for others.
     let left: Vec<_> = grants.filter(|it| !resize(it)).collect();
     let Some((id, grant, _)) = left.into_iter().find(|it| !resize(it)) else { return Ok(()) };
     let message = format!("pool {} does not have what {id} would need", grant.pool);
@@ -95,7 +96,7 @@ fn regrant(draft: &mut Draft<'_>, needs: &[(PartitionId, Resources)]) -> Result<
     Err(Rejection { field: "changes".into(), ..rejection })
 }
 
-/// What is wanted of each partition, by process.
+/// The requested parallelism of one partition's processes.
 type Wanted<'a> = BTreeMap<&'a Name, u32>;
 
 fn by_partition<'a>(
@@ -128,7 +129,7 @@ fn process<'a>(network: &'a Network, id: &Name) -> Option<&'a Process> {
     processes.binary_search_by(|process| process.id.cmp(id)).ok().map(|at| &processes[at])
 }
 
-/// The partition with its new parallelism and demand, and how many processes that changes.
+/// Returns the partition with its new parallelism and demand, and the number of changed processes.
 fn scaled(
     network: &Network,
     id: &PartitionId,
@@ -157,12 +158,12 @@ fn scaled(
     Ok((after, changed))
 }
 
-/// What a worker's partitions needed before the command.
+/// Returns the total demand of a worker's partitions before the command.
 fn needed(draft: &Draft<'_>, worker: &Name) -> Sums {
     draft.state().worker_use(worker).cloned().unwrap_or_default()
 }
 
-/// Whether a worker has what its partitions need now, as far as that became more.
+/// Checks a worker's capacity for each resource whose demand has increased.
 fn fits(draft: &Draft<'_>, name: &Name, now: &Sums) -> Result<(), Rejection> {
     let Some(worker) = worker(draft, name) else { return Ok(()) };
     let before = needed(draft, name);

@@ -1,7 +1,7 @@
-//! Sessions: opened, closed, expired, and what ends with them.
+//! Opening, closing and expiring sessions, and releasing the records bound to them.
 //!
-//! Invariants: everything that a session holds ends at the revision at which it ends; a session is
-//! expired only by the leader of the term in which the expiry was logged.
+//! Invariants: everything that a session holds is released at the revision at which the session
+//! ends; a session is expired only by the leader of the term in which the expiry was logged.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::{
     state::State,
 };
 
-/// Opens a session, which belongs to the account that asks for it.
+/// Opens a session that belongs to the caller's account.
 pub(super) fn open(
     draft: &mut Draft<'_>,
     ttl_ms: u64,
@@ -38,7 +38,7 @@ pub(super) fn open(
     Ok(Reply::OpenSession { id: insert(draft, owned(ttl_ms, label, origin))?, ttl_ms })
 }
 
-/// A session of the account that asks for it.
+/// Builds a session record that is attributed to the caller's account, if any.
 pub(super) fn owned(ttl_ms: u64, label: &str, origin: &Origin) -> Session {
     let session = Session { ttl_ms, label: label.into() };
     origin.attribution().map_or(session.clone(), |who| session.by(&who))
@@ -73,12 +73,12 @@ pub(super) fn expire(
     close(draft, id)
 }
 
-/// The session must be alive.
+/// Checks that the session is alive.
 pub(super) fn require(draft: &Draft<'_>, id: SessionId) -> Result<(), Rejection> {
     if draft.get(&Key::session(id)).is_some() { Ok(()) } else { Err(expired(id)) }
 }
 
-/// The changes that would end every session.
+/// Returns the changes that would end every session.
 pub(crate) fn end_all(state: &State) -> Vec<Change> {
     let mut draft = Draft::new(state);
     for (id, _) in state.sessions() {
@@ -102,8 +102,9 @@ fn end(draft: &mut Draft<'_>, id: SessionId) {
     draft.delete(&Key::session(id));
 }
 
-/// A session ends at one revision, so what it may hold is bounded. What is bound to a session that
-/// is not there was refused before. What was within the limits of its time stays.
+/// Bounds what a session holds, because all of it is released in one revision. Records bound to a
+/// missing session were rejected earlier. Only growth is checked, so lowering a limit does not
+/// affect existing records.
 pub(super) fn within_limits(state: &State, changes: &[Change]) -> Result<(), Rejection> {
     let added = added(state, changes);
     let settings = state.settings();
@@ -132,10 +133,10 @@ pub(super) fn within_limits(state: &State, changes: &[Change]) -> Result<(), Rej
     Ok(())
 }
 
-/// How many records, and how many bytes of their end, the changes add to each session.
+/// Returns, per session, the records that the changes add and the accounted bytes of ending them.
 fn added(state: &State, changes: &[Change]) -> BTreeMap<SessionId, (i64, i64)> {
     let mut added: BTreeMap<SessionId, (i64, i64)> = BTreeMap::new();
-    // Connections come and go with partitions that change, and with those that do not.
+    // Connections are added and removed both for changed partitions and for unchanged ones.
     let mut connections = connections_added(changes);
     let mut note = |id: SessionId, records: i64, bytes: i64| {
         let (all_records, all_bytes) = added.entry(id).or_default();
@@ -161,7 +162,8 @@ fn added(state: &State, changes: &[Change]) -> BTreeMap<SessionId, (i64, i64)> {
     added
 }
 
-/// What the connections that come and go add to the end of each partition, in bytes.
+/// Returns, per partition, how added and removed connections change the accounted bytes of ending
+/// its ownership.
 fn connections_added(changes: &[Change]) -> BTreeMap<PartitionId, i64> {
     let mut added: BTreeMap<PartitionId, i64> = BTreeMap::new();
     let kind = |change: &&Change| change.key.kind == Kind::Connection;

@@ -1,6 +1,6 @@
-//! Transactions: tests, then one of two lists of operations.
+//! Transactions: evaluates the preconditions, then runs one of two lists of operations.
 //!
-//! Must not know about kinds beyond what [`super::validate`] let through.
+//! Must not know about record kinds beyond those that [`super::validate`] accepts.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ struct Meter<'a> {
 }
 
 impl Meter<'_> {
-    /// A record was looked at.
+    /// Counts one record as read.
     fn read(&mut self, path: Path) -> Result<(), Rejection> {
         self.reads += 1;
         let max = self.settings.transaction_reads_max;
@@ -65,7 +65,7 @@ impl Meter<'_> {
         Err(Rejection::limit(path.to_string(), "transaction_reads_max", self.reads, max))
     }
 
-    /// A record is part of the reply.
+    /// Counts a record's size towards the reply.
     fn reply(
         &mut self,
         path: Path,
@@ -158,7 +158,8 @@ fn execute(
     }
 }
 
-/// A record as the state keeps it. A small value is copied: sharing it would take 32 bytes more for good.
+/// Returns the record to store. A small value is copied, because a shared `Bytes` would permanently
+/// cost 32 bytes more.
 pub(super) fn stored(record: &Record) -> Record {
     const COPIED_BYTES_MAX: usize = 1_024;
     match record {

@@ -1,6 +1,7 @@
-//! The shape of a transaction: what can be checked without looking at records.
+//! Static validation of a transaction: the checks that need no records.
 //!
-//! Both branches are checked, whichever will run, so that the answer does not depend on the state.
+//! Both branches are checked regardless of which will run, so that the result does not depend on
+//! the state.
 
 use std::fmt;
 
@@ -13,7 +14,7 @@ use crate::{
     setting::{self, Settings},
 };
 
-/// Where in a transaction something is: `success[2].put`.
+/// The location of an item in a transaction, for errors: `success[2].put`.
 #[derive(Clone, Copy)]
 pub(super) struct Path {
     pub(super) list: &'static str,
@@ -29,18 +30,18 @@ impl fmt::Display for Path {
 }
 
 impl Path {
-    /// A field of what is there.
+    /// Returns the path of one of the item's fields.
     pub(super) fn field(self, name: &str) -> String {
         format!("{self}.{name}")
     }
 }
 
 impl Transaction {
-    /// Checks what can be checked without looking at records: what apply refuses whatever the
-    /// records are. For callers who would not write a hopeless command to the log.
+    /// Runs the checks that do not depend on records, so that a caller can avoid logging a command
+    /// that apply would always reject.
     ///
     /// # Errors
-    /// The rejection that apply would give.
+    /// Fails with the rejection that apply would return.
     pub fn validate(&self, settings: &Settings) -> Result<(), Rejection> {
         transaction(settings, self)
     }
@@ -142,14 +143,14 @@ fn put(settings: &Settings, path: Path, key: &Key, record: &Record) -> Result<()
     }
 }
 
-/// Most bytes of an address.
+/// Maximum length of an address, in bytes.
 pub(super) const ADDRESS_BYTES_MAX: usize = 256;
-/// Most bytes of what a client calls itself.
+/// Maximum length of a client's label, in bytes.
 const LABEL_BYTES_MAX: usize = 128;
-/// Most bytes of a reason.
+/// Maximum length of a change's reason, in bytes.
 const REASON_BYTES_MAX: usize = 1_024;
 
-/// Who asks, and why.
+/// Validates the label and the reason of a request.
 pub(super) fn origin(level: Level, origin: &Origin) -> Result<(), Rejection> {
     let own = if level < WITH_ACCESS { &*origin.label } else { origin.own_label() };
     label("origin.label", own)?;
@@ -159,7 +160,7 @@ pub(super) fn origin(level: Level, origin: &Origin) -> Result<(), Rejection> {
     Err(Rejection::invalid("origin.reason", format!("at most {REASON_BYTES_MAX} bytes")))
 }
 
-/// What a client calls itself.
+/// Validates a client's label.
 pub(super) fn label(field: &str, label: &str) -> Result<(), Rejection> {
     if label.len() <= LABEL_BYTES_MAX && !label.chars().any(char::is_control) {
         return Ok(());

@@ -1,7 +1,7 @@
-//! Workers: who may own partitions.
+//! The registration, draining and removal of workers, and their load reports.
 //!
-//! Invariants: a worker that is not down has a session that is alive; a name whose session lives
-//! belongs to that session.
+//! Invariants: a worker that is not down has a live session; while that session lives, no other
+//! session can register the worker's name.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::{
     throughput::Throughput,
 };
 
-/// Registers a worker, or changes what it says of itself. The same again changes nothing.
+/// Registers a worker, or updates its address, capacity and labels. Idempotent.
 pub(super) fn register(
     draft: &mut Draft<'_>,
     command: &RegisterWorker,
@@ -66,7 +66,7 @@ fn validate(command: &RegisterWorker, level: Level) -> Result<(), Rejection> {
     label::validate_worker(labels)
 }
 
-/// Asks a worker to give its partitions away, or lets it take some again.
+/// Asks a worker to release its partitions, or lets it accept partitions again.
 pub(super) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<Reply, Rejection> {
     let worker = worker(draft, name).ok_or_else(|| unknown(name))?;
     let state = match (worker.state, drain) {
@@ -93,7 +93,7 @@ pub(super) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<R
     Ok(Reply::Changed { changed })
 }
 
-/// Removes a worker. What it owns is nobody's.
+/// Removes a worker. Its partitions become unassigned.
 pub(super) fn leave(
     draft: &mut Draft<'_>,
     name: &Name,
@@ -126,7 +126,7 @@ pub(super) fn leave(
     Ok(Reply::Done)
 }
 
-/// The session of a worker has ended.
+/// Marks a worker as down because its session has ended.
 pub(super) fn lost(draft: &mut Draft<'_>, key: &Key) {
     if let Some(Record::Worker(worker)) = draft.get(key).map(|record| &record.value) {
         let down = Worker { state: WorkerState::Down, session: None, ..worker.as_ref().clone() };
@@ -134,8 +134,8 @@ pub(super) fn lost(draft: &mut Draft<'_>, key: &Key) {
     }
 }
 
-/// Notes observed loads of what exists. The same load of a partition that has changed since is noted again:
-/// it is one of the partition as it is now.
+/// Records observed loads, skipping subjects that do not exist. An unchanged load is rewritten if
+/// its partition has changed since, to show that it describes the current partition.
 pub(super) fn report(draft: &mut Draft<'_>, loads: &[(LoadId, Load)]) -> Reply {
     let mut changed = 0;
     for (id, load) in loads {
@@ -170,7 +170,7 @@ pub(super) fn report(draft: &mut Draft<'_>, loads: &[(LoadId, Load)]) -> Reply {
     Reply::Changed { changed }
 }
 
-/// Notes what went through the processes of partitions that exist.
+/// Records the throughput of processes, skipping partitions that do not exist.
 pub(super) fn report_throughput(
     draft: &mut Draft<'_>,
     seen: &[(PartitionId, Arc<Throughput>)],

@@ -15,7 +15,8 @@ use crate::extensible::Since;
 pub struct ProcessConfig(Option<Arc<str>>);
 
 impl ProcessConfig {
-    /// The value. Null if it is nested too deeply to be parsed; apply rejects such a value.
+    /// Returns the parsed value, or null if it is nested too deeply to parse. Apply rejects such a
+    /// value.
     #[must_use]
     pub fn to_value(&self) -> Value {
         serde_json::from_str(self.text()).unwrap_or_default()

@@ -52,7 +52,7 @@ extensible! {
 extensible! {
     /// The options of one process.
     pub struct ProcessOptions {
-        /// Passed to its component.
+        /// The configuration that is passed to the process's component.
         1 => config: ProcessConfig, since WITH_DEFINITIONS;
         /// Attempts for a message that crashes the process. None: the worker's default.
         2 => attempts: Option<u32>, since WITH_DEFINITIONS;
@@ -60,7 +60,7 @@ extensible! {
         3 => scale_target_ppm: Option<u32>, since WITH_DEFINITIONS;
         /// Time limit for one call of its handler, from 1 ms to 30 days. None: unlimited.
         4 => timeout_ms: Option<u64>, since WITH_DEFINITIONS;
-        /// Into how many shards its keys are divided.
+        /// The number of shards that the process's keys are divided into.
         5 => shards: ShardCount, since WITH_DEFINITIONS;
         /// Time to live of a key's state, from 1 ms to 3,650 days. None: unlimited.
         6 => state_ttl_ms: Option<u64>, since WITH_DEFINITIONS;
@@ -129,18 +129,18 @@ impl NetworkOptions {
     /// Parses the value of an options entry. Fields of later releases are ignored.
     ///
     /// # Errors
-    /// The value is not JSON, or a field has the wrong type.
+    /// Fails if the value is not JSON, or a field has the wrong type.
     pub fn decode(value: &[u8]) -> Result<Self, serde_json::Error> {
         serde_json::from_slice(value)
     }
 
-    /// The value of the options entry: compact JSON without defaults.
+    /// Returns the value of the options entry: compact JSON without defaults.
     #[must_use]
     pub fn encode(&self) -> String {
         serde_json::to_string(self).expect("keys are names, and every config is JSON")
     }
 
-    /// The options of one connection.
+    /// Returns the options of one connection, or the defaults if it has none.
     #[must_use]
     pub fn edge(&self, from: &Name, to: &Name) -> EdgeOptions {
         let found = self.connections.get(from).and_then(|edges| edges.get(to));

@@ -5,11 +5,12 @@ use serde_json::Value;
 
 use crate::extensible::Since;
 
-/// Into how many shards the keys of a process are divided. Each shard can run on another worker.
+/// The number of shards that a process's keys are divided into. Each shard can run on a different
+/// worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ShardCount {
-    /// This number, from 1 to 64.
+    /// A fixed count, from 1 to 64.
     Fixed(u32),
     /// As many as the load requires: the scaler decides.
     Auto,

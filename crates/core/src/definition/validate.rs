@@ -1,7 +1,7 @@
 //! The rules for a network's options.
 //!
-//! Invariant: what apply can reject quotes no message of the JSON library, because rejections count in
-//! the state hash.
+//! Invariant: a rejection from apply never quotes a message of the JSON library, because rejections
+//! are part of the state hash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ const CONFIG_BYTES_MAX: usize = 64 << 10;
 /// misspelled or too new, and would be lost.
 ///
 /// # Errors
-/// The text is not valid options.
+/// Fails if the text is not valid JSON options, or has an unknown field.
 pub fn parse_options(json: &str) -> Result<NetworkOptions, Rejection> {
     let invalid = |error: serde_json::Error| Rejection::invalid("options", error.to_string());
     let options = NetworkOptions::decode(json.as_bytes()).map_err(invalid)?;
@@ -50,7 +50,7 @@ pub fn parse_options(json: &str) -> Result<NetworkOptions, Rejection> {
 /// Checks options against their bounds and against the spec, which may be logical or sharded.
 ///
 /// # Errors
-/// The first rule that is broken, with the path of the field.
+/// Fails with the first violated rule and the path of its field.
 pub fn validate_options(options: &NetworkOptions, spec: &NetworkSpec) -> Result<(), Rejection> {
     in_range("options", "scale_target_ppm", options.scale_target_ppm, SCALE_TARGET_PPM_MAX)?;
     if options.wait_for_grant && spec.policy.pool.is_none() {
@@ -113,7 +113,7 @@ fn validate_shards(
 /// Checks that workers can read a configuration and pass it to a command.
 ///
 /// # Errors
-/// The rule that is broken.
+/// Fails with the violated rule.
 pub fn validate_config(config: &ProcessConfig) -> Result<(), String> {
     let bytes = config.text().len();
     if bytes > CONFIG_BYTES_MAX {

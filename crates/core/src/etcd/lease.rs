@@ -1,7 +1,8 @@
 //! Leases are sessions, and every session has a lease id.
 //!
-//! An id is the opening revision plus an offset that follows from the cluster's identity, so ids from before a restore are
-//! unknown after it. An id that a client chose is in the session's label, and may not lie where derived ones do.
+//! An id is the opening revision plus an offset derived from the cluster's identity, so ids from
+//! before a restore are unknown after it. An id that a client chose is stored in the session's
+//! label, and must be outside the range of derived ids.
 
 use super::Fault;
 use crate::{
@@ -11,19 +12,20 @@ use crate::{
     state::State,
 };
 
-/// Ends the label of a lease. No label that a caller chooses has a control character.
+/// The suffix that marks a session's label as a lease. Labels chosen by callers contain no control
+/// characters.
 pub(crate) const LEASE_MARK: char = '\u{1d}';
-/// Maximum number of keys of a lease. The limit of a session in bytes holds too.
+/// Maximum number of keys attached to a lease. The session's byte limit also applies.
 pub(crate) const LEASE_KEYS_MAX: u64 = 100_000;
 const LABEL: &str = "etcd lease";
-/// How many ids above the offset are derived ones.
+/// The size of the range of derived ids, which starts at the offset.
 const DERIVED: u64 = 1 << 48;
 
 pub(crate) fn is_lease(session: &Session) -> bool {
     session.label.ends_with(LEASE_MARK)
 }
 
-/// The id of a lease, if its client chose it.
+/// Returns a lease's id, if its client chose it.
 pub(crate) fn chosen_id(session: &Session) -> Option<i64> {
     let (_, id) = session.label.strip_suffix(LEASE_MARK)?.rsplit_once(' ')?;
     u64::from_str_radix(id, 16).ok().map(u64::cast_signed)
@@ -40,7 +42,7 @@ pub(crate) fn grant_label(state: &State, id: i64) -> Result<String, Fault> {
     }
 }
 
-/// The lease id of a session that is alive, or that has ended within the history.
+/// Returns the lease id of a session that is alive, or that ended within the retained history.
 #[must_use]
 pub fn lease_id(state: &State, session: SessionId) -> i64 {
     let alive = || state.session(session).and_then(chosen_id);
@@ -49,7 +51,7 @@ pub fn lease_id(state: &State, session: SessionId) -> i64 {
     chosen.or_else(|| state.history.ended_lease(session)).unwrap_or_else(derived)
 }
 
-/// The session that has a lease id. None: there is none, or it has ended.
+/// Returns the session with this lease id, or `None` if it does not exist or has ended.
 #[must_use]
 pub fn session_of_lease(state: &State, id: i64) -> Option<SessionId> {
     let Some(revision) = revision_of(state, id) else { return state.leases.get(&id).copied() };
@@ -62,7 +64,7 @@ pub fn leases(state: &State) -> impl Iterator<Item = SessionId> {
     state.sessions_after(None).filter(|(_, session)| is_lease(session)).map(|(id, _)| id)
 }
 
-/// From 2^61 to below 2^62, so that derived ids are positive.
+/// Returns the offset of derived ids: at least 2^61 and below 2^62, so that they are positive.
 fn offset(state: &State) -> u64 {
     let identity = [state.identity.cluster_id.get(), state.identity.restore_epoch.get()];
     hash::fold(hash::domain("lease"), identity) >> 3 | 1 << 61

@@ -1,6 +1,8 @@
-//! What etcd's v3 API needs of the state: its transactions, reads at past revisions, leases and the compaction floor.
+//! The state machine's support for etcd's v3 API: transactions, reads at past revisions, leases and
+//! the compaction floor.
 //!
-//! Its keys are entries, and its leases are sessions. Must not know etcd's messages, or the texts of its errors.
+//! etcd's keys are entries, and its leases are sessions. Must not know etcd's messages or error
+//! texts.
 
 mod lease;
 mod range;
@@ -37,12 +39,13 @@ pub enum EtcdCommand {
     Txn(Txn),
     /// Opens a session that is a lease.
     Grant {
-        /// 0: the cluster chooses it.
+        /// The lease id. 0 lets the cluster choose it.
         id: i64,
-        /// Raised if it is too short.
+        /// The requested TTL, which is raised to the minimum if it is too short.
         ttl_seconds: i64,
     },
-    /// Raises the floor, below which etcd's API serves no revision. Drops nothing, and takes no revision.
+    /// Raises the compaction floor, below which etcd's API serves no revision. Deletes nothing, and
+    /// creates no revision.
     Compact(Revision),
 }
 
@@ -50,15 +53,16 @@ pub enum EtcdCommand {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Txn {
-    /// All must hold.
+    /// The comparisons that select the branch. All must hold for `success`.
     pub compares: Vec<Compare>,
-    /// Run when they hold.
+    /// The operations to run if all comparisons hold.
     pub success: Vec<Op>,
-    /// Run when they do not.
+    /// The operations to run otherwise.
     pub failure: Vec<Op>,
 }
 
-/// Holds if it does for every key of its range. An absent key compares as 0, and fails every test of its value.
+/// A comparison that must hold for every key in its range. An absent key compares as 0, and fails
+/// every comparison of its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare {
     pub(crate) keys: KeyRange,
@@ -76,7 +80,7 @@ pub enum Relation {
     Greater,
 }
 
-/// The field that is compared, and with what.
+/// The field to compare, and the value to compare it with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields of a key")]
 pub enum Operand {
@@ -96,47 +100,47 @@ pub enum Op {
     Put {
         /// The key.
         key: Bytes,
-        /// None: it keeps its value.
+        /// The new value. `None` keeps the current value.
         value: Option<Bytes>,
-        /// 0: no lease. None: it keeps its lease.
+        /// The lease to attach. 0 means no lease, and `None` keeps the current lease.
         lease: Option<i64>,
-        /// Whether to return what it held.
+        /// Whether to return the previous key-value pair.
         return_previous: bool,
     },
     /// Deletes keys.
     Delete {
         /// The keys.
         keys: KeyRange,
-        /// Whether to return what they held.
+        /// Whether to return the deleted key-value pairs.
         return_previous: bool,
     },
     /// A nested transaction.
     Txn(Txn),
 }
 
-/// What a read returns of its range.
+/// The options of a range read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Selection {
-    /// None: the present.
+    /// The revision to read at. `None` reads the current state.
     pub revision: Option<Revision>,
-    /// 0: all.
+    /// The maximum number of keys. 0 means unlimited.
     pub limit: u64,
-    /// The order, which is applied before the limit.
+    /// The field to sort by. Sorting happens before the limit is applied.
     pub sort: SortField,
-    /// Whether it is reversed.
+    /// Whether to sort in descending order.
     pub descends: bool,
     /// Whether values are left out.
     pub keys_only: bool,
     /// Whether only the count is returned.
     pub count_only: bool,
-    /// The lowest and the highest revision of the last change. 0: no bound.
+    /// The minimum and maximum modification revision. 0 means unbounded.
     pub modified: [i64; 2],
-    /// The same for the revision of the creation.
+    /// The minimum and maximum creation revision. 0 means unbounded.
     pub created: [i64; 2],
 }
 
-/// What a read sorts by.
+/// The field that a range read sorts by.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields of a key")]
 pub enum SortField {
@@ -158,7 +162,7 @@ pub struct KeyValue {
     pub created: Revision,
     pub modified: Revision,
     pub version: u64,
-    /// 0: none.
+    /// The id of the attached lease, or 0 if there is none.
     pub lease: i64,
 }
 
@@ -174,7 +178,7 @@ pub enum EtcdReply {
     Compact,
 }
 
-/// The rejections that etcd's clients tell apart.
+/// The rejections that etcd's clients distinguish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "see their rules")]
 pub enum Fault {
@@ -196,7 +200,7 @@ impl Fault {
         (Self::TtlTooLarge, "the TTL is too large"),
     ];
 
-    /// The fault that a rejection with this rule stands for.
+    /// Returns the fault for a rejection's `rule`, if it is one of these.
     #[must_use]
     pub fn of_rule(rule: &str) -> Option<Self> {
         Self::RULES.into_iter().find(|it| it.1 == rule).map(|it| it.0)
@@ -217,7 +221,7 @@ impl Compare {
         Self { keys, relation, operand }
     }
 
-    /// The keys that it reads.
+    /// Returns the keys that the comparison reads.
     #[must_use]
     pub fn keys(&self) -> &KeyRange {
         &self.keys
@@ -236,13 +240,13 @@ impl Relation {
 }
 
 impl Txn {
-    /// A transaction of these parts.
+    /// Creates a transaction from its comparisons and its two branches.
     #[must_use]
     pub fn new(compares: Vec<Compare>, success: Vec<Op>, failure: Vec<Op>) -> Self {
         Self { compares, success, failure }
     }
 
-    /// The operations of all branches, also of nested ones.
+    /// Returns the operations of all branches, including those of nested transactions.
     #[must_use]
     pub fn operations(&self) -> Vec<&Op> {
         let mut all: Vec<_> = self.success.iter().chain(&self.failure).collect();
@@ -256,7 +260,7 @@ impl Txn {
         all
     }
 
-    /// The comparisons, also of nested transactions.
+    /// Returns all comparisons, including those of nested transactions.
     pub fn all_compares(&self) -> impl Iterator<Item = &Compare> {
         let nested = self.operations().into_iter().flat_map(|op| match op {
             Op::Txn(nested) => &nested.compares[..],
@@ -265,13 +269,13 @@ impl Txn {
         self.compares.iter().chain(nested)
     }
 
-    /// Whether no branch writes.
+    /// Returns whether no branch writes.
     #[must_use]
     pub fn only_reads(&self) -> bool {
         self.operations().iter().all(|op| matches!(op, Op::Range(..) | Op::Txn(_)))
     }
 
-    /// What its sender needs, whichever branches run.
+    /// Returns the accesses that the sender requires, over all branches.
     #[must_use]
     pub fn needs(&self) -> Vec<Need> {
         let operations = self.operations().into_iter().filter_map(|op| match op {

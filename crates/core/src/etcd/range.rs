@@ -1,7 +1,7 @@
-//! Reads of ranges, also at past revisions.
+//! Range reads, including reads at past revisions.
 //!
-//! A past range is the present one, overlaid with the first `previous` of each key that has changed since. That stores
-//! nothing, and costs a scan of those changes.
+//! A past range is the current one, overlaid with the first `previous` of each key that has changed
+//! since. This needs no extra storage, and costs a scan of those changes.
 
 use std::{cmp::Ordering, collections::BTreeMap, iter, sync::Arc};
 
@@ -24,14 +24,15 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Of a transaction in the log.
+    /// Returns the budget of a transaction that goes through the log.
     pub(crate) fn of_write(state: &State) -> Self {
         let settings = state.settings();
         let reads = ("transaction_reads_max", settings.transaction_reads_max);
         Self { limits: [reads, ("reply_bytes_max", settings.reply_bytes_max)], used: [0; 2] }
     }
 
-    /// Of a read beside the log. Clients expect whole ranges.
+    /// Returns the budget of a read that bypasses the log. It is large because clients expect whole
+    /// ranges.
     pub(crate) fn of_read() -> Self {
         let limits =
             [("keys read by one request", 100_000_000), ("bytes of one response", 1 << 30)];
@@ -42,7 +43,7 @@ impl Budget {
         self.spend(0, records as u64)
     }
 
-    /// An entry becomes part of the reply.
+    /// Converts an entry for the reply, and counts its size.
     pub(crate) fn reply(&mut self, state: &State, found: Found<'_>) -> Result<KeyValue, Rejection> {
         self.spend(1, size::keyed(found.0, &found.1.value))?;
         Ok(key_value(state, found.0, found.1))
@@ -55,7 +56,7 @@ impl Budget {
     }
 }
 
-/// An entry as etcd's API shows it.
+/// Converts an entry to etcd's representation.
 #[must_use]
 pub fn key_value(state: &State, key: &Key, record: &Versioned<Record>) -> KeyValue {
     let Versioned { created, modified, version, .. } = *record;
@@ -70,7 +71,7 @@ pub fn oldest_start(state: &State) -> Revision {
     state.history.oldest().max(state.floor())
 }
 
-/// Reads a range. `present` has its entries now, and `revision` is the store's.
+/// Reads a range. `present` yields its current entries, and `revision` is the store's revision.
 pub(crate) fn select<'a>(
     (state, revision): (&'a State, Revision),
     (keys, selection): (&'a KeyRange, &Selection),
@@ -100,7 +101,8 @@ fn limit(selection: &Selection) -> usize {
     usize::try_from(selection.limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX)
 }
 
-/// The count of all entries, and in their order the selected ones: at least one beyond the limit, if there are so many.
+/// Returns the count of all entries, and the selected ones in sort order. Includes at least one
+/// beyond the limit if there are that many.
 fn filter<'a>(
     entries: impl Iterator<Item = Found<'a>>,
     selection: &Selection,

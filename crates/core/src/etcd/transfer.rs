@@ -1,4 +1,5 @@
-//! States that arrive from elsewhere: the keys of an etcd, and a restored state with a raised revision.
+//! States built from outside the log: keys imported from etcd, and a restored state with a raised
+//! revision.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::{
 /// How far a restore raises the revision: beyond any that the lost cluster can have reached since its backup.
 const RAISE: u64 = 1_000_000_000;
 
-/// A state at a revision, with these entries and no history. They keep their revisions and versions, but not their leases.
+/// Builds a state at `revision` with these entries and no history. They keep their revisions and
+/// versions, but not their leases.
 #[must_use]
 pub fn imported(
     identity: Identity,
@@ -34,13 +36,14 @@ pub fn imported(
     state.without_history()
 }
 
-/// A restored state with a far higher revision. etcd's clients carry no restore epoch, and would otherwise resume in a
-/// different past; now they are told that their revision is compacted.
+/// Raises a restored state's revision far ahead. etcd's clients carry no restore epoch and would
+/// otherwise resume in a different history; this way they get a compaction error.
 #[must_use]
 pub fn with_raised_revision(mut restored: State) -> State {
     restored.revision = Revision(restored.revision.get() + RAISE);
     let mut state = restored.without_history();
-    // A watch can start only at a revision of the history, and clients start at the one that they have read.
+    // A watch can start only at a revision in the history, and clients start at the revision they
+    // have read, so create some events.
     let (at, ttl_ms) = (Stamp::at(state.time_ms), state.settings().session_ttl_ms_min);
     apply(&mut state, at, &Command::OpenSession { ttl_ms, label: "restore".into() });
     let id = SessionId { restore: state.identity.restore_epoch, revision: state.revision };

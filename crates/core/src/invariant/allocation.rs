@@ -1,19 +1,19 @@
-//! Rules of pools and allocations:
+//! Invariants of pools and allocations:
 //!
-//! - a pool is valid in itself; its grants together are within its capacity, in every resource, and
-//!   those of a tenant within the tenant's limit;
-//! - an allocation is of a pool that exists and of a tenant of it, is of something, and has the number
-//!   of the revision that made it;
-//! - what a session holds is granted to that session; what a partition holds, to the session of the
-//!   partition's owner; no epoch is newer than the state;
-//! - a load is of an allocation that is granted;
-//! - the pool and the tenant that a network names exist; what is required is held by a partition, which
-//!   has no other such allocation; only of that is there more than one of a pool and a revision;
-//! - what is added up of pools and workers is recomputed.
+//! - a pool is valid; its grants total at most its capacity in every resource, and a tenant's at
+//!   most the tenant's limit;
+//! - an allocation belongs to an existing pool and tenant, has a non-empty amount, and is numbered
+//!   by the revision that created it;
+//! - an allocation held by a session is granted to that session, and one held by a partition to its
+//!   owner's session; no epoch is newer than the state;
+//! - a load record exists only for a granted allocation;
+//! - the pool and the tenant that a network names exist; a required allocation is held by a
+//!   partition, which has no other; only required allocations share a pool and a revision;
+//! - the usage totals of pools and workers match a recomputation.
 //!
-//! That a session which holds something is alive is a rule of sessions. No rule: that what a worker owns
-//! is within its capacity. A grant that is not is left out, but what a partition needs, and what a worker
-//! gives, may change while it is owned; then the balancer relieves it.
+//! The session invariants check that holding sessions are alive. It is not an invariant that a
+//! worker's partitions fit its capacity: a grant that does not fit is skipped, but demand and
+//! capacity may change during ownership, and the balancer then relieves the worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +58,7 @@ pub(super) fn check(state: &State, report: &mut Report) {
     check_sums(state, &granted, report);
 }
 
-/// Adds a grant to that of its pool, and to that of its tenant.
+/// Adds a grant to the totals of its pool and its tenant.
 fn add(
     granted: &mut BTreeMap<(Name, Option<Name>, Name), u128>,
     key: &Key,

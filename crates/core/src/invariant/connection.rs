@@ -1,10 +1,12 @@
-//! Rules of connections:
+//! Invariants of connections:
 //!
-//! - a connection's rules are complete, within their bounds, and what its network says of them;
-//! - a status exists exactly for each connection whose two partitions have owners, those that are to
-//!   release them too, and names their epochs and sessions;
-//! - its time is past, only a broken one is to be retried, its error is bounded;
-//! - the index of connections by the partition at which they end is that of the records.
+//! - a connection's policy is fully resolved, within its bounds, and consistent with its network's
+//!   spec;
+//! - a connection has a status exactly if both its partitions have owners (including owners that
+//!   are releasing), and the status names their epochs and sessions;
+//! - a status's time is not in the future, only a broken connection has a retry time, and the
+//!   error's length is bounded;
+//! - the index of incoming connections matches the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +57,7 @@ pub(super) fn check(state: &State, report: &mut Report) {
     report.require(same, &"connections", format_args!("the index is recomputed"));
 }
 
-/// What a status has to say of the ends. None: there is to be none.
+/// Returns the ends that a connection's status must name, or `None` if it must have no status.
 fn ends(id: &ConnectionId, grants: &Grants) -> Option<((Epoch, SessionId), (Epoch, SessionId))> {
     let [from, to] = id.ends().map(|end| grants.get(&end).copied());
     Some((from?, to?))
