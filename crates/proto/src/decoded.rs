@@ -1,10 +1,11 @@
-//! Change streams' messages, as a subscriber reads them.
+//! Decoding of change stream messages on the subscriber's side.
 //!
-//! The generated messages have room for every kind of record, and filling and converting them is most of
-//! what a delivery costs. So an event that only writes entries is read straight from its bytes.
+//! The generated messages can hold every kind of record, and filling and converting them dominates
+//! the cost of a delivery. A fast path therefore parses an event that only puts entries directly
+//! from its bytes.
 //!
-//! Invariant: the result is that of the generated code, which reads whatever is not expected here: other
-//! events, other or unknown fields, another order, damage.
+//! Invariant: the result equals that of the generated decoder, which is the fallback for anything
+//! unexpected: other events, other or unknown fields, a different field order, or corrupt input.
 
 use std::sync::Arc;
 
@@ -20,30 +21,30 @@ use crate::{
     v1,
 };
 
-/// The path of `WatchService.Watch`.
+/// The gRPC path of `WatchService.Watch`.
 pub const PATH: &str = "/quorate.v1.WatchService/Watch";
 
-/// What a subscriber sends and receives there.
+/// The subscriber's codec for that RPC.
 pub type Codec = tonic_prost::ProstCodec<v1::WatchRequest, Response>;
 
-/// A `WatchResponse` whose events are still to be read, by [`event`].
+/// A `WatchResponse` whose events are still encoded. Decode them with [`event`].
 #[derive(Clone, PartialEq, Message)]
 pub struct Response {
-    /// Who answers, as of when.
+    /// The responding coordinator and its revision.
     #[prost(message, optional, tag = "1")]
     pub header: Option<v1::ResponseHeader>,
     /// The events, in order.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub events: Vec<Bytes>,
-    /// Where the stream stands after them.
+    /// The position of the stream after these events.
     #[prost(message, optional, tag = "3")]
     pub resume: Option<v1::ResumeToken>,
 }
 
-/// Reads an event. Keys and values share its bytes.
+/// Decodes an event. On the fast path, keys and values share its buffer.
 ///
 /// # Errors
-/// [`ConvertError`] when it is damaged, or a field is missing or wrong.
+/// [`ConvertError`] if the bytes are corrupt, or a field is missing or invalid.
 pub fn event(bytes: Bytes) -> Result<WatchEvent, ConvertError> {
     if let Some(event) = puts(&bytes) {
         return Ok(event);
@@ -53,7 +54,7 @@ pub fn event(bytes: Bytes) -> Result<WatchEvent, ConvertError> {
         .try_into()
 }
 
-/// An `Event` (watch.proto) that only writes entries.
+/// Parses an `Event` (watch.proto) that only puts entries. Returns `None` for any other input.
 fn puts(whole: &Bytes) -> Option<WatchEvent> {
     let mut event = Fields(whole);
     let revision = Revision(event.number(1)?);
@@ -74,7 +75,7 @@ fn puts(whole: &Bytes) -> Option<WatchEvent> {
     })
 }
 
-/// A `Change` with the `Record` and `Key` (types.proto) of an entry without a session.
+/// Parses a `Change` with the `Record` and `Key` (types.proto) of an entry without a session.
 fn put(whole: &Bytes, mut change: Fields<'_>) -> Option<WatchedChange> {
     change.expect(1, v1::ChangeOp::Put as u64)?;
     let is_new = change.number(2)? != 0;
@@ -93,7 +94,8 @@ fn put(whole: &Bytes, mut change: Fields<'_>) -> Option<WatchedChange> {
     })
 }
 
-/// The rest of a message. Its fields are asked for in their order, by numbers below 16.
+/// The unread remainder of a message. Fields must be read in order, and have numbers below 16
+/// (one-byte tags).
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -101,13 +103,13 @@ impl<'a> Fields<'a> {
         self.0.first() == Some(&(field << 3 | wire_type as u8))
     }
 
-    /// Takes the next field's tag, and gives the number after it.
+    /// Skips the next field's tag and returns the varint that follows it.
     fn varint(&mut self) -> Option<u64> {
         self.0 = self.0.get(1..)?;
         decode_varint(&mut self.0).ok()
     }
 
-    /// 0 when it is left out.
+    /// Reads a varint field. An omitted field is 0.
     fn number(&mut self, field: u8) -> Option<u64> {
         if self.has(field, WireType::Varint) { self.varint() } else { Some(0) }
     }
@@ -116,13 +118,13 @@ impl<'a> Fields<'a> {
         (self.number(field)? == number).then_some(())
     }
 
-    /// It must be there.
+    /// Reads a required length-delimited field.
     fn bytes(&mut self, field: u8) -> Option<&'a [u8]> {
         let length = self.has(field, WireType::LengthDelimited).then(|| self.varint())??;
         self.0.split_off(..usize::try_from(length).ok()?)
     }
 
-    /// Empty when it is left out.
+    /// Reads a string field. An omitted field is empty.
     fn text(&mut self, field: u8) -> Option<&'a str> {
         if self.has(field, WireType::LengthDelimited) {
             str::from_utf8(self.bytes(field)?).ok()

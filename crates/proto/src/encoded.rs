@@ -1,4 +1,4 @@
-//! Change streams' messages, put together from changes that are encoded once.
+//! Change stream messages, assembled from changes that are encoded only once.
 //!
 //! A change is the same bytes for every subscriber, so it is encoded when the first one needs it
 //! and kept beside the change. [`EncodedResponse`] frames such bytes into a `WatchResponse`: its
@@ -33,7 +33,7 @@ const EVENT_TIME: u32 = 7;
 const EVENT_PREVIOUS_LEFT_OUT: u32 = 8;
 const EVENT_ACCOUNT: u32 = 9;
 
-/// A change's protobuf bytes, encoded by whoever asks first.
+/// Returns a change's protobuf bytes, encoding and caching them on first use.
 ///
 /// `revision` is that of the change's event.
 #[must_use]
@@ -42,28 +42,28 @@ pub fn encode_change(change: &Change, revision: Revision, with_previous: bool) -
     change.encoded[usize::from(with_previous)].get_or_init(encode).clone()
 }
 
-/// One step of a stream.
+/// One event of a change stream, ready for framing.
 #[derive(Debug, Clone, PartialEq)]
 pub enum EncodedEvent {
     /// Changes of one revision.
     Changes {
-        /// The revision.
+        /// The revision of the changes.
         revision: Revision,
         /// The changes, from [`encode_change`].
         changes: Vec<Bytes>,
-        /// Who made them, and why.
+        /// Who made the changes, and why.
         origin: Origin,
-        /// The leader's clock at the revision, milliseconds since 1970.
+        /// The leader's clock at the revision, in milliseconds since the Unix epoch.
         time_ms: u64,
-        /// Whether the records before the changes were asked for, and are too large.
+        /// Whether previous records were requested but omitted because they are too large.
         previous_left_out: bool,
     },
-    /// Any other step.
+    /// Any other event.
     Other(v1::Event),
 }
 
 impl EncodedEvent {
-    /// The changes of an event that match; None when none does.
+    /// Encodes the changes of `event` that match. Returns `None` if none does.
     pub fn changes(
         event: &Event,
         with_previous: bool,
@@ -78,7 +78,7 @@ impl EncodedEvent {
         (!matching.is_empty()).then_some(matching)
     }
 
-    /// Says that the records before the changes are left out.
+    /// Marks the event as having its previous records omitted.
     #[must_use]
     pub fn leaving_previous_out(mut self) -> Self {
         if let Self::Changes { previous_left_out, .. } = &mut self {
@@ -91,26 +91,26 @@ impl EncodedEvent {
         matches!(self, Self::Changes { changes, .. } if changes.is_empty())
     }
 
-    /// Some records of a snapshot.
+    /// Creates an event with some of the records of a snapshot.
     #[must_use]
     pub fn snapshot(revision: Revision, records: &[KeyedRecord]) -> Self {
         let records = convert::record::records(records);
         Self::other(v1::EventType::Snapshot, revision, records)
     }
 
-    /// The end of a snapshot.
+    /// Creates the end marker of a snapshot.
     #[must_use]
     pub fn snapshot_end(revision: Revision) -> Self {
         Self::other(v1::EventType::SnapshotEnd, revision, Vec::new())
     }
 
-    /// A progress notice.
+    /// Creates a progress event.
     #[must_use]
     pub fn progress(revision: Revision) -> Self {
         Self::other(v1::EventType::Progress, revision, Vec::new())
     }
 
-    /// History was lost: a snapshot at this revision follows.
+    /// Creates a resync event: history was compacted, and a snapshot at `revision` follows.
     #[must_use]
     pub fn resync(revision: Revision) -> Self {
         Self::other(v1::EventType::Resync, revision, Vec::new())
@@ -121,7 +121,7 @@ impl EncodedEvent {
         Self::Other(v1::Event { revision, r#type, records, ..v1::Event::default() })
     }
 
-    /// How many bytes its message has.
+    /// Returns the encoded size of the event, in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         match self {
@@ -165,7 +165,7 @@ impl EncodedEvent {
     }
 }
 
-/// `EVENT_TYPE_CHANGES` as it is on the wire.
+/// The wire value of `EVENT_TYPE_CHANGES`.
 const CHANGES: u64 = 1;
 
 fn changes_head_len(revision: Revision) -> usize {
@@ -176,12 +176,12 @@ fn field_len(tag: u32, len: usize) -> usize {
     key_len(tag) + encoded_len_varint(len as u64) + len
 }
 
-/// An empty text is not written, as protobuf wants it.
+/// Returns the encoded size of a string field. Protobuf omits empty strings.
 fn text_len(tag: u32, text: &str) -> usize {
     if text.is_empty() { 0 } else { field_len(tag, text.len()) }
 }
 
-/// Zero is left out.
+/// Returns the encoded size of a varint field. Protobuf omits zero.
 fn number_len(tag: u32, number: u64) -> usize {
     if number == 0 { 0 } else { key_len(tag) + encoded_len_varint(number) }
 }
@@ -206,16 +206,16 @@ fn put_head(tag: u32, len: usize, buffer: &mut impl BufMut) {
 /// A `WatchResponse` whose changes are encoded already.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EncodedResponse {
-    /// Who answers, as of when.
+    /// The responding coordinator and its revision.
     pub header: Header,
-    /// The steps, in order.
+    /// The events, in order.
     pub events: Vec<EncodedEvent>,
-    /// Where the stream stands after them.
+    /// The position of the stream after these events.
     pub resume: Option<ResumeToken>,
 }
 
 impl EncodedResponse {
-    /// How many bytes the message has.
+    /// Returns the encoded size of the message, in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         let events: usize =
@@ -227,7 +227,7 @@ impl EncodedResponse {
         field_len(RESPONSE_HEADER, header) + events + resume
     }
 
-    /// Writes the message; copies the bytes of the changes once.
+    /// Writes the message to `buffer`, copying the bytes of each change once.
     pub fn encode(&self, buffer: &mut impl BufMut) {
         let header = v1::ResponseHeader::from(self.header);
         put_head(RESPONSE_HEADER, header.encoded_len(), buffer);
@@ -242,7 +242,7 @@ impl EncodedResponse {
         }
     }
 
-    /// The message's bytes.
+    /// Encodes the message into a new buffer.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         let mut buffer = BytesMut::with_capacity(self.encoded_len());
@@ -250,16 +250,16 @@ impl EncodedResponse {
         buffer.freeze()
     }
 
-    /// The message, decoded.
+    /// Returns the message as the generated type, by encoding and decoding it.
     ///
     /// # Errors
-    /// When the bytes of a change are not a change's.
+    /// Fails if the bytes of a change are not a valid `Change`.
     pub fn message(&self) -> Result<v1::WatchResponse, prost::DecodeError> {
         v1::WatchResponse::decode(self.to_bytes())
     }
 }
 
-/// Reads the requests of `WatchService`, for a server that frames its answers itself.
+/// Decodes the requests of `WatchService`, for a server that frames its responses itself.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct WatchCodec;
 

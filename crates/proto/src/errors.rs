@@ -1,8 +1,7 @@
-//! Rich error details: what both sides of an RPC know of an error beyond its code.
+//! Rich error details: the information that an RPC error carries in addition to its status code.
 //!
-//! Sent as `google.rpc.ErrorInfo` (reason, and metadata for the rest), `RetryInfo` where there is
-//! a delay and `BadRequest` where there is a field. The names are those that other programs rely
-//! on.
+//! Sent as `google.rpc.ErrorInfo` (the reason, with the rest as metadata), plus `RetryInfo` if
+//! there is a delay and `BadRequest` if there is a field. Other programs rely on these names.
 
 use std::{collections::HashMap, fmt, time::Duration};
 
@@ -12,12 +11,12 @@ use tonic_types::StatusExt as _;
 
 use crate::convert::ConvertError;
 
-/// The domain of Quorate's reasons.
+/// The `ErrorInfo` domain of Quorate's reasons.
 pub const DOMAIN: &str = "quorate";
 
-/// The longest message, field and rule that are sent; what is longer is cut. They travel in HTTP headers,
-/// of which clients accept 8 KiB unless told otherwise: field and rule twice and the message once in
-/// base64, and the message once more with what is no letter or digit as `%20`.
+/// Size limits for the message, field and rule; longer texts are truncated. They travel in HTTP
+/// headers, which clients limit to 8 KiB by default: field and rule twice and the message once in
+/// base64, and the message once more percent-encoded (three bytes for each non-alphanumeric byte).
 const MESSAGE_BYTES_MAX: usize = 1024;
 const ESCAPED_MESSAGE_BYTES_MAX: usize = 2048;
 const FIELD_BYTES_MAX: usize = 512;
@@ -36,15 +35,15 @@ pub enum Reason {
     NoQuorum,
     /// A queue is full.
     Overloaded,
-    /// The history that was asked for is no longer kept.
+    /// The requested history has been compacted.
     Compacted,
-    /// The revision that was asked for does not exist yet.
+    /// The requested revision does not exist yet.
     FutureRevision,
     /// The session has ended.
     SessionExpired,
-    /// The serial is at or below what the session has acknowledged.
+    /// The sequence number is at or below the one that the session has acknowledged.
     SerialTooOld,
-    /// What the plan was based on has changed.
+    /// The state that the plan was based on has changed.
     StalePlan,
     /// The ownership epoch is not the newest.
     StaleEpoch,
@@ -52,15 +51,16 @@ pub enum Reason {
     CapacityExceeded,
     /// The token or call belongs to another cluster, or to this one before a restore.
     WrongCluster,
-    /// What was asked for does not exist.
+    /// The requested object does not exist.
     NotFound,
-    /// What was to be created exists.
+    /// The object to create already exists.
     AlreadyExists,
-    /// Some member of the cluster may not know what was asked for.
+    /// The request needs a higher feature level than the cluster has, so some member may not
+    /// support it.
     LevelTooLow,
-    /// It is not known who asks.
+    /// The caller is not authenticated.
     Unauthenticated,
-    /// Who asks may not do that.
+    /// The caller lacks a required permission.
     PermissionDenied,
     /// The store, or a prefix, would grow beyond its quota.
     QuotaExceeded,
@@ -89,7 +89,7 @@ impl Reason {
         Self::PermissionDenied,
     ];
 
-    /// The name in error details.
+    /// Returns the name used in error details.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -115,13 +115,13 @@ impl Reason {
         }
     }
 
-    /// The reason of that name.
+    /// Parses a name from error details. Returns `None` if it is unknown.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
         Self::ALL.into_iter().chain([Self::QuotaExceeded]).find(|reason| reason.as_str() == text)
     }
 
-    /// The gRPC code that goes with it, unless the sender says otherwise.
+    /// Returns the default gRPC code for this reason. A sender may override it.
     #[must_use]
     pub const fn code(self) -> Code {
         match self {
@@ -154,7 +154,7 @@ impl fmt::Display for Reason {
 
 impl From<quorate_core::Reason> for Reason {
     fn from(reason: quorate_core::Reason) -> Self {
-        // Every reason of a rejection is here under the same name; a test sees to it.
+        // Every rejection reason exists here under the same name; a test checks that.
         Self::from_text(reason.as_str()).unwrap_or(Self::PreconditionFailed)
     }
 }
@@ -162,14 +162,14 @@ impl From<quorate_core::Reason> for Reason {
 /// Whether a failed write was applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum WriteOutcome {
-    /// It never will be.
+    /// The write was not applied and never will be.
     NotApplied,
-    /// It may have been, or may yet be.
+    /// The write may have been applied, or may still be.
     Unknown,
 }
 
 impl WriteOutcome {
-    /// The name in error details.
+    /// Returns the name used in error details.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -185,12 +185,12 @@ impl fmt::Display for WriteOutcome {
     }
 }
 
-/// What an error says beyond its code. Build with [`ErrorDetails::new`] and the setters.
+/// The structured details of an RPC error. Build with [`ErrorDetails::new`] and the setters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ErrorDetails {
     /// The gRPC code.
     pub code: Code,
-    /// Why. None: a reason that this build does not know.
+    /// Why the call failed. `None` for a reason that this build does not know.
     pub reason: Option<Reason>,
     /// Whether the write was applied.
     pub outcome: WriteOutcome,
@@ -198,18 +198,18 @@ pub struct ErrorDetails {
     pub field: String,
     /// The rule that it broke. May be empty.
     pub rule: String,
-    /// The leader that the coordinator knows of.
+    /// The leader, as far as the coordinator knows.
     pub leader: Option<MemberId>,
     /// The oldest revision from which a stream can start.
     pub oldest: Option<Revision>,
-    /// When to try again.
+    /// How long to wait before a retry.
     pub retry_after: Option<Duration>,
-    /// The whole story for a person.
+    /// The full human-readable description.
     pub message: String,
 }
 
 impl ErrorDetails {
-    /// An error of something that was not applied, with the reason's own code.
+    /// Creates details with the reason's default code and the outcome `NotApplied`.
     #[must_use]
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self {
@@ -225,43 +225,43 @@ impl ErrorDetails {
         }
     }
 
-    /// With another code.
+    /// Overrides the gRPC code.
     #[must_use]
     pub fn with_code(self, code: Code) -> Self {
         Self { code, ..self }
     }
 
-    /// With another outcome.
+    /// Overrides the write outcome.
     #[must_use]
     pub fn with_outcome(self, outcome: WriteOutcome) -> Self {
         Self { outcome, ..self }
     }
 
-    /// With the field and the rule that it broke.
+    /// Sets the field and the rule that it broke.
     #[must_use]
     pub fn with_field(self, field: impl Into<String>, rule: impl Into<String>) -> Self {
         Self { field: field.into(), rule: rule.into(), ..self }
     }
 
-    /// With the leader, when one is known.
+    /// Sets the leader, if one is known.
     #[must_use]
     pub fn with_leader(self, leader: Option<MemberId>) -> Self {
         Self { leader, ..self }
     }
 
-    /// With the oldest revision from which a stream can start.
+    /// Sets the oldest revision from which a stream can start.
     #[must_use]
     pub fn with_oldest(self, oldest: Revision) -> Self {
         Self { oldest: Some(oldest), ..self }
     }
 
-    /// With when to try again.
+    /// Sets the delay before a retry.
     #[must_use]
     pub fn with_retry_after(self, retry_after: Duration) -> Self {
         Self { retry_after: Some(retry_after), ..self }
     }
 
-    /// The details of a status; None when it has none of ours.
+    /// Extracts the details from a status. Returns `None` if it has no details of Quorate's domain.
     #[must_use]
     pub fn from_status(status: &Status) -> Option<Self> {
         let details = status.get_error_details();
@@ -285,7 +285,7 @@ impl ErrorDetails {
         })
     }
 
-    /// The status to send.
+    /// Encodes the details as a gRPC status.
     #[must_use]
     pub fn to_status(&self) -> Status {
         let mut metadata = HashMap::new();
@@ -314,7 +314,7 @@ impl ErrorDetails {
     }
 }
 
-/// Cuts a text to at most `max` bytes, between characters.
+/// Truncates `text` to at most `max` bytes, at a character boundary.
 fn cut(text: &str, max: usize) -> &str {
     if text.len() <= max {
         return text;
@@ -323,7 +323,7 @@ fn cut(text: &str, max: usize) -> &str {
     &text[..end]
 }
 
-/// Cuts a message so that it fits escaped too.
+/// Truncates a message so that it also fits its limit when percent-encoded.
 fn cut_message(text: &str) -> &str {
     let text = cut(text, MESSAGE_BYTES_MAX);
     let mut escaped = 0;

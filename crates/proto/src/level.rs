@@ -1,20 +1,21 @@
-//! The level that a client knows: it says so in a header of its calls ([`quorate_core::level`]).
+//! The request header in which a client advertises its feature level ([`quorate_core::level`]).
 //!
-//! A header and no field, so that whoever builds a request needs not know of it. A client that does not send it
-//! knows the level of the first release, and is sent no record of a kind that came later.
+//! It is a header rather than a field so that code that builds requests need not know about it. A
+//! client that omits it is assumed to have the level of the first release, and receives no records
+//! of kinds that were added later.
 
 use quorate_core::Level;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-/// The name of the header; its value is the number of the level.
+/// The name of the header. Its value is the feature level as a decimal number.
 pub const HEADER: &str = "quorate-level";
 
-/// Says which level this build knows.
+/// Advertises the highest feature level that this build supports.
 pub fn tell(metadata: &mut MetadataMap) {
     metadata.insert(HEADER, MetadataValue::from(u32::from(Level::NEWEST.get())));
 }
 
-/// What a client said that it knows; `value` is that of its header.
+/// Parses the feature level that a client advertised. `value` is the header's value, if any.
 #[must_use]
 pub fn told(value: Option<&[u8]>) -> Level {
     let number = value.and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());

@@ -1,8 +1,8 @@
 //! The gRPC interface of Quorate: generated messages and services, and their conversions to and
 //! from `quorate-core`.
 //!
-//! Owns the wire format for clients and between coordinators, and what errors say on the wire.
-//! Must not know about Raft's types, disks or connections.
+//! Owns the wire format for clients and between coordinators, including that of errors. Must not
+//! know about Raft's types, disks or connections.
 //!
 //! Names of services end in `Service`: a service and a message of one package cannot share a name.
 

@@ -64,23 +64,24 @@ impl TryFrom<v1::Account> for Account {
     }
 }
 
-/// Reads the names of an account's roles.
+/// Parses the names of an account's roles.
 ///
 /// # Errors
-/// [`ConvertError`] when one is none.
+/// [`ConvertError`] if a name is invalid.
 pub fn roles(names: Vec<String>) -> Result<Vec<Name>, ConvertError> {
     each(names, "roles", |text| name(&text, ""))
 }
 
-/// Reads the name of an account.
+/// Parses an account name.
 ///
 /// # Errors
-/// [`ConvertError`] when it is none.
+/// [`ConvertError`] if `text` is not a valid account name.
 pub fn account_name(text: &str, field: &str) -> Result<AccountName, ConvertError> {
     AccountName::new(text).map_err(|error| ConvertError::new(field, error.to_string()))
 }
 
-/// A label with an account that may be empty, as [`quorate_core::access::account_and_label`] takes it apart.
+/// Combines `account`, which may be empty, and `label` into the form that
+/// [`quorate_core::access::account_and_label`] splits.
 #[must_use]
 pub fn attributed_label(account: &str, label: String) -> String {
     match attribution(account) {
@@ -89,7 +90,7 @@ pub fn attributed_label(account: &str, label: String) -> String {
     }
 }
 
-/// An account, which may be empty.
+/// Returns the attribution for `account`, or `None` if it is empty or not a valid name.
 pub(crate) fn attribution(account: &str) -> Option<Attribution> {
     let account = AccountName::new(account).ok()?;
     Some(Attribution { account, is_limited: true })

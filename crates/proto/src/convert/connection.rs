@@ -1,7 +1,7 @@
-//! Connections, their rules, their status, and what is said of it.
+//! Conversions of connections, their policies, their status and workers' reports.
 //!
-//! The service answers a connection with its status in one message ([`with_status`]); as records
-//! they are two.
+//! The service returns a connection and its status in one message ([`with_status`]); in the store
+//! they are two records.
 
 use quorate_core::{
     Connection, ConnectionEnd, ConnectionId, ConnectionObservation, ConnectionPolicy,
@@ -44,7 +44,7 @@ impl From<v1::ConnectionPolicy> for ConnectionPolicy {
     }
 }
 
-/// On the wire, pending comes before the states of a status.
+/// Offset of the wire numbers: there, `Pending` precedes the states that a status can have.
 const AFTER_PENDING: i32 = v1::ConnectionState::Pending as i32;
 
 impl From<ConnectionState> for v1::ConnectionState {
@@ -53,10 +53,10 @@ impl From<ConnectionState> for v1::ConnectionState {
     }
 }
 
-/// Reads a state; None: pending, which is to have no status.
+/// Decodes a connection state. `None` means pending: the connection has no status.
 ///
 /// # Errors
-/// [`ConvertError`] when the number is unknown, or not set.
+/// [`ConvertError`] if the number is unknown or unset.
 pub fn state(number: i32) -> Result<Option<ConnectionState>, ConvertError> {
     if number == AFTER_PENDING {
         return Ok(None);
@@ -65,16 +65,16 @@ pub fn state(number: i32) -> Result<Option<ConnectionState>, ConvertError> {
         .map(Some)
 }
 
-/// Reads a connection's id.
+/// Parses a connection id.
 ///
 /// # Errors
-/// [`ConvertError`] when it is none.
+/// [`ConvertError`] if `text` is not a valid connection id.
 pub fn connection_id(text: &str, field: &str) -> Result<ConnectionId, ConvertError> {
     ConnectionId::parse(text)
         .ok_or_else(|| ConvertError::new(field, "must be a connection id such as net/0->net/1"))
 }
 
-/// A connection's record as the service answers it: with its state and status.
+/// Encodes a connection's record as the service returns it, including its state and status.
 #[must_use]
 pub fn with_status(
     key: &Key,
@@ -91,10 +91,10 @@ pub fn with_status(
     message
 }
 
-/// Reads what [`with_status`] made: the record, and the status.
+/// Decodes the output of [`with_status`] into the record and its status.
 ///
 /// # Errors
-/// [`ConvertError`] when a field is missing or wrong.
+/// [`ConvertError`] if a field is missing or invalid.
 pub fn read_with_status(
     message: v1::Record,
 ) -> Result<(quorate_core::KeyedRecord, Option<ConnectionStatus>), ConvertError> {
@@ -215,10 +215,10 @@ impl TryFrom<v1::ConnectionReport> for ConnectionReport {
     }
 }
 
-/// Reads reports; an error names `reports` and the report's number.
+/// Decodes connection reports. An error names `reports` and the index of the report.
 ///
 /// # Errors
-/// [`ConvertError`] when a field is missing or wrong.
+/// [`ConvertError`] if a field is missing or invalid.
 pub fn reports(messages: Vec<v1::ConnectionReport>) -> Result<Vec<ConnectionReport>, ConvertError> {
     each(messages, "reports", TryInto::try_into)
 }

@@ -1,22 +1,22 @@
-//! Response headers and how fresh a read must be.
+//! Response headers and read consistency.
 
 use quorate_core::{ClusterId, LogIndex, MemberId, RestoreEpoch, Revision, Term};
 
 use super::{ConvertError, required};
 use crate::v1;
 
-/// Who answered, and from which point of the one order of changes.
+/// A response header: which coordinator responded, and at which point in the order of changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// The cluster that answered.
+    /// The cluster that responded.
     pub cluster_id: ClusterId,
-    /// The coordinator that answered.
+    /// The coordinator that responded.
     pub member_id: MemberId,
-    /// The revision at which the answer was read, or that the write made.
+    /// The revision that was read, or that the write created.
     pub revision: Revision,
-    /// The Raft term known to the coordinator that answered.
+    /// The Raft term known to the responding coordinator.
     pub term: Term,
-    /// The last log entry applied in the state that the answer was read from.
+    /// The last log entry applied to the state that was read.
     pub log_index: LogIndex,
     /// The cluster's restore epoch.
     pub restore_epoch: RestoreEpoch,
@@ -49,24 +49,24 @@ impl From<v1::ResponseHeader> for Header {
 }
 
 impl Header {
-    /// The header of a response, which always has one.
+    /// Decodes the header of a response, which is required.
     ///
     /// # Errors
-    /// [`ConvertError`] when it is absent.
+    /// [`ConvertError`] if the header is absent.
     pub fn of(header: Option<v1::ResponseHeader>) -> Result<Self, ConvertError> {
         required(header, "header").map(Self::from)
     }
 }
 
-/// How fresh an answer must be.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Consistency {
-    /// Everything acknowledged before the request began is seen.
+    /// The read sees every write that was acknowledged before the request began.
     #[default]
     Linearizable,
-    /// Never from before this revision; the coordinator waits until it has it.
+    /// The read sees at least this revision. The coordinator waits until it has applied it.
     AtLeast(Revision),
-    /// What the coordinator has now.
+    /// The read sees the coordinator's local state, which may be stale.
     Local,
 }
 
@@ -99,7 +99,7 @@ impl TryFrom<v1::ReadOptions> for Consistency {
     }
 }
 
-/// A request's `read` field; absent: linearizable.
+/// Decodes a request's `read` field. Absent means linearizable.
 impl TryFrom<Option<v1::ReadOptions>> for Consistency {
     type Error = ConvertError;
 

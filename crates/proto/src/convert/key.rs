@@ -1,21 +1,21 @@
 //! Kinds, keys and selectors.
 //!
-//! `KIND_UNSPECIFIED` means `KIND_ENTRY` in a key or selector, and nothing in a filter.
+//! `KIND_UNSPECIFIED` means `KIND_ENTRY` in a key or selector, and is invalid in a filter.
 
 use quorate_core::{Key, KeyRange, Kind};
 
 use super::{ConvertError, Within, required};
 use crate::v1;
 
-/// The numbers are the same on the wire. Internal kinds have none there: no caller sees records of
-/// theirs.
+/// Kinds have the same numbers on the wire. Internal kinds have no wire number, since callers never
+/// see their records.
 impl From<Kind> for v1::Kind {
     fn from(kind: Kind) -> Self {
         Self::try_from(i32::from(u8::from(kind))).unwrap_or(Self::Unspecified)
     }
 }
 
-/// Reads a kind; None for `KIND_UNSPECIFIED`.
+/// Decodes a kind. Returns `None` for `KIND_UNSPECIFIED`.
 pub(crate) fn kind(number: i32) -> Result<Option<Kind>, ConvertError> {
     if number == v1::Kind::Unspecified as i32 {
         return Ok(None);
@@ -45,7 +45,7 @@ impl TryFrom<v1::Key> for Key {
     }
 }
 
-/// A message's `key` field, which must be set.
+/// Decodes a message's required `key` field.
 pub(crate) fn required_key(key: Option<v1::Key>) -> Result<Key, ConvertError> {
     Key::try_from(required(key, "key")?).within("key")
 }
@@ -80,10 +80,10 @@ impl TryFrom<v1::Selector> for KeyRange {
     }
 }
 
-/// A message's selector in the field of that name, which must be set.
+/// Decodes the required selector in `field`.
 ///
 /// # Errors
-/// [`ConvertError`] when it is absent or names no records.
+/// [`ConvertError`] if the selector is absent, has no target, or has an unknown kind.
 pub fn required_range(
     selector: Option<v1::Selector>,
     field: &str,

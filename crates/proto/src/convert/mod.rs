@@ -1,11 +1,10 @@
 //! Conversions between `quorate-core` and the messages of `quorate.v1`.
 //!
-//! Requests become core commands, with errors that name the field and the rule it broke; replies,
-//! records and events become messages, and back for the client. Everything is pure.
+//! Requests become core commands, with errors that name the field and the rule it broke. Replies,
+//! records and events become messages, and are decoded again by the client. All functions are pure.
 //!
-//! Invariants: what decodes here has the right shape, nothing more: limits and rules that span
-//! fields are checked once, by `quorate_core::apply`. No input panics. Decoding what was encoded
-//! gives the value back.
+//! Invariants: decoding checks only the shape of a message; limits and rules that span fields are
+//! checked once, by `quorate_core::apply`. No input panics. Encoding and decoding round-trip.
 
 pub mod access;
 mod alert;
@@ -30,7 +29,7 @@ pub use network::NetworkNumbers;
 pub use transaction::PutKeys;
 pub use watch::{ResumeToken, Start, WatchEvent, WatchSpec, WatchedChange};
 
-/// A message is not what it must be.
+/// A malformed message: one of its fields breaks a rule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {rule}")]
 pub struct ConvertError {
@@ -41,13 +40,13 @@ pub struct ConvertError {
 }
 
 impl ConvertError {
-    /// A field broke a rule.
+    /// Creates an error saying that `field` broke `rule`.
     #[must_use]
     pub fn new(field: impl Into<String>, rule: impl Into<String>) -> Self {
         Self { field: field.into(), rule: rule.into() }
     }
 
-    /// The same error, seen from the message that holds the field's message as `outer`.
+    /// Prefixes the field path with `outer`, the field of the enclosing message.
     #[must_use]
     pub fn within(self, outer: &str) -> Self {
         let field = match self.field.as_str() {
@@ -64,11 +63,11 @@ impl From<ConvertError> for Rejection {
     }
 }
 
-/// Adds where an error happened.
+/// Extends the field path of a conversion error.
 pub(crate) trait Within<T> {
-    /// Puts `outer.` before the error's field.
+    /// Prefixes the error's field with `outer.`.
     fn within(self, outer: &str) -> Result<T, ConvertError>;
-    /// Puts `outer[index].` before the error's field.
+    /// Prefixes the error's field with `outer[index].`.
     fn within_item(self, outer: &str, index: usize) -> Result<T, ConvertError>;
 }
 
@@ -82,12 +81,12 @@ impl<T> Within<T> for Result<T, ConvertError> {
     }
 }
 
-/// The value of a field that must be set.
+/// Unwraps a required field.
 pub(crate) fn required<T>(value: Option<T>, field: &str) -> Result<T, ConvertError> {
     value.ok_or_else(|| ConvertError::new(field, "required"))
 }
 
-/// Reads the number of a state or an outcome, which must be known.
+/// Decodes an enum number, and fails if it is unknown.
 pub(crate) fn known<T>(
     number: i32,
     from_number: impl Fn(i32) -> Option<T>,
@@ -95,7 +94,7 @@ pub(crate) fn known<T>(
     from_number(number).ok_or_else(|| ConvertError::new("", format!("unknown value {number}")))
 }
 
-/// Converts every item; an error names the item's number.
+/// Converts every item. An error includes the item's index.
 pub(crate) fn each<T, U>(
     items: Vec<T>,
     field: &str,
@@ -105,17 +104,17 @@ pub(crate) fn each<T, U>(
     items.into_iter().enumerate().map(convert_one).collect()
 }
 
-/// Reads a name that may be absent, as an empty text.
+/// Parses an optional name. An empty string means `None`.
 pub(crate) fn optional_name(text: &str, field: &str) -> Result<Option<Name>, ConvertError> {
     if text.is_empty() { Ok(None) } else { name(text, field).map(Some) }
 }
 
-/// A name that may be absent, as a text that may be empty.
+/// Encodes an optional name. `None` becomes an empty string.
 pub(crate) fn name_or_empty(name: Option<&Name>) -> String {
     name.map(|name| name.as_str().to_owned()).unwrap_or_default()
 }
 
-/// Reads a name; an error names `field`, and with an empty one the message that holds the name.
+/// Parses a name. An error refers to `field`, or to the enclosing message if `field` is empty.
 pub fn name(text: &str, field: &str) -> Result<Name, ConvertError> {
     Name::new(text).map_err(|_| ConvertError::new(field, format!("must match {}", Name::PATTERN)))
 }

@@ -1,7 +1,7 @@
-//! Network specs, and what the network service answers.
+//! Conversions of network specs and of the network service's responses.
 //!
-//! Left out means: `parallelism_min` 0 is 1, `parallelism_max` 0 is the minimum, and an empty
-//! policy leaves the choice to the coordinator ([`PartitionPolicy::CHOOSE`]).
+//! Defaults: a `parallelism_min` of 0 means 1, a `parallelism_max` of 0 means the minimum, and an
+//! empty policy leaves the choice to the coordinator ([`PartitionPolicy::CHOOSE`]).
 
 use quorate_core::{
     ApplyOutcome, Connection, Generation, Name, Network, NetworkSpec, Parallelism, PartitionPolicy,
@@ -124,7 +124,7 @@ impl TryFrom<v1::PartitionPolicy> for PartitionPolicy {
     }
 }
 
-/// A request to apply a network.
+/// Decodes the name and spec of a request to apply a network.
 impl TryFrom<v1::ApplyNetworkRequest> for (Name, NetworkSpec) {
     type Error = ConvertError;
 
@@ -133,10 +133,10 @@ impl TryFrom<v1::ApplyNetworkRequest> for (Name, NetworkSpec) {
     }
 }
 
-/// Reads the specification in the field `spec` of a request.
+/// Decodes the `spec` field of a request.
 ///
 /// # Errors
-/// [`ConvertError`] when it is absent, or not one.
+/// [`ConvertError`] if the spec is absent or malformed.
 pub fn network_spec(spec: Option<v1::NetworkSpec>) -> Result<NetworkSpec, ConvertError> {
     required(spec, "spec")?.try_into().within("spec")
 }
@@ -153,15 +153,15 @@ impl From<ApplyOutcome> for v1::ApplyOutcome {
     }
 }
 
-/// Reads what applying did.
+/// Decodes the outcome of applying a network.
 ///
 /// # Errors
-/// [`ConvertError`] when the number is unknown.
+/// [`ConvertError`] if the number is unknown.
 pub fn apply_outcome(number: i32) -> Result<ApplyOutcome, ConvertError> {
     known(number, ApplyOutcome::from_number).within("outcome")
 }
 
-/// The answer to a request to apply a network.
+/// Builds the response to a request to apply a network.
 #[must_use]
 pub fn apply_network_response(
     header: Header,
@@ -175,31 +175,31 @@ pub fn apply_network_response(
     }
 }
 
-/// A network in numbers.
+/// Summary statistics of a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkNumbers {
-    /// Its name.
+    /// The network's name.
     pub name: Name,
-    /// Counts the changes of the spec, from 1.
+    /// The version of the spec, counted from 1.
     pub generation: Generation,
-    /// How many processes it has.
+    /// Number of processes.
     pub processes: u32,
-    /// How many partitions it has.
+    /// Number of partitions.
     pub partitions: u32,
-    /// How many connections between partitions it has.
+    /// Number of connections between partitions.
     pub connections: u32,
-    /// How many process edges it has.
+    /// Number of edges between processes.
     pub edges: u32,
-    /// The traffic that crosses partitions, bytes per second.
+    /// Traffic that crosses partitions, in bytes per second.
     pub cut_rate: u64,
-    /// All traffic, bytes per second.
+    /// Total traffic, in bytes per second.
     pub total_rate: u64,
-    /// The strategy that partitioned it.
+    /// The strategy that partitioned the network.
     pub strategy: Name,
 }
 
 impl NetworkNumbers {
-    /// Counts a network, given its connections' records.
+    /// Computes the summary of a network from its record and its connections' records.
     pub fn count<'a>(
         name: &Name,
         network: &Network,

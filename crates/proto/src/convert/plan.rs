@@ -117,7 +117,7 @@ impl TryFrom<v1::PartitionMove> for Move {
     }
 }
 
-/// A worker's name; empty: none.
+/// Parses an optional name. An empty string means `None`.
 fn optional_name(text: &str, field: &str) -> Result<Option<Name>, ConvertError> {
     if text.is_empty() { Ok(None) } else { name(text, field).map(Some) }
 }
@@ -242,10 +242,10 @@ impl TryFrom<v1::Alternative> for Alternative {
     }
 }
 
-/// Reads an explanation of a partition.
+/// Decodes the explanation of a partition's placement.
 ///
 /// # Errors
-/// [`ConvertError`] when it is not one.
+/// [`ConvertError`] if the response is malformed.
 pub fn explanation(
     partition: PartitionId,
     answer: v1::ExplainPartitionResponse,

@@ -72,10 +72,10 @@ impl TryFrom<v1::Tenant> for Tenant {
     }
 }
 
-/// Reads an allocation's id.
+/// Parses an allocation id.
 ///
 /// # Errors
-/// [`ConvertError`] when it is none.
+/// [`ConvertError`] if `text` is not a valid allocation id.
 pub fn allocation_id(text: &str, field: &str) -> Result<AllocationId, ConvertError> {
     AllocationId::parse(text)
         .ok_or_else(|| ConvertError::new(field, "must be an allocation id such as pool/17"))
@@ -92,10 +92,10 @@ impl From<&Holder> for v1::AllocationHolder {
     }
 }
 
-/// Reads the holder of an allocation, which must be there.
+/// Decodes the required holder of an allocation.
 ///
 /// # Errors
-/// [`ConvertError`] when it is absent, or no holder.
+/// [`ConvertError`] if the holder is absent or malformed.
 pub fn required_holder(
     message: Option<v1::AllocationHolder>,
     field: &str,
@@ -198,7 +198,7 @@ fn read_state(
     }
 }
 
-/// Sums as resources; each is within what u64 holds, since it is within a capacity.
+/// Encodes sums as resources. Each sum fits in a `u64`, since a capacity bounds it.
 #[must_use]
 pub fn sums(sums: &quorate_core::Sums) -> v1::Resources {
     let amounts =

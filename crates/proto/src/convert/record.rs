@@ -1,7 +1,7 @@
-//! Records and what is in them.
+//! Conversions of records and their values.
 //!
-//! A partition's message, a connection's and its status's repeat what their key says; the key decides, and a
-//! message that contradicts it is refused.
+//! The messages of partitions, connections and connection statuses repeat parts of their key. The
+//! key is authoritative, and a message that contradicts it is rejected.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::v1;
 
-/// A record's message.
+/// Encodes a record.
 #[must_use]
 pub fn record(key: &Key, record: &Versioned<Record>) -> v1::Record {
     v1::Record {
@@ -30,7 +30,7 @@ pub fn record(key: &Key, record: &Versioned<Record>) -> v1::Record {
     }
 }
 
-/// A record's message without its value: for answers that leave values out.
+/// Encodes a record without its value, for keys-only responses.
 #[must_use]
 pub fn record_without_value(key: &Key, record: &Versioned<Record>) -> v1::Record {
     v1::Record {
@@ -43,7 +43,7 @@ pub fn record_without_value(key: &Key, record: &Versioned<Record>) -> v1::Record
     }
 }
 
-/// The session with which an entry ends. Other records name theirs in their value.
+/// Returns the session that an entry is bound to. Other records carry their session in their value.
 fn bound_to(record: &Record) -> Option<v1::SessionId> {
     match record {
         Record::Entry(entry) => entry.session.map(Into::into),
@@ -51,16 +51,16 @@ fn bound_to(record: &Record) -> Option<v1::SessionId> {
     }
 }
 
-/// The messages of records.
+/// Encodes a list of records.
 #[must_use]
 pub fn records(records: &[KeyedRecord]) -> Vec<v1::Record> {
     records.iter().map(|(key, versioned)| record(key, versioned)).collect()
 }
 
-/// Reads a record's message; it must have its value.
+/// Decodes a record, whose value is required.
 ///
 /// # Errors
-/// [`ConvertError`] when a field is missing or wrong.
+/// [`ConvertError`] if a field is missing or invalid.
 pub fn keyed_record(message: v1::Record) -> Result<KeyedRecord, ConvertError> {
     let key = required_key(message.key)?;
     let value = required(message.value, "value")?;
@@ -73,10 +73,10 @@ pub fn keyed_record(message: v1::Record) -> Result<KeyedRecord, ConvertError> {
     Ok((key, Arc::new(versioned)))
 }
 
-/// Reads records' messages; an error names `field` and the record's number.
+/// Decodes a list of records. An error names `field` and the index of the record.
 ///
 /// # Errors
-/// [`ConvertError`] when a field is missing or wrong.
+/// [`ConvertError`] if a field is missing or invalid.
 pub fn keyed_records(
     messages: Vec<v1::Record>,
     field: &str,
@@ -84,10 +84,10 @@ pub fn keyed_records(
     each(messages, field, keyed_record)
 }
 
-/// What a record's message says of its revisions when it has no value.
+/// Decodes only the key, revisions and version of a record, which needs no value.
 ///
 /// # Errors
-/// [`ConvertError`] when its key is missing or wrong.
+/// [`ConvertError`] if the key is missing or invalid.
 pub fn keyed_revisions(message: v1::Record) -> Result<(Key, Versioned<()>), ConvertError> {
     let key = required_key(message.key)?;
     let versioned = Versioned {
@@ -101,7 +101,8 @@ pub fn keyed_revisions(message: v1::Record) -> Result<(Key, Versioned<()>), Conv
 
 fn value(key: &Key, record: &Record) -> v1::record::Value {
     use v1::record::Value;
-    // No caller sees records of internal kinds, and no state holds a partition without its id.
+    // Placeholder: callers never see records of internal kinds, and every stored partition has a
+    // valid id.
     let none = || Value::Entry(bytes::Bytes::new());
     match TypedRecord::new(key, record) {
         TypedRecord::Entry(_, entry) => Value::Entry(entry.value.clone()),
@@ -221,10 +222,10 @@ impl TryFrom<v1::Resources> for Resources {
     }
 }
 
-/// Reads resources that may be absent: nothing of anything.
+/// Decodes optional resources. Absent means 0 of every resource.
 ///
 /// # Errors
-/// [`ConvertError`] when a name is wrong.
+/// [`ConvertError`] if a resource name is invalid.
 pub fn resources(message: Option<v1::Resources>, field: &str) -> Result<Resources, ConvertError> {
     message.map_or_else(|| Ok(Resources::default()), Resources::try_from).within(field)
 }

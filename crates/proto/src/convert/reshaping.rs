@@ -1,4 +1,4 @@
-//! What splitting and merging do.
+//! Conversions of the effects of splits and merges.
 
 use quorate_core::plan::{PartitionChange, Reshaping};
 

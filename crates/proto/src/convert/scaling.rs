@@ -1,4 +1,4 @@
-//! How many instances of processes there should be.
+//! Conversions of autoscaling decisions.
 
 use quorate_core::plan::ProcessScaling;
 

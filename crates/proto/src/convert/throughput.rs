@@ -1,4 +1,4 @@
-//! What went through processes.
+//! Conversions of the throughput measurements of processes.
 
 use std::sync::Arc;
 
@@ -71,16 +71,16 @@ impl TryFrom<v1::ProcessThroughput> for ProcessThroughput {
     }
 }
 
-/// What is reported of a partition.
+/// Encodes a partition's throughput report.
 #[must_use]
 pub fn report(id: &PartitionId, throughput: &Throughput) -> v1::PartitionThroughput {
     v1::PartitionThroughput { partition: id.to_string(), throughput: Some(throughput.into()) }
 }
 
-/// Reads what is reported of partitions.
+/// Decodes the throughput reports of partitions.
 ///
 /// # Errors
-/// [`ConvertError`] when a field is missing or wrong.
+/// [`ConvertError`] if a field is missing or invalid.
 pub fn reports(
     messages: Vec<v1::PartitionThroughput>,
 ) -> Result<Vec<(PartitionId, Arc<Throughput>)>, ConvertError> {

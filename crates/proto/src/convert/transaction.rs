@@ -1,4 +1,5 @@
-//! Writes: every one is a transaction, a single put or delete is one with one operation.
+//! Conversions of writes. Every write is a transaction; a single put or delete is a transaction
+//! with one operation.
 
 use quorate_core::{
     Entry, Key, KeyRange, Kind, Operation, OperationReply, Precondition, Record, Revision, Test,
@@ -14,8 +15,8 @@ use super::{
 };
 use crate::v1;
 
-/// The keys of a transaction's puts, kept by whoever answers its caller: a put's reply has the
-/// record before it, but not the key.
+/// The keys of a transaction's puts. The server keeps them to build the response, because a put's
+/// reply contains the previous record but not its key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PutKeys {
     success: Vec<Option<Key>>,
@@ -23,7 +24,7 @@ pub struct PutKeys {
 }
 
 impl PutKeys {
-    /// The keys of the puts that return the record as it was before.
+    /// Collects the keys of the puts that set `return_previous`.
     #[must_use]
     pub fn of(transaction: &Transaction) -> Self {
         let key = |operation: &Operation| match operation {
@@ -126,8 +127,8 @@ impl From<Operation> for v1::Operation {
     }
 }
 
-/// What a put carries. Only entries and settings can be put; a put of another kind has no value
-/// and is refused by whoever reads it, for its key's kind.
+/// Returns the value bytes of a put. Only entries and settings can be put: any other kind is
+/// encoded without a value, and the decoder rejects it for its key's kind.
 fn record_bytes(record: Record) -> bytes::Bytes {
     match record {
         Record::Entry(entry) => entry.value,
@@ -204,7 +205,7 @@ impl TryFrom<v1::Precondition> for Precondition {
     }
 }
 
-/// The answer to a put: the reply of its transaction.
+/// Builds the response to a put from the reply of its transaction.
 #[must_use]
 pub fn put_response(header: Header, keys: &PutKeys, reply: &TransactionReply) -> v1::PutResponse {
     let previous = match (reply.results.first(), keys.success.first()) {
@@ -216,7 +217,7 @@ pub fn put_response(header: Header, keys: &PutKeys, reply: &TransactionReply) ->
     v1::PutResponse { header: Some(header.into()), previous }
 }
 
-/// The answer to a delete: the reply of its transaction.
+/// Builds the response to a delete from the reply of its transaction.
 #[must_use]
 pub fn delete_response(header: Header, reply: &TransactionReply) -> v1::DeleteResponse {
     let (deleted, previous) = match reply.results.first() {
@@ -226,7 +227,7 @@ pub fn delete_response(header: Header, reply: &TransactionReply) -> v1::DeleteRe
     v1::DeleteResponse { header: Some(header.into()), deleted, previous }
 }
 
-/// The answer to a transaction.
+/// Builds the response to a transaction.
 #[must_use]
 pub fn transaction_response(
     header: Header,
@@ -259,10 +260,10 @@ fn result(reply: &OperationReply, key: Option<&Key>) -> v1::OperationResult {
     v1::OperationResult { result: Some(result) }
 }
 
-/// Reads the answer to a transaction, without its header.
+/// Decodes the response to a transaction, ignoring its header.
 ///
 /// # Errors
-/// [`ConvertError`] when a field is missing or wrong.
+/// [`ConvertError`] if a field is missing or invalid.
 pub fn transaction_reply(
     response: v1::TransactionResponse,
 ) -> Result<TransactionReply, ConvertError> {

@@ -1,7 +1,6 @@
-//! Change streams: what a subscriber asks for and what it is told.
+//! Change streams: watch requests, and the events that subscribers receive.
 //!
-//! Encoding what it is told is in [`crate::encoded`], because that is done once for all
-//! subscribers.
+//! Events are encoded in [`crate::encoded`], because that is done once for all subscribers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,14 +18,14 @@ use super::{
 };
 use crate::v1;
 
-/// Where a stream stands: everything that matches up to and including this revision was delivered.
+/// The position of a stream: all matching changes up to and including `revision` were delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ResumeToken {
-    /// The cluster it belongs to.
+    /// The cluster that issued the token.
     pub cluster_id: ClusterId,
-    /// The cluster's restore epoch when it was made.
+    /// The cluster's restore epoch when the token was issued.
     pub restore_epoch: RestoreEpoch,
-    /// The revision.
+    /// The last revision covered.
     pub revision: Revision,
 }
 
@@ -56,7 +55,7 @@ pub enum Start {
     /// Every change after the cluster's revision at the time of the call.
     #[default]
     Now,
-    /// Every change from this revision on, itself included. 0 is the same as 1.
+    /// Every change from this revision on, inclusive. 0 is the same as 1.
     From(Revision),
     /// The matching records as of some revision, then every change after it.
     Snapshot,
@@ -64,20 +63,21 @@ pub enum Start {
     Resume(ResumeToken),
 }
 
-/// What a subscriber asks for.
+/// The parameters of a watch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WatchSpec {
     /// Where to start.
     pub start: Start,
-    /// What to see.
+    /// Which changes to deliver.
     pub filter: Filter,
-    /// Whether changes come with the record before them.
+    /// Whether each change includes the previous record.
     pub with_previous: bool,
-    /// Whether lost history is answered by a resync instead of an error.
+    /// Whether compacted history causes a resync instead of an error.
     pub resync: bool,
-    /// How often a quiet stream says how far it is. Zero: the server's default.
+    /// Interval of progress events on an idle stream. Zero means the server's default.
     pub progress_interval: Duration,
-    /// The largest message that the caller accepts, bytes, if it is more than gRPC's default of 4 MiB.
+    /// The largest message that the caller accepts, in bytes, if it exceeds gRPC's default of 4
+    /// MiB.
     pub message_bytes_max: usize,
 }
 
@@ -167,34 +167,35 @@ impl TryFrom<v1::WatchFilter> for Filter {
     }
 }
 
-/// A changed record, as a subscriber is told of it.
+/// A change to one record, as delivered to a subscriber.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchedChange {
     /// The record's key.
     pub key: Key,
-    /// The record after the change; None: deleted.
+    /// The record after the change, or `None` if it was deleted.
     pub current: Option<Arc<Versioned<Record>>>,
     /// Whether the key was absent before and is present now.
     pub created: bool,
-    /// The record before the change: if there was one, and only if it was asked for and not left out.
+    /// The record before the change. `None` if there was none, or if it was not requested or was
+    /// left out.
     pub previous: Option<Arc<Versioned<Record>>>,
 }
 
-/// One step of a stream.
+/// One event of a change stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchEvent {
     /// All matching changes of one revision, in the order they were made.
     Changes {
-        /// The revision.
+        /// The revision of the changes.
         revision: Revision,
         /// The changes.
         changes: Vec<WatchedChange>,
-        /// Who made them, and why.
+        /// Who made the changes, and why.
         origin: Origin,
-        /// The leader's clock at the revision, milliseconds since 1970.
+        /// The leader's clock at the revision, in milliseconds since the Unix epoch.
         time_ms: u64,
-        /// Whether the records before the changes were asked for and left out, because the message
-        /// would have been larger than the caller accepts.
+        /// Whether previous records were requested but omitted, because the message would have been
+        /// larger than the caller accepts.
         previous_left_out: bool,
     },
     /// Records of the snapshot at `revision`; more may follow.
@@ -211,10 +212,11 @@ pub enum WatchEvent {
     },
     /// Every matching change up to `revision` has been delivered.
     Progress {
-        /// The revision.
+        /// The revision that the stream has reached.
         revision: Revision,
     },
-    /// History was lost to the subscriber: forget what was seen, a new snapshot follows.
+    /// The subscriber missed changes that were compacted. It must discard its records; a new
+    /// snapshot follows.
     Resync {
         /// The revision of the snapshot that follows.
         revision: Revision,
@@ -222,7 +224,7 @@ pub enum WatchEvent {
 }
 
 impl WatchEvent {
-    /// The revision of the step.
+    /// Returns the revision of the event.
     #[must_use]
     pub fn revision(&self) -> Revision {
         match self {
@@ -260,7 +262,7 @@ impl TryFrom<v1::Event> for WatchEvent {
     }
 }
 
-/// What a client said of itself, with its account if it has one.
+/// Adds `account`, if there is one, to the label and reason that the client supplied.
 pub(crate) fn origin(own: Origin, account: &str) -> Origin {
     match (!account.is_empty()).then(|| access::attribution(account)).flatten() {
         Some(who) => own.by(&who),
@@ -289,7 +291,7 @@ impl TryFrom<v1::Change> for WatchedChange {
     }
 }
 
-/// The message of a change at a revision.
+/// Encodes a change that was made at `revision`.
 #[must_use]
 pub fn change(
     change: &quorate_core::Change,

@@ -1,4 +1,4 @@
-//! What every write carries beside what it does: session, serial, label, guards.
+//! The metadata of a write: session, sequence number (`serial`), label and guards.
 
 use quorate_core::{
     Call, Epoch, Guard, Origin, PartitionId, RestoreEpoch, Revision, Serial, SessionId,
@@ -31,10 +31,12 @@ impl From<v1::Epoch> for Epoch {
     }
 }
 
-/// Reads a write's context. `digest`: of what the client asks for ([`quorate_core::digest`]).
+/// Decodes a write's context. `digest` computes the hash of the client's request
+/// ([`quorate_core::digest`]).
 ///
 /// # Errors
-/// [`ConvertError`] when there is a session without a serial, or the other way round.
+/// [`ConvertError`] if only one of session and serial is set, or if `acknowledged` is not below the
+/// serial.
 pub fn write_context(
     context: Option<v1::WriteContext>,
     digest: impl FnOnce() -> u64,
@@ -59,10 +61,10 @@ pub fn write_context(
     Ok((call, Origin::new(&label, &reason)))
 }
 
-/// Reads who asks for what no serial counts, and why.
+/// Decodes the label and reason of an idempotent call, which takes no session or serial.
 ///
 /// # Errors
-/// [`ConvertError`] when there is a session or a serial.
+/// [`ConvertError`] if a session or a serial is set.
 pub fn origin(context: Option<v1::WriteContext>) -> Result<Origin, ConvertError> {
     match context {
         Some(v1::WriteContext { session: Some(_), .. }) => {
@@ -72,7 +74,7 @@ pub fn origin(context: Option<v1::WriteContext>) -> Result<Origin, ConvertError>
     }
 }
 
-/// Writes who asks, and why.
+/// Encodes a label and reason as a write context. Returns `None` if both are empty.
 #[must_use]
 pub fn from_origin(origin: &Origin) -> Option<v1::WriteContext> {
     let Origin { label, reason } = origin;
@@ -84,10 +86,10 @@ pub fn from_origin(origin: &Origin) -> Option<v1::WriteContext> {
     })
 }
 
-/// A session id that must be there.
+/// Decodes a required session id.
 ///
 /// # Errors
-/// [`ConvertError`] when it is not.
+/// [`ConvertError`] if the id is absent.
 pub fn required_session(
     session: Option<v1::SessionId>,
     field: &str,
@@ -95,18 +97,18 @@ pub fn required_session(
     required(session, field).map(Into::into)
 }
 
-/// An epoch that must be there.
+/// Decodes a required epoch.
 ///
 /// # Errors
-/// [`ConvertError`] when it is not.
+/// [`ConvertError`] if the epoch is absent.
 pub fn required_epoch(epoch: Option<v1::Epoch>, field: &str) -> Result<Epoch, ConvertError> {
     required(epoch, field).map(Into::into)
 }
 
-/// Reads a partition's id.
+/// Parses a partition id.
 ///
 /// # Errors
-/// [`ConvertError`] when it is none.
+/// [`ConvertError`] if `text` is not a valid partition id.
 pub fn partition_id(text: &str, field: &str) -> Result<PartitionId, ConvertError> {
     PartitionId::parse(text)
         .ok_or_else(|| ConvertError::new(field, "must be a partition id such as net/0"))
