@@ -1,4 +1,4 @@
-//! How a coordinator joins a cluster that exists.
+//! How a coordinator joins an existing cluster.
 //!
 //! ```text
 //! this coordinator                     the leader, asked through any member
@@ -9,10 +9,10 @@
 //! waits to be contacted
 //! ```
 //!
-//! Invariant: only a coordinator that has recorded the cluster becomes a member, and one without
-//! a record that is a member already is refused: its disk was lost, and with it perhaps a vote or
-//! entries that it acknowledged. So an id is one disk, from its first contact on. Raft's membership is the
-//! claim on the id; openraft does not survive a follower whose log went back.
+//! Invariant: only a coordinator that has persisted the cluster id becomes a member. One without
+//! that record that is already a member is rejected: its disk was lost, and with it perhaps a vote
+//! or acknowledged entries. So a member id belongs to one disk, from its first contact on. Raft's
+//! membership is the claim on the id; openraft cannot tolerate a follower whose log has reverted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,10 +23,10 @@ use quorate_storage::NodeIdentity;
 use super::{ASK_AGAIN, BootstrapError, Introduction, SAY_AGAIN};
 use crate::transport::{Lane, Peer, Transport};
 
-/// A peer of which only the address is known.
+/// The placeholder id of a peer that is known only by its address.
 const ANYBODY: MemberId = MemberId(0);
 
-/// The members that a coordinator asks to be let in.
+/// The join client, which asks existing members to admit this coordinator.
 pub(crate) struct Entrance {
     introduction: Arc<Introduction>,
     doors: Vec<(String, Arc<dyn Peer>)>,
@@ -34,7 +34,7 @@ pub(crate) struct Entrance {
 }
 
 impl Entrance {
-    /// `patience`: how long one of them has for its answer.
+    /// `patience`: the timeout of each join request.
     pub(crate) fn new(
         introduction: Arc<Introduction>,
         transport: &Arc<dyn Transport>,
@@ -107,7 +107,7 @@ impl Entrance {
     }
 }
 
-/// Fails when asking again is of no use.
+/// Fails if the refusal is permanent, so that a retry is pointless.
 fn refused(me: MemberId, at: &str, refusal: &v1::JoinRefusal) -> Result<(), BootstrapError> {
     let message = refusal.message.clone();
     match refusal.reason() {

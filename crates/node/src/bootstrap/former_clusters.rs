@@ -1,7 +1,7 @@
 //! The clusters that this member's cluster has replaced, through recoveries and restores.
 //!
-//! The member that was recovered or restored keeps their ids, so that it can tell their members to stop. So does every
-//! member that joins through seeds.
+//! A recovered or restored member keeps their ids, so that it can tell their members to stop. So
+//! does every member that joins through seeds.
 
 use std::io;
 

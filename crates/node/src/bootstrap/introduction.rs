@@ -1,4 +1,4 @@
-//! What this member says of itself to others, and what it records when it is asked to.
+//! This member's identity: what it reports to peers, and the cluster id that it persists.
 //!
 //! Invariant: a cluster id, once recorded, is never replaced.
 
@@ -17,7 +17,7 @@ use crate::{
     transport::{PeerError, PeerErrorKind},
 };
 
-/// Who this member is.
+/// The local identity, which serves the `Identify` and `Prepare` requests.
 pub(crate) struct Introduction {
     me: MemberId,
     cluster: Cluster,
@@ -34,7 +34,7 @@ pub(crate) struct Introduction {
 }
 
 impl Introduction {
-    /// `draw` gives random numbers: the cluster id, and one for this process.
+    /// `draw` generates random numbers, for the cluster id and the process id.
     pub(crate) fn new(
         me: MemberId,
         cluster: Cluster,
@@ -64,7 +64,7 @@ impl Introduction {
         self.me
     }
 
-    /// The number that tells this process from another one with the same data.
+    /// Returns the random id that distinguishes this process from another with the same data.
     pub(crate) fn process(&self) -> u64 {
         self.process
     }
@@ -73,7 +73,7 @@ impl Introduction {
         &self.cluster.initial_members
     }
 
-    /// The peer addresses at which this member asks to be let in. Empty: it is an initial member.
+    /// Returns the peer addresses at which this member asks to join. Empty for an initial member.
     pub(super) fn entrances(&self) -> Vec<String> {
         self.cluster.entrances(self.me)
     }
@@ -82,12 +82,13 @@ impl Introduction {
         self.cluster.name.as_str()
     }
 
-    /// Whether this member is the one that proposes the cluster id: the lowest of all.
+    /// Whether this member proposes the cluster id, which the lowest initial member does.
     pub(super) fn proposes(&self) -> bool {
         self.members().iter().map(|member| member.id).min() == Some(self.me)
     }
 
-    /// Notes what this member waits for before it is part of a cluster, for people.
+    /// Stores a human-readable description of what this member waits for before it is part of a
+    /// cluster.
     pub(super) fn wait_for(&self, what: String) {
         *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = what;
     }
@@ -97,18 +98,18 @@ impl Introduction {
         self.waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Tells when the record is there.
+    /// Returns a receiver that is notified when the cluster id is persisted.
     pub(super) fn recorded(&self) -> watch::Receiver<Option<NodeIdentity>> {
         self.recorded.subscribe()
     }
 
-    /// From now on the membership in the state says who is known.
+    /// Attaches the published state, whose membership decides from now on which members are known.
     pub(crate) fn follow(&self, published: Arc<Published>) {
         // Set once per start; a second start of the same member changes nothing.
         drop(self.published.set(published));
     }
 
-    /// Checks that a record found on disk is of this member and cluster.
+    /// Checks that an identity found on disk belongs to this member and cluster.
     pub(super) fn check(&self, found: NodeIdentity) -> Result<NodeIdentity, BootstrapError> {
         if found.member_id == self.me && found.cluster_name == self.cluster.name.as_str() {
             if !self.storage.has_data()
@@ -128,7 +129,7 @@ impl Introduction {
         })
     }
 
-    /// What speaks against forming a cluster with a member that says this of itself.
+    /// Checks that a peer has the same cluster name and initial members.
     pub(super) fn compare(&self, cluster_name: &str, hash: u64) -> Result<(), String> {
         let name = self.cluster.name.as_str();
         if cluster_name != name {
@@ -142,7 +143,7 @@ impl Introduction {
         Ok(())
     }
 
-    /// Draws and records a new cluster id.
+    /// Generates and persists a new cluster id.
     pub(super) fn record_own(&self) -> Result<NodeIdentity, BootstrapError> {
         let id = loop {
             match (self.draw)() {
@@ -154,7 +155,7 @@ impl Introduction {
         Ok(self.record(id, RestoreEpoch(0))?)
     }
 
-    /// Records a cluster id, unless one is recorded. Gives what is recorded.
+    /// Persists a cluster id, unless one is already stored. Returns the stored identity.
     pub(super) fn record(
         &self,
         cluster_id: ClusterId,
@@ -177,7 +178,8 @@ impl Introduction {
         Ok(identity)
     }
 
-    /// Answers who this is. `removed_sender` with another cluster id than the sender's means that its cluster was replaced.
+    /// Reports this member's identity. `removed_sender` with a cluster id other than the sender's
+    /// means that the sender's cluster was replaced.
     pub(crate) fn identify(
         &self,
         request: &v1::IdentifyRequest,
@@ -209,12 +211,12 @@ impl Introduction {
         self.storage.identity().map_or(ClusterId(0), |identity| identity.cluster_id)
     }
 
-    /// The level that this member knows, for the wire.
+    /// Returns the highest feature level that this member supports, in wire form.
     pub(super) fn level(&self) -> u32 {
         self.storage.level().get().into()
     }
 
-    /// What the state here was, once it takes part.
+    /// Returns recent hashes of the local state. Empty until this member participates.
     fn marks(&self) -> Vec<v1::StateMark> {
         let marks = self.published.get().map(|published| published.marks());
         let mark = |mark: Mark| v1::StateMark {
@@ -225,8 +227,8 @@ impl Introduction {
         marks.into_iter().flatten().map(mark).collect()
     }
 
-    /// Whether a member that says that it is of this cluster was removed from it; of an empty disk
-    /// (cluster 0) the id has to do.
+    /// Whether `other` was removed from this cluster. A sender with an empty disk (cluster 0) is
+    /// judged by its member id alone.
     fn was_removed(&self, other: MemberId, cluster_id: u64) -> bool {
         let same =
             |identity: NodeIdentity| cluster_id == 0 || identity.cluster_id.get() == cluster_id;
@@ -258,7 +260,7 @@ impl Introduction {
         }
     }
 
-    /// Records a proposed cluster id.
+    /// Persists a proposed cluster id, or responds with the reason for refusing it.
     pub(crate) async fn prepare(
         &self,
         request: &v1::PrepareRequest,
@@ -308,7 +310,7 @@ impl Introduction {
     }
 }
 
-/// A hash of ids and peer addresses, whatever their order (FNV-1a, 64 bits).
+/// Returns an order-independent hash of the ids and peer addresses (FNV-1a, 64 bits).
 pub(crate) fn members_hash(members: &[Member]) -> u64 {
     let mut rows: Vec<String> =
         members.iter().map(|member| format!("{}={}\n", member.id, member.peer)).collect();

@@ -1,4 +1,4 @@
-//! How a cluster comes into being, exactly once.
+//! Bootstrap: forms a cluster exactly once.
 //!
 //! ```text
 //! every initial member        the one with the lowest id
@@ -8,11 +8,11 @@
 //! record: start               initialise, start
 //! ```
 //!
-//! Invariants: the cluster is initialised only after every initial member has durably recorded
-//! its id. A member without a record that finds a peer with one does not take part: its data was
-//! lost, and a vote of its former self may be lost with it. So a wiped disk never makes a second
-//! cluster, however many are wiped. A coordinator that is no initial member never forms a cluster:
-//! it joins one ([`admission`]).
+//! Invariants: the cluster is initialised only after every initial member has durably recorded its
+//! id. A member without a record that finds a peer with one does not participate: its data was
+//! lost, and perhaps a vote with it. So wiped disks never form a second cluster, however many there
+//! are. A coordinator that is not an initial member never forms a cluster; it joins one
+//! ([`admission`]).
 
 mod admission;
 pub(crate) mod former_clusters;
@@ -32,16 +32,17 @@ use crate::{
     transport::{Lane, Peer, PeerError, Transport},
 };
 
-/// How long to wait before asking the peers again.
+/// Delay before the peers are queried again.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
-/// How often a member that waits says for what.
+/// How often a waiting member logs what it waits for.
 const SAY_AGAIN: Duration = Duration::from_secs(5);
 
-/// Why a coordinator does not join a cluster.
+/// Why a coordinator cannot form or join a cluster, or must leave it.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BootstrapError {
-    /// Its data was lost or wiped.
+    /// This initial member has no record of a cluster that a peer belongs to: its data was lost or
+    /// wiped.
     #[error(
         "member {me} has no record of cluster {cluster}, but member {peer} belongs to that cluster \
          and knows this member: its data was lost or wiped. It must not vote under this id again. \
@@ -55,7 +56,7 @@ pub enum BootstrapError {
         /// The peer that has a record.
         peer: MemberId,
     },
-    /// It joined before, and its data was lost or wiped since.
+    /// This member joined earlier, and its data has since been lost or wiped.
     #[error(
         "member {me} has an empty data directory, but {message}: its data was lost or wiped. It \
          must not participate under this id again. Run `quorate member rejoin --config FILE` to \
@@ -64,10 +65,10 @@ pub enum BootstrapError {
     Lost {
         /// This member.
         me: MemberId,
-        /// What the cluster says.
+        /// The cluster's reason for the refusal.
         message: String,
     },
-    /// It holds less than it had confirmed.
+    /// This member's log lacks entries that it had acknowledged.
     #[error(
         "member {me} has lost data: {message}. Its data directory was restored from an older \
          copy, or its disk lost writes. Acknowledged writes could be lost if it participated \
@@ -77,10 +78,10 @@ pub enum BootstrapError {
     OlderCopy {
         /// This member.
         me: MemberId,
-        /// How that is known.
+        /// The evidence for the loss.
         message: String,
     },
-    /// It was removed from the cluster.
+    /// This member was removed from the cluster.
     #[error(
         "member {me} was removed from its cluster and must not participate again: {message}. To \
          use this machine again, run `quorate member rejoin --config FILE`"
@@ -88,10 +89,10 @@ pub enum BootstrapError {
     Removed {
         /// This member.
         me: MemberId,
-        /// What the cluster says.
+        /// How the removal became known.
         message: String,
     },
-    /// Its cluster was recovered or restored without it.
+    /// This member's cluster was recovered or restored without it.
     #[error(
         "member {me} must not participate again: {message}. Its data may hold writes that the new \
          cluster lacks, so keep a copy. To join the new cluster, empty the data directory and start \
@@ -104,14 +105,15 @@ pub enum BootstrapError {
         /// Which cluster replaced its own, and where.
         message: String,
     },
-    /// It means to join another cluster than the one it found.
+    /// The cluster that responded is not the one this member is configured for, or requires a
+    /// higher feature level.
     #[error("member {me} cannot join the cluster at {at}: {message}")]
     OtherCluster {
         /// This member.
         me: MemberId,
-        /// Who was asked.
+        /// The peer address that was contacted.
         at: String,
-        /// How they differ.
+        /// The cluster's reason for the refusal.
         message: String,
     },
     /// A peer belongs to another cluster, or was started with other initial members.
@@ -121,24 +123,24 @@ pub enum BootstrapError {
         me: MemberId,
         /// The peer.
         peer: MemberId,
-        /// How they differ.
+        /// How their clusters or configurations differ.
         reason: String,
     },
-    /// The data directory belongs to somebody else.
+    /// The data directory belongs to another member or cluster.
     #[error("the data directory belongs to {found}, but the configuration is for {wanted}")]
     Foreign {
-        /// What was recorded.
+        /// The identity stored in the data directory.
         found: String,
-        /// What is configured.
+        /// The identity in the configuration.
         wanted: String,
     },
-    /// The record could not be written.
+    /// The cluster id could not be written to disk.
     #[error("cannot record the cluster id: {0}")]
     Record(#[from] std::io::Error),
 }
 
 impl BootstrapError {
-    /// What the message of a removal record begins with if the whole cluster was replaced.
+    /// The prefix of a removal record's message if the whole cluster was replaced.
     const REPLACED: &str = "its cluster was replaced";
 
     /// The error for a member that found the successor of its cluster at an address.
@@ -159,14 +161,14 @@ impl BootstrapError {
     }
 }
 
-/// What bootstrap found.
+/// The result of bootstrap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Joined {
-    /// The durable record.
+    /// The persisted identity.
     pub(crate) identity: NodeIdentity,
     /// Whether this member is the one to initialise the cluster now.
     pub(crate) initialise: bool,
-    /// Whether it has yet to ask to become a member.
+    /// Whether this member must still ask to be admitted.
     pub(crate) enter: bool,
 }
 
@@ -218,7 +220,8 @@ impl<'a> Peers<'a> {
         Self { introduction, handles: others.map(handle).collect() }
     }
 
-    /// Asks everybody once who they are. Fails when one of them rules this member out.
+    /// Asks each peer once for its identity. Fails if a response shows that this member must not
+    /// participate.
     async fn ask(&self) -> Result<Vec<(MemberId, Result<(), PeerError>)>, BootstrapError> {
         let request = |id: &MemberId| v1::IdentifyRequest {
             from: self.introduction.me().get(),
@@ -253,8 +256,9 @@ impl<'a> Peers<'a> {
         self.introduction
             .compare(&answer.cluster_name, answer.members_hash)
             .map_err(|reason| BootstrapError::Mismatch { me, peer, reason })?;
-        // Whoever proposes records before it asks others to: a peer's record then means that
-        // this member's own was lost. For the others a record alone may still be under way.
+        // The proposer records the id before it asks others to, so for the proposer a peer's record
+        // means that its own was lost. For the others, a record alone may mean that bootstrap is
+        // still in progress.
         let ruled_out = answer.initialized || self.introduction.proposes();
         if answer.cluster_id != 0 && ruled_out {
             return Err(BootstrapError::Wiped { me, cluster: ClusterId(answer.cluster_id), peer });
@@ -319,7 +323,8 @@ impl<'a> Peers<'a> {
     }
 }
 
-/// `member 2 at 10.0.0.2:7204 and member 3 at 10.0.0.3:7204`; while all answer, the one that proposes.
+/// Names the unreachable members, as in `member 2 at 10.0.0.2:7204 and member 3 at 10.0.0.3:7204`,
+/// or the proposer if all respond.
 fn awaited(introduction: &Introduction, silent: &[&(MemberId, Result<(), PeerError>)]) -> String {
     let is_silent = |member: &&Member| silent.iter().any(|(id, _)| *id == member.id);
     let (members, proposer) =
@@ -332,7 +337,7 @@ fn awaited(introduction: &Introduction, silent: &[&(MemberId, Result<(), PeerErr
     named.collect::<Vec<_>>().join(" and ")
 }
 
-/// Says now and then what is waited for.
+/// Throttles the log messages about unreachable peers.
 #[derive(Default)]
 struct Said(Option<tokio::time::Instant>);
 

@@ -42,12 +42,13 @@ pub(super) struct Latest {
 }
 
 impl Acknowledgements {
-    /// The present moment.
+    /// Returns a stamp for the current moment.
     pub(super) fn stamp(&self) -> Stamp {
         Stamp { sequence: self.sequence.fetch_add(1, Ordering::SeqCst), at: Instant::now() }
     }
 
-    /// `member` has accepted this member as the leader of `term`, in response to the request with this stamp.
+    /// Records that `member` accepted this member as the leader of `term`, in response to the
+    /// request stamped `sent`.
     pub(super) fn record(&self, term: Term, member: MemberId, sent: Stamp) {
         self.latest.send_modify(|latest| {
             if term.get() > latest.term {
@@ -61,7 +62,8 @@ impl Acknowledgements {
         });
     }
 
-    /// From now on no quorum counts in this term, even if openraft is blocked and still reports that it leads.
+    /// Stops counting any quorum in `term`, even if openraft is blocked and still reports that it
+    /// leads.
     pub(super) fn resign(&self, term: Term) {
         self.latest.send_modify(|latest| latest.resigned = term.get());
     }
@@ -71,12 +73,13 @@ impl Acknowledgements {
         self.latest.borrow().by_member[&member.get()]
     }
 
-    /// Notifies of every change.
+    /// Returns a receiver that is notified of every change.
     pub(super) fn subscribe(&self) -> watch::Receiver<Latest> {
         self.latest.subscribe()
     }
 
-    /// The latest moment after which a quorum is known to have followed this member in `term`.
+    /// Returns the latest moment after which a quorum is known to have followed this member in
+    /// `term`.
     ///
     /// # Errors
     /// If this member does not lead in `term`, or has stepped down.
@@ -107,7 +110,7 @@ impl Acknowledgements {
     /// Waits until a quorum has acknowledged requests of `term` that were sent after `since`.
     ///
     /// # Errors
-    /// As [`Self::quorum`].
+    /// Fails if this member does not lead in `term`, or has stepped down.
     pub(super) async fn confirm(
         &self,
         raft: &Raft,
@@ -137,7 +140,7 @@ impl Acknowledgements {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NotLeading;
 
-/// The highest value that a majority of each configuration has reached.
+/// Returns the highest value that a majority of each (joint) configuration has reached.
 pub(super) fn reached_by_quorum<T: Ord>(
     membership: &Membership,
     value_of: impl Fn(u64) -> Option<T>,

@@ -6,8 +6,9 @@
 //!   with the request's size;
 //! - the responses end while requests are in flight. After a normal end, openraft would resume the entries that it
 //!   last chose for this stream, which may have been purged;
-//! - a request says nothing new: it has no entries, and the position and commit of the one before. openraft repeats
-//!   such requests for ever when the entries to send are no longer in the log.
+//! - a request is redundant: it has no entries, and the same log position and commit index as its
+//!   predecessor. openraft repeats such requests forever when the entries to send are no longer in
+//!   the log.
 //!
 //! Invariant: a follower sends one response for each request, in order.
 
@@ -35,7 +36,7 @@ use crate::transport::{PeerError, PeerErrorKind, PeerStream};
 type Request = AppendEntriesRequest<TypeConfig>;
 type Response = Result<StreamAppendResult<TypeConfig>, PeerError>;
 
-/// What the successive streams to one follower share.
+/// State shared by the successive streams to one follower.
 #[derive(Debug)]
 pub(super) struct Follower {
     id: MemberId,
@@ -65,7 +66,7 @@ struct State {
     in_flight: VecDeque<Sent>,
     bytes_in_flight: usize,
     responded_at: Option<Instant>,
-    /// Whether the requests were ended because one said nothing new.
+    /// Whether the request stream was ended because of a redundant request.
     idles: bool,
 }
 
@@ -101,7 +102,8 @@ impl AppendGuard {
         }))
     }
 
-    /// The requests in batches that suit the link, up to the first that says nothing new.
+    /// Returns the requests, split into batches sized for the link. The stream ends at the first
+    /// redundant request.
     pub(super) fn requests(&self) -> BoxStream<'static, Request> {
         let (shared, mut before) = (self.0.clone(), None);
         let source = stream::poll_fn(move |context| {
@@ -129,7 +131,8 @@ impl AppendGuard {
         requests.take_until(self.0.closed.clone().cancelled_owned()).boxed()
     }
 
-    /// The responses. They end with an error unless every request was answered in time and said something new.
+    /// Returns the responses. The stream ends with an error if a request got no response in time or
+    /// was redundant.
     pub(super) fn responses(
         self,
         responses: PeerStream<v1::AppendResponse>,
@@ -187,7 +190,7 @@ impl Shared {
         Ok(result)
     }
 
-    /// The next response, or a timeout. None: the stream has ended.
+    /// Waits for the next response or a timeout error. Returns `None` if the stream has ended.
     async fn next_in_time(
         &self,
         responses: &mut PeerStream<v1::AppendResponse>,
@@ -215,7 +218,7 @@ impl Shared {
         }
     }
 
-    /// What is wrong with the end of the responses.
+    /// Returns the error to report when the responses end, or `None` for a clean end.
     fn end(&self) -> Option<PeerError> {
         let state = self.state.lock();
         if state.idles {
@@ -228,7 +231,7 @@ impl Shared {
 }
 
 impl State {
-    /// The oldest request in flight, and since when it is the oldest.
+    /// Returns the oldest request in flight, and the time at which it became the oldest.
     fn oldest(&self) -> Option<(Sent, Instant)> {
         let sent = *self.in_flight.front()?;
         Some((sent, self.responded_at.map_or(sent.stamp.at, |at| at.max(sent.stamp.at))))

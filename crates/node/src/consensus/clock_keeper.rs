@@ -1,4 +1,4 @@
-//! Keeps the clock of the leader right by the wall clocks of the voters.
+//! Synchronizes the leader's clock with the wall clocks of the voters.
 //!
 //! ```text
 //! becomes leader: asks the voters for the time --> a majority answered --> its clock starts there
@@ -6,8 +6,9 @@
 //!                            --> the state's clock is ahead, time after time --> Command::SetClockBack
 //! ```
 //!
-//! Invariants: a leader proposes nothing before its clock has started; one wall clock that jumps moves no
-//! leader's clock, and several that are right again within [`DOUBTS_MIN`] looks do not either.
+//! Invariants: a leader proposes nothing before its clock has started. A jump of one wall clock
+//! never moves the leader's clock, nor do jumps of several that are corrected within [`DOUBTS_MIN`]
+//! comparisons.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -27,14 +28,14 @@ use crate::{
 
 /// How often a leader compares its clock with those of the others.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
-/// Number of looks in a row that must find a clock wrong before it is changed.
+/// Number of consecutive comparisons that must find a clock wrong before it is adjusted.
 const DOUBTS_MIN: u32 = 3;
-/// How long those who have not answered yet are waited for once a majority has.
+/// How long to wait for the remaining voters once a majority has responded.
 const REST_MAX: Duration = Duration::from_millis(50);
-/// A clock that differs by less is right. Clocks that nobody keeps right drift apart by seconds.
+/// Tolerated clock skew. Unsynchronized clocks drift apart by seconds.
 const DIFFERENCE_MS_MAX: u64 = 5_000;
 
-/// Returns when the clock of a new leader has started, or this coordinator does not lead any more.
+/// Waits until a new leader's clock has started, or this coordinator no longer leads.
 pub(crate) async fn started(raft: &Raft, clock: &LeaderClock) {
     let (mut start, mut server) = (clock.subscribe(), raft.server_metrics());
     while start.borrow_and_update().is_none() && server.borrow_watched().state.is_leader() {
@@ -48,22 +49,22 @@ pub(crate) async fn started(raft: &Raft, clock: &LeaderClock) {
     }
 }
 
-/// Keeps the clock.
+/// The background task that starts, checks and stops the leader's clock.
 pub(crate) struct ClockKeeper {
     members: Members,
     clock: Arc<LeaderClock>,
     /// Handles to the other voters, by id and address.
     peers: BTreeMap<(MemberId, String), Arc<dyn Peer>>,
-    /// How often in a row the clocks of the others said that this one is wrong.
+    /// Number of consecutive comparisons that found the leader's clock wrong.
     off: u32,
-    /// How often in a row they said that the state's clock is ahead.
+    /// Number of consecutive comparisons that found the state's clock ahead.
     ahead: u32,
 }
 
-/// What the wall clocks of the voters say.
+/// Wall clock readings collected from the voters.
 struct Readings {
     clocks_ms: Vec<u64>,
-    /// Number of voters that are more than half of them.
+    /// Size of a majority of the voters.
     majority: usize,
 }
 
@@ -150,7 +151,7 @@ impl ClockKeeper {
         }
     }
 
-    /// Sets the clock of the state back. What fails is done at the next look.
+    /// Proposes to set the state's clock back. A failure is retried at the next comparison.
     async fn set_back(&mut self, state_ms: u64) {
         let to_ms = self.clock.unix_ms();
         let origin = Origin::new("leader", "the clock was ahead of the time of day");
@@ -173,12 +174,12 @@ impl ClockKeeper {
         }
     }
 
-    /// The clock of the state.
     fn state_ms(&self) -> u64 {
         self.members.published.load().state.time_ms()
     }
 
-    /// Asks the voters for the time. Once a majority has answered, the others have a moment left.
+    /// Queries the voters' wall clocks. Once a majority has responded, waits at most `REST_MAX` for
+    /// the rest.
     async fn ask(&mut self) -> Readings {
         let voters = self.know();
         let majority = voters / 2 + 1;
@@ -193,7 +194,8 @@ impl ClockKeeper {
         });
         let mut asked: FuturesUnordered<_> = asked.collect();
         let mut clocks_ms = Vec::with_capacity(voters);
-        // This one has, if it is a voter: one that was removed leads until that is committed.
+        // Count this member only if it is a voter: a removed leader leads until the removal
+        // commits.
         let mut answered = usize::from(self.peers.len() < voters);
         while answered < voters {
             if answered >= majority {
@@ -206,14 +208,14 @@ impl ClockKeeper {
             };
             let Some(answer) = answer else { break };
             answered += usize::from(answer.is_some());
-            // A member of the first release does not say it.
+            // Members running the first release do not report their time.
             clocks_ms.extend(answer.and_then(|answer| answer.unix_ms));
         }
         clocks_ms.push(self.clock.wall_ms());
         Readings { clocks_ms, majority }
     }
 
-    /// Makes handles to the other voters. Returns how many voters there are.
+    /// Refreshes the handles to the other voters. Returns the total number of voters.
     fn know(&mut self) -> usize {
         let metrics = self.members.raft.server_metrics();
         let membership = metrics.borrow_watched().membership_config.clone();

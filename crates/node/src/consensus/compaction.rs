@@ -4,12 +4,13 @@
 //! purged | kept for a member that lags | in the checkpoint | backlog: replayed by a restart
 //! ```
 //!
-//! A checkpoint is due when the backlog reaches a limit, which grows with the state so that checkpoints cost
-//! the same per write at any size; or when writes have stopped and it would save much. Log that every member
-//! has confirmed is purged with the checkpoint. A member with nothing to do here does not wake.
+//! A checkpoint (Raft snapshot) is due when the backlog reaches a limit, which grows with the state
+//! so that checkpoints cost the same per write at any size, or when writes have stopped and it
+//! would free much disk space. Entries that every member has confirmed are purged with the
+//! checkpoint. The task does not wake while there is nothing to do.
 //!
-//! A small disk lowers the limits. One that is short of space gets checkpoints back to back, keeps little log for
-//! others, and slows down the entries that it receives ([`paced`]).
+//! A small disk lowers the limits. A member that is short of space makes checkpoints back to back,
+//! keeps little log for others, and applies backpressure to incoming entries ([`paced`]).
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -28,7 +29,7 @@ use super::{Raft, confirmed::Confirmed};
 use crate::config;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// While a checkpoint is built, so that the purge follows it soon.
+/// Poll interval while a checkpoint is being built, so that the purge follows soon.
 const BUILD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Up to this size of a checkpoint the configured limits apply; above it they grow in proportion.
 const SCALED_ABOVE_BYTES: u64 = 64 << 20;
@@ -38,16 +39,17 @@ const IDLE_BYTES_MAX: u64 = 64 << 10;
 /// An idle member makes a checkpoint that saves this many bytes, and this fraction of the current one.
 const IDLE_SAVING_BYTES_MIN: u64 = 4 << 20;
 const IDLE_SAVING_DIVISOR: u64 = 16;
-/// How many times `raft.checkpoint_bytes` are kept for a member that lags.
+/// Log retained for a lagging member, as a multiple of `raft.checkpoint_bytes`.
 const KEPT_FACTOR: u64 = 4;
 /// While space is short, a checkpoint is due after this much log, or after [`IDLE_AFTER`].
 const SHORT_BYTES_MAX: u64 = 1 << 20;
-/// What a leader that is short of space still keeps: a follower's disk may be too full to receive a checkpoint.
+/// Log that a leader retains even when short of space: a follower's disk may be too full to receive
+/// a checkpoint.
 const SHORT_KEPT_BYTES: u64 = 8 << 20;
 /// How long a follower lets a request wait for space before it ends the stream. The leader opens another.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// A leader's requests, as fast as this member's disk can take them.
+/// Throttles a leader's requests to the rate that this member's disk space allows.
 pub(super) fn paced(
     requests: impl Stream<Item = AppendRequest>,
     space: Arc<Space>,
@@ -161,7 +163,7 @@ impl Compaction {
 #[derive(Debug, Clone, Copy, Default)]
 struct Sample {
     applied: u64,
-    /// Since the start.
+    /// Bytes applied since this process started.
     applied_bytes: u64,
     records: u64,
     /// The last entry in the checkpoint.
@@ -175,7 +177,7 @@ struct Sample {
     is_wanted: bool,
     /// An upper bound of the size of a new checkpoint.
     state_bytes: Option<u64>,
-    /// The backlog that the disk affords.
+    /// The largest backlog that fits on the disk.
     disk_log_bytes_max: Option<u64>,
     /// Whether the disk is short of space.
     is_short: bool,
@@ -196,17 +198,17 @@ struct Plan {
 
 struct Policy {
     config: config::Raft,
-    /// The entry that a checkpoint must cover. It is requested until it does: openraft drops a request that
-    /// comes while it builds an earlier one.
+    /// The entry that a checkpoint must cover. The request is repeated until one does, because
+    /// openraft drops requests while it builds an earlier checkpoint.
     requested: u64,
     requested_at: Instant,
     /// Applied bytes where the backlog begins.
     backlog_from: u64,
-    /// Since when little was applied, and the applied bytes then.
+    /// Start of the current idle period, and the applied bytes at that time.
     idle_since: (Instant, u64),
-    /// Applied bytes and entry of the samples that are within the bytes kept for a member that lags.
+    /// Applied bytes and log index of each sample within the bytes retained for a lagging member.
     positions: VecDeque<(u64, u64)>,
-    /// The last entry beyond those bytes.
+    /// The last entry that has fallen out of that retention.
     expired: u64,
 }
 
@@ -260,7 +262,7 @@ impl Policy {
         }
     }
 
-    /// The entry up to which the log is purged now.
+    /// Returns the entry up to which to purge the log now, if any.
     fn purge(&mut self, sample: &Sample, bytes_max: u64) -> Option<u64> {
         let Sample { applied, applied_bytes, covered, purged, confirmed, .. } = *sample;
         if self.positions.back().is_none_or(|(_, index)| *index < applied) {
@@ -287,7 +289,7 @@ impl Policy {
     }
 }
 
-/// A configured limit, for the size of the checkpoint.
+/// Scales a configured limit by the size of the checkpoint.
 fn scaled(limit: u64, sample: &Sample) -> u64 {
     let size = u128::from(sample.checkpoint_bytes.max(SCALED_ABOVE_BYTES));
     u64::try_from(u128::from(limit) * size / u128::from(SCALED_ABOVE_BYTES)).unwrap_or(u64::MAX)

@@ -1,13 +1,14 @@
-//! How far each member has confirmed the log, so that one whose data was put back from an older copy is
-//! noticed and stops.
+//! Tracks how far each member has acknowledged the log, so that a member whose data was restored
+//! from an older copy is detected and stops.
 //!
 //! ```text
 //! leader: what each member confirmed, as far as it is committed --> with every heartbeat --> kept by all
 //! member: hears that it had confirmed more than it holds        --> its data is an older copy: it stops
 //! ```
 //!
-//! Invariant: what a member confirmed and was committed stays on its disk. So whoever holds less has lost
-//! it, and perhaps a vote. Must not know how the others are asked ([`super::readmission`]).
+//! Invariant: a committed entry that a member acknowledged stays on its disk. A member that holds
+//! less has lost data, and perhaps a vote. This module must not know how peers are queried
+//! ([`super::readmission`]).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -22,31 +23,31 @@ use tokio_util::sync::CancellationToken;
 use super::{Raft, wire};
 use crate::transport::{PeerError, PeerErrorKind};
 
-/// How often what is known is written to the disk.
+/// How often the known positions are persisted.
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 
-/// What this member knows of all.
+/// The last committed log position that each member is known to have acknowledged.
 pub(crate) struct Confirmed {
     me: MemberId,
     storage: Storage,
     known: Mutex<Confirmations>,
-    /// What this member has lost, once that is known.
+    /// Description of this member's data loss, once detected.
     lost: watch::Sender<Option<String>>,
 }
 
 impl Confirmed {
-    /// Begins with what was written to the disk.
+    /// Loads the persisted positions.
     pub(crate) fn new(me: MemberId, storage: Storage) -> Self {
         let known = Mutex::new(storage.confirmations());
         Self { me, storage, known, lost: watch::Sender::new(None) }
     }
 
-    /// What is known of one member.
+    /// Returns the position that member `id` is known to have acknowledged.
     pub(crate) fn of(&self, id: MemberId) -> Option<v1::LogId> {
         self.known.lock().get(&id).copied().map(wire::to_log_id)
     }
 
-    /// What is known, for a heartbeat.
+    /// Returns all known positions, to be sent with a heartbeat.
     pub(crate) fn all(&self) -> Vec<v1::Confirmation> {
         let known = self.known.lock();
         let row = |(id, last): (&MemberId, &LogId)| v1::Confirmation {
@@ -56,10 +57,10 @@ impl Confirmed {
         known.iter().map(row).collect()
     }
 
-    /// Notes what the leader says of all, and compares what it says of this member with what is here.
+    /// Records the positions in the leader's request, and checks this member's own against its log.
     ///
     /// # Errors
-    /// As [`Confirmed::check`].
+    /// Fails if this member has lost entries; see [`Confirmed::check`].
     pub(crate) fn take(
         &self,
         request: &v1::AppendRequest,
@@ -85,11 +86,12 @@ impl Confirmed {
         }
     }
 
-    /// Compares what this member holds with what `from` says that it had confirmed. What it has applied
-    /// counts as well: a checkpoint that was installed is there before the log knows it.
+    /// Checks that this member still holds `confirmed`, the entry that `from` recorded as
+    /// acknowledged. `applied` counts too, because an installed checkpoint is in place before the
+    /// log reflects it.
     ///
     /// # Errors
-    /// When it holds less: it takes no part any more.
+    /// Fails if this member holds less. It then stops participating.
     pub(crate) fn check(
         &self,
         confirmed: v1::LogId,
@@ -107,7 +109,8 @@ impl Confirmed {
         Err(PeerError::new(PeerErrorKind::NotReady, message))
     }
 
-    /// Returns when this member was found to hold less than it had confirmed: how that is known.
+    /// Waits until this member is found to have lost acknowledged entries, and returns the
+    /// evidence.
     pub(crate) async fn lost(&self) -> String {
         let mut lost = self.lost.subscribe();
         let found = lost.wait_for(Option::is_some).await.ok().and_then(|message| message.clone());
@@ -117,7 +120,7 @@ impl Confirmed {
         }
     }
 
-    /// Writes what is known to the disk, until `stop`.
+    /// Persists the known positions periodically, until `stop`.
     pub(crate) async fn keep(self: Arc<Self>, raft: Raft, stop: CancellationToken) {
         let mut saved = self.known.lock().clone();
         while !stop.is_cancelled() {
@@ -134,14 +137,15 @@ impl Confirmed {
         }
         match self.storage.save_confirmations(known.clone()).await {
             Ok(()) => *saved = known,
-            // A disk that fails ends this coordinator by what it acknowledges.
+            // A failing disk already stops this coordinator through the writes that it must
+            // acknowledge.
             Err(error) => {
                 tracing::debug!(%error, "cannot persist the log positions that members acknowledged")
             }
         }
     }
 
-    /// What a leader knows of the members. Those that were removed are forgotten.
+    /// Forgets removed members and, on the leader, updates the positions from replication progress.
     pub(super) fn learn(&self, raft: &Raft) {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -157,7 +161,7 @@ impl Confirmed {
     }
 }
 
-/// How a log that ends with `holds` differs from what `from` has recorded.
+/// Describes how a log that ends with `holds` differs from the position that `from` recorded.
 fn shortfall(holds: Option<LogId>, confirmed: LogId, from: MemberId) -> String {
     let (last, index) = (holds.map_or(0, |holds| holds.index), confirmed.index);
     if last < index {
@@ -173,7 +177,7 @@ fn shortfall(holds: Option<LogId>, confirmed: LogId, from: MemberId) -> String {
     )
 }
 
-/// What each member has confirmed, as far as it is committed.
+/// Returns each member's acknowledged position, capped at the commit index.
 fn committed_of(
     replication: &BTreeMap<u64, Option<LogId>>,
     committed: LogId,
@@ -185,7 +189,7 @@ fn committed_of(
     })
 }
 
-/// Whether a log that ends with `last` can hold this entry. Terms never fall along a log.
+/// Whether a log that ends with `last` can contain `entry`. Terms never decrease along a log.
 pub(super) fn covers(last: LogId, entry: LogId) -> bool {
     last.index >= entry.index && last.committed_leader_id() >= entry.committed_leader_id()
 }

@@ -1,12 +1,13 @@
-//! Whether this coordinator may believe what it knows.
+//! Tracks whether this coordinator is in contact with a leader, and so may trust its local state.
 //!
-//! A leader is in contact while its messages come or, to itself, while a quorum answers: within the
-//! largest election timeout. This coordinator is out of contact when there has been no such leader
-//! for half as long again, so an election or a transfer that succeeds is none. Out of contact, waiting writes are answered
-//! `UNKNOWN`, reads fail and streams end.
+//! A follower is in contact if it heard the leader within the largest election timeout; a leader,
+//! if a quorum responded within that time. Contact counts as lost only after a further half of that
+//! timeout, so a successful election or leadership transfer does not interrupt it. Without contact,
+//! pending writes fail with `UNKNOWN`, reads fail and streams end.
 //!
-//! In contact, this sleeps until the contact would lapse, and openraft's tick is off: a leader's heartbeats have their
-//! own timer, and no election timeout ends before the contact does.
+//! While in contact, the task sleeps until the contact would lapse, and openraft's tick is off: a
+//! leader's heartbeats have their own timer, and no election timeout expires before the contact
+//! does.
 
 use std::{
     sync::{
@@ -41,14 +42,14 @@ pub(super) enum Reach {
     Rejected(MemberId),
 }
 
-/// Remembers when the leader was heard last, and what speaks against it.
+/// When the leader was last heard, and any evidence that it has failed.
 #[derive(Debug)]
 pub(crate) struct LeaderHeard {
     start: Instant,
     last_us: AtomicU64,
     /// False from when the leader's lease is dropped until a leader is heard again.
     is_leased: AtomicBool,
-    /// Whether somebody waits for the next message.
+    /// Whether a task is waiting for the leader's next message.
     is_awaited: AtomicBool,
     heard: Notify,
     stream_ended: Notify,
@@ -58,7 +59,7 @@ pub(crate) struct LeaderHeard {
 }
 
 impl LeaderHeard {
-    /// Never heard.
+    /// Creates the state of a member that has never heard a leader.
     pub(crate) fn new() -> Self {
         Self {
             start: Instant::now(),
@@ -73,7 +74,8 @@ impl LeaderHeard {
         }
     }
 
-    /// A message of the leader was accepted now.
+    /// Records that a message from the leader was just accepted. Ignored while the leader is
+    /// unreachable.
     pub(crate) fn now(&self) {
         if *self.reach.lock() != Reach::Reachable {
             return;
@@ -87,13 +89,13 @@ impl LeaderHeard {
         }
     }
 
-    /// Returns when the next message of a leader was accepted.
+    /// Waits until the next message from a leader is accepted.
     async fn next(&self) {
         self.is_awaited.store(true, Ordering::Release);
         self.heard.notified().await;
     }
 
-    /// When it was heard last.
+    /// Returns when a leader was last heard. `None`: never.
     pub(crate) fn last(&self) -> Option<Instant> {
         let us = self.last_us.load(Ordering::Relaxed);
         (us > 0).then(|| self.start + Duration::from_micros(us))
@@ -114,7 +116,7 @@ impl LeaderHeard {
         self.last().is_some_and(|at| at.elapsed() <= limit)
     }
 
-    /// Returns when a stream on which a leader sent its log has ended since this was asked last.
+    /// Waits until a leader's replication stream ends. An end since the previous call also counts.
     pub(crate) async fn stream_ended(&self) {
         self.stream_ended.notified().await;
     }
@@ -133,23 +135,23 @@ impl LeaderHeard {
         Err(PeerError::new(PeerErrorKind::NotReady, message))
     }
 
-    /// Returns when [`Contact::report_failed_call`] was called.
+    /// Waits until [`Contact::report_failed_call`] is called.
     pub(super) async fn call_failed(&self) {
         self.call_failed.notified().await;
     }
 
-    /// Takes the leader for gone, whatever is heard of it.
+    /// Declares the leader failed, even if its messages still arrive.
     pub(crate) fn doubt(&self) {
         self.doubted.notify_one();
     }
 
-    /// Returns when [`LeaderHeard::doubt`] was called.
+    /// Waits until [`LeaderHeard::doubt`] is called.
     pub(super) async fn doubted(&self) {
         self.doubted.notified().await;
     }
 }
 
-/// A stream on which a leader sends its log: tells when it ends.
+/// Drop guard that reports the end of a leader's replication stream.
 pub(super) struct LeaderStream(pub(super) Arc<LeaderHeard>);
 
 impl Drop for LeaderStream {
@@ -158,8 +160,9 @@ impl Drop for LeaderStream {
     }
 }
 
-/// The leader that this coordinator may count on now, and until when without further messages: itself with a quorum
-/// behind it, or another that it heard from. None: out of contact.
+/// Returns the leader in contact, and when the contact lapses without further messages. That is
+/// this member if a quorum follows it, or another that it heard recently. `None`: no leader is in
+/// contact.
 fn leader_in_contact(
     raft: &Raft,
     heard: &LeaderHeard,
@@ -177,16 +180,16 @@ fn leader_in_contact(
     (silence < limit).then(|| (MemberId(leader), Instant::now() + (limit - silence)))
 }
 
-/// How contact is judged.
+/// Timeouts of the contact monitor.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timing {
-    /// Silence longer than this is no contact.
+    /// Contact lapses after this long without a message.
     pub(crate) limit: Duration,
     /// How often to check while no leader is in contact.
     pub(crate) every: Duration,
 }
 
-/// Whether there is contact, and with which leader. A clone is another handle.
+/// A cloneable handle that reports whether there is contact, and with which leader.
 #[derive(Debug, Clone)]
 pub(crate) struct Contact {
     leader: watch::Receiver<Option<MemberId>>,
@@ -195,7 +198,7 @@ pub(crate) struct Contact {
 }
 
 impl Contact {
-    /// Starts to look, until `stop`.
+    /// Starts the monitor task, which runs until `stop`.
     pub(crate) fn start(
         raft: Raft,
         heard: Arc<LeaderHeard>,
@@ -217,33 +220,34 @@ impl Contact {
         contact
     }
 
-    /// A call that needs the leader has failed: checks soon whether the leader can be reached.
+    /// Reports that a call that needs the leader has failed, which triggers a check of the leader's
+    /// reachability.
     pub(crate) fn report_failed_call(&self) {
         self.heard.call_failed.notify_one();
     }
 
-    /// The leader in contact.
+    /// Returns the leader that is currently in contact.
     pub(crate) fn leader(&self) -> Option<MemberId> {
         *self.leader.borrow()
     }
 
-    /// Whether there is contact.
+    /// Whether there is contact. Stays true during a short election.
     pub(crate) fn is_there(&self) -> bool {
         *self.there.borrow()
     }
 
-    /// Tells whether there is contact.
+    /// Returns a receiver that tracks whether there is contact.
     pub(crate) fn subscribe(&self) -> watch::Receiver<bool> {
         self.there.clone()
     }
 
-    /// Returns when contact is lost, or this coordinator stops.
+    /// Waits until contact is lost, or this coordinator stops.
     pub(crate) async fn lost(&self) {
-        // An error means that nobody looks any more: it is stopping.
+        // An error means that the monitor task has ended: the coordinator is stopping.
         drop(self.there.clone().wait_for(|there| !there).await);
     }
 
-    /// Returns true when a leader is in contact, false when this coordinator stops.
+    /// Waits until a leader is in contact. Returns false if this coordinator stops first.
     pub(crate) async fn regained(&self) -> bool {
         self.leader.clone().wait_for(Option::is_some).await.is_ok()
     }
@@ -270,7 +274,7 @@ async fn look(
         if leader.is_some() != before.is_some() {
             raft.runtime_config().tick(leader.is_none());
         }
-        // An election is no loss of contact until it takes too long.
+        // An election counts as loss of contact only if it takes too long.
         let there = last_good.is_some_and(|at| at.elapsed() <= timing.limit / 2);
         if tell(leader, there) {
             match leader {

@@ -1,4 +1,4 @@
-//! Tells when this coordinator cannot go on, because its storage or openraft has failed.
+//! Detects fatal failures of storage or openraft.
 
 use openraft::async_runtime::watch::WatchReceiver;
 use quorate_storage::Fatal;
@@ -7,7 +7,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::Raft;
 
-/// Tells of a failure of storage or of openraft, which ends for good when it meets one.
+/// Reports the first failure of storage or openraft on `fatal`. openraft stops permanently after
+/// one.
 pub(crate) async fn watch_failures(
     raft: Raft,
     mut storage: watch::Receiver<Option<Fatal>>,

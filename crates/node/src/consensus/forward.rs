@@ -1,9 +1,9 @@
-//! Commands on their way to the leader.
+//! Forwards commands from a follower to the leader.
 //!
-//! One link at a time: a persistent bidirectional stream to the coordinator that leads. Commands
-//! that wait are sent together. When the stream breaks, or another leader has taken over and the last one
-//! does not answer, those that were sent are `Unknown` (they may be in the leader's log) and those that
-//! were not are `NotApplied`.
+//! There is one link at a time: a persistent bidirectional stream to the leader. Queued commands
+//! are sent in batches. If the stream breaks, or a replaced leader stops responding, commands
+//! already sent fail as `Unknown` (they may be in the leader's log) and unsent ones as
+//! `NotApplied`.
 //!
 //! A message holds commands of one class, so a reply never waits for heavier work, and the windows of
 //! `lanes` bound what is ahead of it on the stream. The upper half of a command's id is its flow, which
@@ -36,13 +36,14 @@ use crate::{
     transport::{Lane, Peer, PeerError, PeerErrorKind, PeerStream, Transport},
 };
 
-/// How long a leader that was replaced may take to answer what it was sent: its machine may be gone.
+/// Grace period for a replaced leader's outstanding responses. Short, since its machine may be
+/// gone.
 const LAST_ANSWERS_MAX: Duration = Duration::from_millis(100);
 
 /// The capacity of a link's channels: more than the windows of all lanes together.
 const BATCHES_MAX: usize = 4 * FORWARDED_MAX;
 
-/// The link to whoever leads. A clone is another handle.
+/// A cloneable handle to the link to the current leader.
 #[derive(Clone)]
 pub(crate) struct Links {
     raft: Raft,
@@ -123,7 +124,8 @@ fn not_sent(batch: Batch, leader: MemberId) {
 struct LinkTask {
     raft: Raft,
     leader: MemberId,
-    /// By id: who waits, and the permit of the command's batch.
+    /// Commands in flight, by id: the caller's response channel and the permit of the command's
+    /// batch.
     sent: BTreeMap<u64, (oneshot::Sender<Answer>, Arc<Permit>)>,
     /// The lower half of the last id. It wraps long after that command was answered.
     sequence: u32,
@@ -160,7 +162,7 @@ impl LinkTask {
         }
     }
 
-    /// Returns when another member has led for a while.
+    /// Waits until another member has led for `LAST_ANSWERS_MAX`.
     async fn replaced(raft: Raft, leader: MemberId) {
         let mut metrics = raft.server_metrics();
         let is_other = |id: Option<u64>| id.is_some_and(|id| id != leader.get());
@@ -172,8 +174,8 @@ impl LinkTask {
         tokio::time::sleep(LAST_ANSWERS_MAX).await;
     }
 
-    /// Sends what waits and takes replies, until the stream breaks, the leader was replaced, or nothing
-    /// more will wait and everything sent is answered.
+    /// Sends queued batches and dispatches replies, until the stream breaks, the leader is
+    /// replaced, or the queue is closed and nothing is in flight.
     async fn pump(
         &mut self,
         mut replies: PeerStream<v1::ProposeResponse>,
@@ -259,7 +261,7 @@ impl LinkTask {
     }
 }
 
-/// Reads why the leader has no outcome.
+/// Decodes the leader's error for a forwarded command.
 pub(crate) fn from_wire(error: v1::ForwardError) -> Unanswered {
     if error.overloaded {
         let retry_after = Duration::from_millis(50);
@@ -270,7 +272,7 @@ pub(crate) fn from_wire(error: v1::ForwardError) -> Unanswered {
     Unanswered::Unavailable { fate, leader, message: error.message }
 }
 
-/// Writes why there is no outcome.
+/// Encodes the error for a forwarded command.
 pub(super) fn to_wire(error: &Unanswered) -> v1::ForwardError {
     let (fate, leader) = match error {
         Unanswered::Unavailable { fate, leader, .. } => (*fate, *leader),
@@ -289,7 +291,7 @@ pub(super) fn to_wire(error: &Unanswered) -> v1::ForwardError {
     }
 }
 
-/// Serves the link of another coordinator: proposes what it sends, here and nowhere else.
+/// Serves another coordinator's link. Its commands are proposed locally and never forwarded again.
 pub(super) fn serve(
     mut requests: BoxStream<'static, v1::ProposeRequest>,
     proposer: Proposer,
@@ -307,7 +309,7 @@ pub(super) fn serve(
                 request = requests.next() => request,
             };
             let Some(request) = request else { break };
-            // A permit per message in flight bounds what one link can have under way.
+            // One permit per message bounds what a link can have in flight.
             let Ok(permit) = replies.clone().reserve_owned().await else { break };
             let submitted = request.commands.into_iter().map(|one| submit(one, &proposer));
             let submitted: Vec<_> = submitted.collect();
@@ -353,7 +355,7 @@ async fn finish((id, waiting): Submitted) -> v1::ForwardedReply {
     v1::ForwardedReply { id, result: Some(result) }
 }
 
-/// A message that is not for this coordinator.
+/// Rejects a message that has no header, or is addressed to another cluster or member.
 pub(super) fn check_header(
     header: Option<v1::PeerHeader>,
     cluster: ClusterId,

@@ -1,7 +1,8 @@
-//! Sends heartbeats more often than each may take.
+//! Sends heartbeats at an interval shorter than their timeout.
 //!
-//! openraft gives a heartbeat up when the next one is due, so that a link slower than that would lose its
-//! leader. Its own interval is therefore how long an answer may take, and this one sets the pace.
+//! openraft abandons a heartbeat when the next one is due, so a follower on a link slower than the
+//! interval would lose its leader. openraft's interval therefore serves only as the response
+//! timeout, and this task sets the rate.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Raft, RoleChanges, confirmed::Confirmed, ticker::Ticker};
 
-/// Sends a heartbeat on every tick while this coordinator leads, with what the members have confirmed. Until `stop`.
+/// Sends a heartbeat on every tick while this coordinator leads, until `stop`. Heartbeats carry the
+/// positions that the members have acknowledged.
 pub(crate) async fn keep(
     raft: Raft,
     confirmed: Arc<Confirmed>,

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::{Raft, confirmed::covers};
 use crate::tasks::Tasks;
 
-/// See the module.
+/// The follower's fast path, which acknowledges heartbeats before openraft processes them.
 pub(crate) struct HeartbeatAck {
     raft: Raft,
     storage: Storage,
@@ -29,13 +29,14 @@ pub(crate) struct HeartbeatAck {
 /// The acknowledged heartbeats that openraft has not responded to.
 struct Backlog {
     count: usize,
-    /// When it last shrank or was empty.
+    /// When the backlog last shrank or was empty.
     progress_at: Instant,
     has_failed: bool,
 }
 
 impl HeartbeatAck {
-    /// `stall_max`: how long openraft may respond to no heartbeat.
+    /// `stall_max`: how long openraft may go without responding to any heartbeat before it counts
+    /// as stalled.
     pub(crate) fn new(raft: Raft, storage: Storage, tasks: Tasks, stall_max: Duration) -> Self {
         let backlog = Backlog { count: 0, progress_at: Instant::now(), has_failed: false };
         Self { raft, storage, tasks, stall_max, backlog: Arc::new(Mutex::new(backlog)) }

@@ -1,8 +1,9 @@
 //! Sends and receives checkpoints in blocks.
 //!
-//! The sender reads a frozen checkpoint, some blocks at a time; the receiver writes them to disk
-//! as they come. Neither holds a whole checkpoint in memory. Blocks check themselves. Both give
-//! up a transfer that stands still: openraft sends nothing else to a follower meanwhile.
+//! The sender reads an immutable checkpoint a few blocks at a time, and the receiver writes them to
+//! disk as they arrive, so neither holds a whole checkpoint in memory. Each block is validated on
+//! its own. Both sides abort a stalled transfer, because openraft sends that follower nothing else
+//! in the meantime.
 
 use std::{
     future::Future,
@@ -22,12 +23,12 @@ use tokio::time::{Instant, timeout};
 use super::{pace, wire};
 use crate::transport::{Peer, PeerError, PeerErrorKind};
 
-/// The bytes that a transport takes before the receiver has read them.
+/// Bytes that a transport may buffer before the receiver reads them.
 const BUFFERED_MAX: usize = 4 << 20;
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(2);
 
-/// Sends a checkpoint and waits until it is installed, or until it stands still for `idle_max` and
-/// as long again as it has taken so far: the receiver checks it at its end.
+/// Sends a checkpoint and waits until it is installed. Aborts if the transfer stalls for `idle_max`
+/// plus the time it has taken so far, since the receiver verifies the checkpoint at the end.
 pub(super) async fn send(
     peer: &dyn Peer,
     header: v1::PeerHeader,
@@ -68,7 +69,7 @@ pub(super) async fn send(
     answer
 }
 
-/// The answer to a transfer of which `taken` chunks have gone, unless it stands still.
+/// Waits for the response to a transfer, and fails if it stalls. `taken` counts the chunks sent.
 async fn while_it_moves<T>(
     answer: impl Future<Output = Result<T, PeerError>>,
     taken: &AtomicU64,
@@ -90,7 +91,8 @@ async fn while_it_moves<T>(
     }
 }
 
-/// When a transfer was last seen to move, since it began.
+/// Stall detector. `moved` is the time of the last progress, measured from the start of the
+/// transfer.
 struct Motion {
     idle_max: Duration,
     taken: u64,
@@ -98,7 +100,8 @@ struct Motion {
 }
 
 impl Motion {
-    /// Looks again, at this time after the beginning, when this number of chunks has gone.
+    /// Records that `taken` chunks were sent by time `now`, and returns whether the transfer has
+    /// stalled.
     fn stands_still(&mut self, now: Duration, taken: u64) -> bool {
         if taken != self.taken {
             (self.taken, self.moved) = (taken, now);
@@ -140,11 +143,10 @@ fn blocks(checkpoint: Checkpoint, failed: Failure) -> BoxStream<'static, Chunk> 
     stream::unfold(0, next).map(stream::iter).flatten().boxed()
 }
 
-/// A checkpoint that was received whole, and the vote it came with.
+/// A completely received checkpoint, and the vote that it came with.
 pub(super) struct Received {
     /// The sender's vote.
     pub(super) vote: Vote,
-    /// What was received.
     pub(super) snapshot: Snapshot,
 }
 
@@ -173,7 +175,7 @@ pub(super) async fn receive_blocks(
     let mut end = None;
     while end.is_none() {
         let (mut blocks, mut bytes) = (Vec::new(), 0);
-        // What has come already is decoded together.
+        // Chunks that have already arrived are decoded together.
         let mut came = Some(next(&mut chunks, idle_max).await?);
         while let Some(chunk) = came.take() {
             match chunk {
@@ -219,7 +221,8 @@ async fn next(
     }
 }
 
-/// A lack of space lasts a while, so the sender is kept from retrying immediately.
+/// Converts a write error for the sender. A lack of space lasts a while, so that error is delayed
+/// to prevent an immediate retry.
 async fn rejected(error: CheckpointError) -> PeerError {
     if !error.is_out_of_space() {
         return invalid(&error.to_string());

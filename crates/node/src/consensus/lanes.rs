@@ -19,20 +19,20 @@ use crate::overload::{
     cost::{Class, WORK_MAX, Weight},
 };
 
-/// From this number of commands in an entry on, callers are many: the next entry waits until that one
-/// is applied, but no longer than [`LINGER_MAX`]. Each entry costs every member an fsync and a message,
-/// so fewer and larger ones answer them all sooner.
+/// Group commit threshold: after an entry with at least this many commands, the next one waits
+/// until it is applied, for at most [`LINGER_MAX`]. Each entry costs every member an fsync and a
+/// message, so under load fewer and larger entries lower the latency.
 const CROWD_MIN: usize = 3;
 const LINGER_MAX: Duration = Duration::from_millis(3);
 
 /// The cost that may wait in one lane: about a second of work.
 const QUEUE_COST_MAX: u64 = 64 * WORK_MAX;
-/// The control lane takes this many commands, however low `limits.proposals_max` is.
+/// Minimum capacity of the control lane, however low `limits.proposals_max` is.
 const CONTROL_QUEUE_MIN: usize = 1_024;
-/// The maximum number of batches of one lane that are forwarded and unanswered.
+/// The maximum number of forwarded batches in flight per lane.
 pub(super) const FORWARDED_MAX: usize = 256;
 
-/// In the order in which they are served.
+/// The classes, in priority order.
 const CLASSES: [Class; 3] = [Class::Control, Class::Light, Class::Heavy];
 
 /// Sizes of the lanes.
@@ -65,16 +65,16 @@ pub(super) struct Slot {
     cost: u64,
 }
 
-/// What [`Lanes::next`] found.
+/// The result of [`Lanes::next`].
 #[derive(Debug)]
 pub(super) enum Next<T> {
-    /// A batch, in the order of its turns.
+    /// A batch, in fair-queue order.
     Batch(Vec<T>, Slot),
-    /// Nothing may go before a command arrives, a batch is settled, or this time.
+    /// No batch is ready until a command arrives, a batch is settled, or the given time is reached.
     Blocked(Option<Instant>),
 }
 
-/// See the module.
+/// The proposer's queues: one fair queue and in-flight window per class.
 #[derive(Debug)]
 pub(super) struct Lanes<T> {
     lanes: [Lane<T>; 3],
@@ -86,7 +86,7 @@ struct Lane<T> {
     queue: FairQueue<T>,
     /// By route.
     in_flight: [InFlight; 2],
-    /// Whether the last batch had many commands, and room for more.
+    /// Whether the last batch had at least `CROWD_MIN` commands without being full.
     is_crowded: bool,
     lingers_until: Option<Instant>,
 }
@@ -98,7 +98,6 @@ struct InFlight {
 }
 
 impl<T> Lanes<T> {
-    /// Empty lanes.
     pub(super) fn new(limits: Limits) -> Self {
         let lane = |class| {
             let len_min = if class == Class::Control { CONTROL_QUEUE_MIN } else { 0 };
@@ -179,7 +178,7 @@ impl<T> Lane<T> {
 }
 
 impl Limits {
-    /// The cost at which the next batch is full. 0: the window is full.
+    /// Returns the cost at which the next batch is full, or 0 if the window is full.
     fn capacity(&self, class: Class, route: Route, in_flight: InFlight) -> u64 {
         let batches_max = match route {
             Route::Log => self.in_flight,

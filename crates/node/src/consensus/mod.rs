@@ -39,10 +39,10 @@ use openraft::{metrics::RaftServerMetrics, type_config::alias::WatchReceiverOf};
 use quorate_core::{MemberId, Term};
 use quorate_storage::{StateMachine, TypeConfig};
 
-/// openraft, with our types.
+/// The openraft handle, instantiated with our types.
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// The term in which this coordinator leads, as far as openraft tells.
+/// Returns the term in which this coordinator leads, according to openraft's metrics.
 pub(crate) fn leading_term(raft: &Raft) -> Option<Term> {
     use openraft::async_runtime::watch::WatchReceiver;
 
@@ -51,7 +51,7 @@ pub(crate) fn leading_term(raft: &Raft) -> Option<Term> {
     metrics.state.is_leader().then_some(Term(metrics.current_term))
 }
 
-/// Waits until this leader's own log is as durable as it is long now, or its vote has changed.
+/// Waits until every entry now in this leader's log is durable locally, or its vote has changed.
 ///
 /// Followers can commit without it. A leader that did not wait for its disk after large entries would fill the log's
 /// queue, which blocks openraft and its heartbeats.
@@ -77,7 +77,7 @@ pub(crate) async fn own_log_durable(raft: &Raft) {
 pub(crate) struct RoleChanges {
     raft: Raft,
     server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
-    /// A change was seen and not reported yet.
+    /// Whether a change was seen but not yet reported.
     is_pending: bool,
 }
 
@@ -86,8 +86,9 @@ impl RoleChanges {
         Self { raft: raft.clone(), server: raft.server_metrics(), is_pending: true }
     }
 
-    /// Waits for the next change, until all of openraft's metrics show it: it publishes them one after the other.
-    /// The first call reports the present. False: consensus has ended. Cancel safe.
+    /// Waits for the next change, and until all of openraft's metrics show it, since they are
+    /// published one after another. The first call reports the current state. Returns false if
+    /// consensus has stopped. Cancel safe.
     pub(crate) async fn next(&mut self) -> bool {
         use openraft::async_runtime::watch::WatchReceiver;
 
@@ -112,7 +113,7 @@ impl RoleChanges {
     }
 }
 
-/// The leader that openraft knows of, and its peer address.
+/// Returns the leader known to openraft, and its peer address.
 pub(crate) fn leader_of(raft: &Raft) -> Option<(MemberId, String)> {
     use openraft::async_runtime::watch::WatchReceiver;
 

@@ -1,8 +1,8 @@
-//! openraft's way out: its requests over [`Transport`].
+//! openraft's outbound network layer, implemented over [`Transport`].
 //!
 //! Replication is pipelined over one long-lived stream per follower; heartbeats and checkpoints
-//! have connections of their own. What stands still is ended, so that openraft backs off and tries
-//! again: a stream by [`AppendGuard`], a checkpoint by `install`.
+//! have their own connections. Stalled transfers are aborted so that openraft backs off and
+//! retries: append streams by [`AppendGuard`], checkpoints by `install`.
 
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
@@ -31,7 +31,7 @@ use crate::transport::{Lane, Peer, PeerError, PeerErrorKind, Transport};
 
 type BoxFuture<'a, T> = openraft::base::BoxFuture<'a, T>;
 
-/// What all clients to peers share.
+/// State shared by all peer clients.
 pub(crate) struct NetworkParts {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) cluster: ClusterId,
@@ -42,7 +42,7 @@ pub(crate) struct NetworkParts {
     pub(crate) idle_max: Duration,
 }
 
-/// Makes clients to peers for openraft.
+/// Creates peer clients for openraft.
 pub(crate) struct NetworkFactory {
     parts: Arc<NetworkParts>,
     /// By member: its address, and the connection for votes. openraft makes a client for each vote request, whose
@@ -99,7 +99,8 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Replaces the connection after a timeout: it may be dead, and it holds the requests that were given up.
+    /// Converts a stream error, and reconnects after a timeout: the connection may be dead, and
+    /// still holds the abandoned requests.
     fn stream_error(&mut self, error: PeerError) -> RPCError<TypeConfig> {
         if error.kind == PeerErrorKind::Timeout {
             self.peer =
@@ -163,9 +164,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
         });
         Box::pin(async move {
             let mut requests = requests.peekable();
-            // openraft waits out its back-off when the first request is taken. Taken after a
-            // connection was refused, it never would be: a peer that is down would be called in a
-            // tight loop.
+            // openraft applies its backoff when the first request is polled. Poll it before
+            // connecting, or a refused connection would skip the backoff and a peer that is down
+            // would be dialed in a tight loop.
             Pin::new(&mut requests).peek().await;
             let opened = within(self.parts.idle_max, self.peer.append(requests.boxed())).await;
             let responses = guard.responses(opened.map_err(|error| self.stream_error(error))?);
@@ -194,7 +195,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let message = wire::to_vote_request(&request, self.header);
         let answer = within(option.hard_ttl(), self.voting.pre_vote(message)).await;
         let mut response = answer.and_then(wire::vote_response).map_err(rpc_error)?;
-        // openraft takes the committed vote of its own term for a higher one, and cancels the round on one refusal.
+        // openraft mistakes the committed vote of its own term for a higher one, and cancels the
+        // round on one rejection.
         response.vote.committed &= response.vote.leader_id.term >= request.vote.leader_id.term;
         Ok(response)
     }
@@ -229,7 +231,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         if answer.map_err(rpc_error)?.accepted {
             return Ok(Ok(()));
         }
-        // The reasons of a refusal stay on the other side; openraft only logs them here.
+        // The actual reason for the rejection stays on the peer; openraft only logs this one.
         Ok(Err(TransferLeaderError::LogNotFlushed {
             expected: request.last_log_id().copied(),
             actual: None,
@@ -249,7 +251,8 @@ async fn within<T>(
     tokio::time::timeout(limit, call).await.map_err(late)?
 }
 
-/// Unreachable peers make openraft back off; anything else it tries again at once.
+/// Classifies an error: openraft backs off from unreachable peers and retries anything else
+/// immediately.
 fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     match error.kind {
         PeerErrorKind::Timeout | PeerErrorKind::Invalid => {

@@ -19,7 +19,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 16;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// What is known of one link. It outlives streams.
+/// The adaptive batch size of one link. It outlives individual streams.
 #[derive(Debug)]
 pub(super) struct Pace {
     /// How long the link should take for one batch.
@@ -53,7 +53,8 @@ impl Pace {
         })
     }
 
-    /// A request was acknowledged `took` after it had become the oldest in flight.
+    /// Adapts the batch size to a request of `bytes` that was acknowledged `took` after it became
+    /// the oldest in flight.
     pub(super) fn observe(&mut self, bytes: usize, took: Duration) {
         let fits = bytes as u128 * self.target.as_micros() / took.as_micros().max(1);
         let (fits, batch) = (usize::try_from(fits).unwrap_or(usize::MAX), self.batch_bytes);

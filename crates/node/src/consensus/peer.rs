@@ -1,7 +1,7 @@
-//! What this coordinator does for its peers.
+//! The server side of the peer protocol.
 //!
-//! Serves from the moment the peer address is bound: while the coordinator is not part of a
-//! cluster yet, only bootstrap is answered, everything else is [`PeerErrorKind::NotReady`].
+//! Serves from the moment the peer address is bound. Until the coordinator is part of a cluster, it
+//! handles only bootstrap requests and rejects all others with [`PeerErrorKind::NotReady`].
 //!
 //! Invariant: a message of another cluster, or for another member, has no effect.
 
@@ -44,61 +44,63 @@ use crate::{
     transport::{Peer, PeerError, PeerErrorKind, PeerStream},
 };
 
-/// Takes the keep-alives of sessions for the leader. Consensus does not know how sessions are kept.
+/// The leader's handler of session keep-alives. A trait, so that consensus does not depend on
+/// sessions.
 #[async_trait]
 pub(crate) trait SessionKeeper: Send + Sync {
-    /// Notes that the holders of these sessions are alive, and tells which sessions have ended.
+    /// Renews these sessions, and returns those that have ended.
     async fn keep_alive(&self, sessions: &[SessionId]) -> Result<v1::KeptAlive, Unanswered>;
 
-    /// How long a session has left, if this coordinator leads. None: its time has not begun, or it has ended.
+    /// Returns the time until a session expires, if this coordinator leads. `None`: its timer has
+    /// not started, or it has ended.
     fn remaining(&self, session: SessionId) -> Result<Option<Duration>, Unanswered>;
 }
 
-/// Tells how this coordinator is doing. Consensus does not know what there is to tell.
+/// The source of this coordinator's health data. A trait, so that consensus does not depend on what
+/// is reported.
 #[async_trait]
 pub(crate) trait Introspection: Send + Sync {
-    /// How it is doing.
+    /// Returns this coordinator's current health data.
     async fn vitals(&self) -> v1::MemberVitals;
 }
 
-/// What serves once this coordinator is part of a cluster.
+/// The components that serve peers once this coordinator is part of a cluster.
 pub(crate) struct Serving {
-    /// Its cluster.
     pub(crate) cluster: ClusterId,
-    /// openraft.
     pub(crate) raft: Raft,
-    /// Where received checkpoints go.
+    /// The store for received checkpoints.
     pub(crate) checkpoints: Checkpoints,
-    /// Notes when the leader is heard.
+    /// Records when the leader is heard.
     pub(crate) heard: Arc<LeaderHeard>,
-    /// Notes who has lost the leader that this member hears.
+    /// Records the voters that have lost the leader that this member still hears.
     pub(crate) leaderless: Arc<Leaderless>,
     /// Acknowledges heartbeats without openraft.
     pub(crate) heartbeats: HeartbeatAck,
-    /// Where forwarded commands go.
+    /// Proposes forwarded commands.
     pub(crate) proposer: Proposer,
-    /// Gives read indexes.
+    /// Serves read index requests.
     pub(crate) reads: Reads,
-    /// Takes keep-alives.
+    /// Handles forwarded keep-alives.
     pub(crate) keeper: Arc<dyn SessionKeeper>,
-    /// How long a transfer of a checkpoint may bring nothing before it is given up.
+    /// How long a checkpoint transfer may stall before it is aborted.
     pub(crate) install_idle_max: Duration,
-    /// Changes members.
+    /// Handles membership changes.
     pub(crate) members: Members,
 }
 
-/// What is learned of the other members, also before this coordinator takes part.
+/// Information that peers send about the members, collected even before this coordinator
+/// participates.
 #[derive(Clone)]
 pub(crate) struct Learned {
-    /// Where they say that they are.
+    /// The addresses that they announce.
     pub(crate) announced: Arc<Announced>,
-    /// How far they had confirmed the log.
+    /// The log positions that they have acknowledged.
     pub(crate) confirmed: Arc<Confirmed>,
-    /// Who they say that the members are.
+    /// The memberships that they report.
     pub(crate) notices: Arc<Notices>,
 }
 
-/// This coordinator, as its peers see it.
+/// The handler of all requests from peers.
 pub(crate) struct PeerService {
     me: MemberId,
     introduction: Arc<Introduction>,
@@ -111,7 +113,8 @@ pub(crate) struct PeerService {
 }
 
 impl PeerService {
-    /// Answers bootstrap only, until [`PeerService::serve`].
+    /// Creates a service that handles only bootstrap requests until [`PeerService::serve`] is
+    /// called.
     pub(crate) fn new(
         me: MemberId,
         introduction: Arc<Introduction>,
@@ -124,12 +127,12 @@ impl PeerService {
         Self { me, introduction, learned, serving, introspection, installing, tasks, stop }
     }
 
-    /// Begins to tell how this coordinator is doing.
+    /// Starts reporting this coordinator's health data to peers that request it.
     pub(crate) fn tell(&self, introspection: Arc<dyn Introspection>) {
         self.introspection.get_or_init(|| introspection);
     }
 
-    /// Begins to answer everything. Once.
+    /// Starts serving all requests. Later calls are ignored.
     pub(crate) fn serve(&self, serving: Serving) {
         if self.serving.set(serving).is_err() {
             tracing::error!("a coordinator was started twice; ignoring the second start");
@@ -174,13 +177,13 @@ impl Peer for PeerService {
         &self,
         requests: BoxStream<'static, v1::AppendRequest>,
     ) -> Result<PeerStream<v1::AppendResponse>, PeerError> {
-        // Answers at once: the first request may be long in coming.
+        // Return the response stream immediately: the first request may not arrive for a long time.
         let serving = self.serving()?;
         let (cluster, me) = (serving.cluster, self.me);
         let refusal = Arc::new(OnceLock::new());
         let refused = refusal.clone();
-        // A request that is not for this member or cannot be read ends the stream, with the reason
-        // as the last answer; the leader opens a new one.
+        // A misaddressed or invalid request ends the stream, with the error as the last response.
+        // The leader opens a new stream.
         let (confirmed, published) =
             (self.learned.confirmed.clone(), serving.members.published.clone());
         let stream = LeaderStream(serving.heard.clone());
@@ -219,7 +222,7 @@ impl Peer for PeerService {
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let answer = serving.raft.append_entries(request).await.map_err(stopped)?;
         let result = match answer {
-            // openraft answers a conflict only to a request that names a position.
+            // openraft can report a conflict only for a request that has a previous log position.
             openraft::raft::AppendEntriesResponse::Conflict if prev.is_none() => Ok(None),
             answer => answer.into_stream_result(prev, last),
         };
@@ -403,7 +406,7 @@ impl Peer for PeerService {
     }
 }
 
-/// A follower that takes a leader's message has heard from it.
+/// Counts a leader's message as contact, unless it was rejected because of a higher vote.
 fn note(heard: &LeaderHeard, result: &StreamAppendResult<TypeConfig>) {
     if !matches!(result, Err(openraft::raft::StreamAppendError::HigherVote(_))) {
         heard.now();

@@ -1,4 +1,4 @@
-//! Turns commands into log entries.
+//! Batches commands into log entries (group commit), or forwards them to the leader.
 //!
 //! ```text
 //! callers --> lanes (bounded) --> dispatcher --> leading: one entry per batch --> raft
@@ -6,10 +6,10 @@
 //!                                      +--> following: the link to the leader (`forward`)
 //! ```
 //!
-//! Invariants: a command is proposed at most once by this coordinator; every command that was
-//! taken gets an answer, and `NotApplied` is only said of one that never reached a log. A command
-//! that was forwarded to this coordinator is not forwarded again. Nothing is taken that needs a higher
-//! level than the one in force.
+//! Invariants: this coordinator proposes a command at most once. Every accepted command gets a
+//! response, and `NotApplied` is reported only for one that never reached a log. A forwarded
+//! command is not forwarded again. A command that needs a higher feature level than the cluster's
+//! is rejected.
 //!
 //! The commands of one entry share its log index. Each has a revision of its own, so that (log index,
 //! revision) orders them.
@@ -47,26 +47,25 @@ use crate::{
     tasks::Tasks,
 };
 
-/// What a waiting caller gets.
+/// The result that the submitter of a command receives.
 pub(crate) type Answer = Result<Committed, Unanswered>;
 
-/// The largest command, encoded. Far below the largest log entry, of which it may be the last part.
+/// Maximum encoded size of a command. Far below the limit of a log entry, since a command may be
+/// added to an almost full batch.
 pub(crate) const COMMAND_BYTES_MAX: usize = 32 << 20;
 
-/// A command and who waits for it.
+/// A queued command and its response channel.
 #[derive(Debug)]
 pub(super) struct Pending {
-    /// The command.
     pub(super) command: EncodedRequest,
-    /// Where it came from.
     origin: Origin,
-    /// Whose share it counts against.
+    /// The flow whose fair share the command counts against.
     pub(super) flow: Flow,
-    /// Who waits.
     pub(super) answer: oneshot::Sender<Answer>,
 }
 
-/// An entry of this size keeps its place until it is on the leader's own disk.
+/// An entry of at least this size holds its window slot until it is durable on the leader's own
+/// disk.
 const LARGE_BYTES_MIN: usize = 256 << 10;
 
 /// Where a command came from.
@@ -74,7 +73,8 @@ const LARGE_BYTES_MIN: usize = 256 << 10;
 pub(crate) enum Origin {
     /// A client of this coordinator.
     Here,
-    /// Another coordinator, which took this one for the leader.
+    /// Another coordinator that believes this one leads, or a task of the leader. Such a command is
+    /// never forwarded.
     Forwarded,
 }
 
@@ -84,7 +84,7 @@ pub(super) struct Batch {
     pub(super) permit: Permit,
 }
 
-/// The place of a batch in the window of its lane, until it is dropped.
+/// A batch's slot in the in-flight window of its lane. Released on drop.
 pub(super) struct Permit {
     queue: Arc<Queue>,
     slot: Slot,
@@ -95,11 +95,11 @@ pub(super) struct Permit {
 struct Queue {
     /// None: the dispatcher has stopped.
     lanes: Mutex<Option<Lanes<Pending>>>,
-    /// Tells the dispatcher that a batch may be ready.
+    /// Notifies the dispatcher that a batch may be ready.
     changed: Notify,
 }
 
-/// The way in. A clone is another handle.
+/// A cloneable handle for submitting commands.
 #[derive(Debug, Clone)]
 pub(crate) struct Proposer {
     queue: Arc<Queue>,
@@ -107,7 +107,8 @@ pub(crate) struct Proposer {
     published: Arc<Published>,
 }
 
-/// Takes what is submitted to the log, or to the leader.
+/// The task that takes batches from the lanes and appends them to the log, or forwards them to the
+/// leader.
 pub(crate) struct Dispatcher {
     raft: Raft,
     links: Links,
@@ -143,7 +144,8 @@ impl Queue {
         self.lanes.lock().as_ref().map_or(0, Lanes::waiting)
     }
 
-    /// The next batch, or until when its commands linger.
+    /// Takes the next batch. If none is ready, the error holds the time at which lingering ends, if
+    /// any.
     fn next(self: &Arc<Self>, route: Route) -> Result<Batch, Option<Instant>> {
         let next = self.lanes.lock().as_mut().map(|lanes| lanes.next(route, Instant::now()));
         match next.unwrap_or(Next::Blocked(None)) {
@@ -154,14 +156,14 @@ impl Queue {
         }
     }
 
-    /// Returns when the dispatcher has stopped.
+    /// Waits until the dispatcher has stopped.
     async fn closed(&self) {
         while self.lanes.lock().is_some() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
-    /// Refuses all commands that wait.
+    /// Fails all queued commands with `reason`.
     fn refuse(&self, reason: &Unanswered) {
         let waiting = self.lanes.lock().as_mut().map(Lanes::drain);
         waiting.into_iter().flatten().for_each(|pending| fail(pending, reason.clone()));
@@ -169,10 +171,10 @@ impl Queue {
 }
 
 impl Proposer {
-    /// Takes a command of the coordinator itself, in the control lane.
+    /// Submits an internal command of the coordinator, in the control lane.
     ///
     /// # Errors
-    /// As [`Proposer::submit_as`].
+    /// Fails in the same cases as [`Proposer::submit_as`].
     pub(crate) fn submit(
         &self,
         command: EncodedRequest,
@@ -182,7 +184,8 @@ impl Proposer {
         self.submit_as(command, origin, Flow::INTERNAL, weight)
     }
 
-    /// Takes a command whatever its level: the one that raises the level comes before it is in force.
+    /// Submits a command without checking its feature level. The command that raises the level
+    /// needs this.
     pub(crate) fn submit_unchecked(
         &self,
         command: EncodedRequest,
@@ -197,10 +200,12 @@ impl Proposer {
         Weight::of(&self.published.load().state, command, bytes)
     }
 
-    /// Takes a command of a flow. If it is shed, now or later, its answer is `Overloaded`.
+    /// Submits a command on behalf of `flow`. If it is shed, now or later, its response is
+    /// `Overloaded`.
     ///
     /// # Errors
-    /// When it is too large, some member may not know it, or this coordinator has stopped.
+    /// Fails if the command is too large or needs a higher feature level, or this coordinator has
+    /// stopped.
     pub(crate) fn submit_as(
         &self,
         command: EncodedRequest,
@@ -209,7 +214,7 @@ impl Proposer {
         weight: Weight,
     ) -> Result<oneshot::Receiver<Answer>, Unanswered> {
         let needed = command.since();
-        // Most need no look at the state.
+        // Most commands need no check against the state.
         if needed > Level::RELEASED {
             let in_force = self.published.load().state.level();
             if needed > in_force {
@@ -255,7 +260,7 @@ impl Proposer {
 }
 
 impl Dispatcher {
-    /// Not started yet.
+    /// Creates a dispatcher without starting it.
     pub(crate) fn new(
         raft: Raft,
         links: Links,
@@ -269,7 +274,8 @@ impl Dispatcher {
         Self { raft, links, clock, contact, limits, queue, space, tasks: tasks.clone() }
     }
 
-    /// Runs until `stop`. Gives the way in. `published` has the level in force.
+    /// Spawns the dispatcher, which runs until `stop`, and returns the handle for submitting.
+    /// `published` provides the cluster's feature level.
     pub(crate) fn start(self, published: Arc<Published>, stop: CancellationToken) -> Proposer {
         let proposer = Proposer { queue: self.queue.clone(), limit: self.limits.queue, published };
         self.tasks.clone().spawn_lasting("proposer", async move {
@@ -288,7 +294,7 @@ impl Dispatcher {
             drop(server.borrow_and_update());
             let leads = self.raft.is_leader();
             let dispatched = if leads { self.propose_next().await } else { self.forward_next() };
-            // Whatever arrives while a window is full goes into the next batch.
+            // Commands that arrive while a window is full go into the next batch.
             let Err(until) = dispatched else { continue };
             tokio::select! {
                 biased;
@@ -300,7 +306,7 @@ impl Dispatcher {
         }
     }
 
-    /// Proposes the next batch as one entry, once this leader knows the time.
+    /// Proposes the next batch as one entry, once this leader's clock has started.
     async fn propose_next(&self) -> Result<(), Option<Instant>> {
         tokio::select! {
             biased;
@@ -334,8 +340,8 @@ impl Dispatcher {
                 biased;
                 outcome = &mut outcome => deliver(outcome.ok(), answers),
                 () = contact.lost() => {
-                    // Nobody waits for a quorum that may not come back; the entry may still be
-                    // committed. Its place is taken until it is settled.
+                    // Do not keep callers waiting for a quorum that may not return. The entry may
+                    // still commit, so it holds its slot until it is resolved.
                     let lost = || Err(quorum_lost());
                     answers.into_iter().for_each(|answer| drop(answer.send(lost())));
                     drop(outcome.await);
@@ -344,7 +350,8 @@ impl Dispatcher {
             if let Some(raft) = large {
                 super::own_log_durable(&raft).await;
             }
-            // While the disk is short of space, the entry keeps its place, so that checkpoints keep up with the log.
+            // While the disk is short of space, the entry holds its slot longer (backpressure), so
+            // that checkpoints keep up with the log.
             if let Some(space) = space {
                 tokio::select! {
                     biased;
@@ -388,7 +395,7 @@ pub(super) fn retry_after(class: Class) -> Duration {
     Duration::from_millis(if class == Class::Heavy { 250 } else { 50 })
 }
 
-/// Hands the outcomes of one log entry to those who wait for them, in order.
+/// Delivers the outcomes of one log entry to the callers, in order.
 fn deliver(outcome: Option<ClientWriteResult<TypeConfig>>, answers: Vec<oneshot::Sender<Answer>>) {
     let failure = match outcome {
         Some(Ok(response)) => {
@@ -396,7 +403,7 @@ fn deliver(outcome: Option<ClientWriteResult<TypeConfig>>, answers: Vec<oneshot:
             debug_assert_eq!(applied.outcomes.len(), answers.len(), "one outcome per command");
             for (outcome, answer) in applied.outcomes.into_iter().zip(answers) {
                 let committed = Committed { term: applied.term, index: applied.index, outcome };
-                // The caller may have given up; its outcome is in the log all the same.
+                // The caller may have given up; the command is applied regardless.
                 drop(answer.send(Ok(committed)));
             }
             return;
@@ -419,12 +426,12 @@ fn deliver(outcome: Option<ClientWriteResult<TypeConfig>>, answers: Vec<oneshot:
     }
 }
 
-/// Tells a caller that there will be no outcome.
+/// Fails a queued command with `reason`.
 pub(super) fn fail(pending: Pending, reason: Unanswered) {
     drop(pending.answer.send(Err(reason)));
 }
 
-/// This coordinator does not lead; the command was not taken.
+/// Returns the error for a command that was not accepted because this coordinator does not lead.
 pub(crate) fn not_leader(leader: Option<MemberId>) -> Unanswered {
     let message = match leader {
         Some(id) => format!("this coordinator is not the leader; member {id} is"),

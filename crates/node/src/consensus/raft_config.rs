@@ -1,18 +1,18 @@
-//! How openraft is configured: what the configuration says, and what is the same everywhere.
+//! Builds openraft's configuration from the coordinator's configuration and fixed choices.
 
 use openraft::SnapshotPolicy;
 
 use crate::config::Config;
 
-/// openraft's configuration.
+/// Returns openraft's configuration for `config`.
 ///
 /// # Errors
-/// What it refuses.
+/// Fails if openraft rejects the values.
 pub(crate) fn raft_config(config: &Config) -> Result<openraft::Config, String> {
     let raft = &config.raft;
     openraft::Config {
         cluster_name: config.cluster.name.to_string(),
-        // How long an answer may take. See `heartbeat` for how often they are sent.
+        // Serves as the response timeout. `heartbeat` decides how often heartbeats are sent.
         heartbeat_interval: raft.answer_ms_max(),
         election_timeout_min: raft.election_ms_min,
         election_timeout_max: raft.election_ms_max,
@@ -23,7 +23,7 @@ pub(crate) fn raft_config(config: &Config) -> Result<openraft::Config, String> {
         install_snapshot_timeout: raft.install_idle_ms_max,
         // A restarted leader must be elected again: it may not know what was committed.
         enable_leader_restore: Some(false),
-        // Not before it may take part: see `readmission`.
+        // Elections are enabled only after `readmission`.
         enable_elect: false,
         enable_pre_vote: Some(true),
         allow_log_reversion: Some(false),

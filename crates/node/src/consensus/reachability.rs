@@ -1,9 +1,10 @@
 //! Checks that a follower can connect to the leader that it hears.
 //!
-//! Heartbeats arrive on the leader's connections, but a follower serves its clients over connections of its own. If
-//! those fail, for example at a firewall, the follower stops counting the leader as heard, so it is not ready and
-//! gives its vote. A voter also rejects that leader's requests. A leader that most voters cannot reach thus loses
-//! its quorum and steps down (`step_down`).
+//! Heartbeats arrive on the leader's connections, but a follower serves its clients over
+//! connections of its own. If those fail, for example at a firewall, the follower stops counting
+//! the leader as heard, so it is not ready and grants votes to other candidates. A voter also
+//! rejects that leader's requests. A leader that most voters cannot reach thus loses its quorum and
+//! steps down (`step_down`).
 //!
 //! A voter that cannot reach a quorum without that leader rejects it only for a trial period, in which others may
 //! elect a new one. After that, a leader that serves only its own clients is better than none.
@@ -43,7 +44,7 @@ impl Reachability {
         stop.run_until_cancelled(self.follow_leaders()).await;
     }
 
-    /// Ends with consensus.
+    /// Monitors each successive leader. Returns when consensus has stopped.
     async fn follow_leaders(&self) -> Option<()> {
         let mut leader = self.next_leader(None).await?;
         loop {
@@ -57,7 +58,8 @@ impl Reachability {
         }
     }
 
-    /// A time without a leader does not count, so an unreachable one stays rejected as a candidate.
+    /// Waits for a leader other than `known`. Periods without a leader are skipped, so an
+    /// unreachable one stays rejected as a candidate.
     async fn next_leader(&self, known: Option<&(MemberId, String)>) -> Option<(MemberId, String)> {
         let mut server = self.members.raft.server_metrics();
         loop {
@@ -92,7 +94,8 @@ impl Reachability {
         }
     }
 
-    /// Why probes of a leader that is heard keep failing. None: one succeeded, or the leader is silent.
+    /// Returns the cause if probes keep failing although the leader is heard. `None`: a probe
+    /// succeeded, or the leader's messages stopped too.
     async fn lasting_failure(&self, leader: MemberId, peer: &dyn Peer) -> Option<String> {
         let (began, limit) = (Instant::now(), self.members.contact_max);
         // On a slow link, the first probe may spend all its time on handshakes.
@@ -109,7 +112,7 @@ impl Reachability {
         }
     }
 
-    /// Returns when the leader is reachable again.
+    /// Treats the leader as unreachable or rejected, until a probe succeeds.
     async fn withdraw(&self, leader: MemberId, peer: &dyn Peer) {
         let trial_end = Instant::now() + TRIAL * self.members.contact_max;
         let deciding = async {
@@ -141,7 +144,7 @@ impl Reachability {
     }
 }
 
-/// The voters among those selected to which this member can connect, including itself.
+/// Returns the selected voters to which this member can connect, including itself.
 pub(super) async fn reachable(
     members: &Members,
     select: impl Fn(MemberId) -> bool,
@@ -158,7 +161,7 @@ pub(super) async fn reachable(
     join_all(probes).await.into_iter().flatten().collect()
 }
 
-/// A call that needs neither the disk nor a quorum.
+/// Checks connectivity with a call that needs neither the disk nor a quorum.
 async fn probe(members: &Members, id: MemberId, peer: &dyn Peer) -> Result<(), String> {
     let (from, to, cluster_id) = (members.me.get(), id.get(), members.cluster.get());
     let request = v1::IdentifyRequest { from, to, cluster_id, ..Default::default() };

@@ -1,13 +1,13 @@
-//! A member that starts again asks the others how far it had confirmed the log, before it takes part.
+//! Before a restarted member participates, it asks the others how far it had acknowledged the log.
 //!
 //! ```text
 //! asks every voter --> a majority has answered, itself included --> votes, follows, leads
 //!                  --> one knows of more than it holds          --> stops: its data is an older copy
 //! ```
 //!
-//! The voters in its own log may have been replaced or moved while it was down. So members send their membership to
-//! those that they do not hear ([`Notices`]), and a majority of a newer membership counts as well. Nothing is lost by
-//! the wait: without such a majority there is no leader either.
+//! The voters in its own log may have been replaced or moved while it was down. So members send
+//! their membership to unreachable peers ([`Notices`]), and a majority of a newer membership counts
+//! as well. The wait costs no availability: without such a majority there is no leader either.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +32,7 @@ use crate::{
     transport::{Lane, Peer, PeerError, Transport},
 };
 
-/// How long to wait before asking again who did not answer.
+/// Delay before retrying the members that did not respond.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// How long the wait may last before it is logged. The address keeper names the unreachable members.
 const LOG_AFTER: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ pub(crate) struct Notices(Mutex<BTreeMap<MemberId, StoredMembership>>);
 impl Notices {
     const SENDERS_MAX: usize = 100;
 
-    /// Keeps a notice whose header was checked.
+    /// Stores a notice. The caller has checked its header.
     pub(super) fn take(&self, notice: v1::MembershipNotice) -> Result<(), PeerError> {
         let from = MemberId(notice.header.map_or(0, |header| header.from));
         let membership = wire::stored_membership(notice.log_id, notice.membership)?;
@@ -62,9 +62,9 @@ impl Notices {
     }
 }
 
-/// The members whose answers can readmit this one.
+/// One membership whose responses can readmit this member.
 struct Electorate {
-    /// Whose log has this membership.
+    /// The member whose log has this membership.
     source: MemberId,
     /// The voters of each configuration in force.
     voters: Vec<BTreeSet<MemberId>>,
@@ -79,32 +79,33 @@ impl Electorate {
         Self { source, voters, addresses: addresses.collect() }
     }
 
-    /// The source has to answer too: it may be a learner, and this member the only voter.
+    /// Whether a quorum and the source have responded. The source may be a learner, and this member
+    /// the only voter.
     fn admits(&self, answered: &BTreeSet<MemberId>) -> bool {
         answered.contains(&self.source) && is_quorum(&self.voters, answered)
     }
 }
 
-/// What is needed to ask.
+/// The startup check that this member has lost no acknowledged entries.
 pub(crate) struct Readmission {
     pub(crate) me: MemberId,
     pub(crate) cluster: ClusterId,
     pub(crate) raft: Raft,
-    /// Follows the members of this member's own log to where they were found.
+    /// A transport that follows address changes, for the members in this member's own log.
     pub(crate) transport: Arc<dyn Transport>,
-    /// Goes to the addresses that it is given.
+    /// A transport that dials exactly the given address.
     pub(crate) direct: Arc<dyn Transport>,
     pub(crate) confirmed: Arc<Confirmed>,
     pub(crate) notices: Arc<Notices>,
-    /// Who is asked while the log names no members.
+    /// The members to query while the log has no membership.
     pub(crate) initial: Vec<Member>,
-    /// How long one of the others has for its answer.
+    /// Timeout of each request.
     pub(crate) patience: Duration,
 }
 
 impl Readmission {
-    /// Lets this member take part: at once if it is new, else when a majority knows of nothing that it has
-    /// lost.
+    /// Lets this member participate: immediately if it is new, otherwise once a majority reports no
+    /// entry that it has lost.
     pub(crate) async fn admit(self, is_new: bool, peer: Arc<PeerService>, serving: Serving) {
         let raft = self.raft.clone();
         if !is_new {
@@ -122,7 +123,7 @@ impl Readmission {
         raft.runtime_config().elect(true);
     }
 
-    /// Returns when a majority knows of nothing that this member has lost.
+    /// Waits until a majority has responded without reporting an entry that this member has lost.
     async fn granted(self) {
         let mut answered = BTreeSet::from([self.me]);
         let mut peers: BTreeMap<(MemberId, String), Arc<dyn Peer>> = BTreeMap::new();
@@ -160,7 +161,8 @@ impl Readmission {
         std::iter::once(own).chain(self.notices.newer_than(&logged)).collect()
     }
 
-    /// Asks one member. None: it does not answer. Never returns if it knows of something that is lost here.
+    /// Queries one member. `None`: it did not respond for this cluster. Never returns if it reports
+    /// an entry that this member has lost.
     async fn ask(&self, id: MemberId, peer: &dyn Peer) -> Option<MemberId> {
         let (from, to, cluster_id) = (self.me.get(), id.get(), self.cluster.get());
         let request = v1::IdentifyRequest { from, to, cluster_id, ..Default::default() };
@@ -168,7 +170,8 @@ impl Readmission {
             tokio::time::timeout(self.patience, peer.identify(request)).await.ok()?.ok()?;
         if answer.cluster_id != cluster_id {
             if answer.removed_sender {
-                // Its cluster was replaced, and other former members must not readmit it before it stops.
+                // This member's cluster was replaced. Other former members must not readmit it
+                // before it stops.
                 std::future::pending::<()>().await;
             }
             return None;
@@ -181,7 +184,8 @@ impl Readmission {
     }
 }
 
-/// Whether these are a majority of each configuration. Without voters there is nobody to ask.
+/// Whether `answered` contains a majority of each configuration. An empty configuration is always
+/// satisfied.
 fn is_quorum(voters: &[BTreeSet<MemberId>], answered: &BTreeSet<MemberId>) -> bool {
     let majority = |ids: &BTreeSet<MemberId>| 2 * ids.intersection(answered).count() > ids.len();
     voters.iter().all(|ids| ids.is_empty() || majority(ids))

@@ -1,13 +1,13 @@
 //! Linearizable reads by read index (Raft thesis, section 6.4).
 //!
-//! All reads that arrived before a round began share it: the leader confirms that it leads with
-//! one exchange of heartbeats and gives its commit index; a follower asks the leader once for all
-//! its readers. A reader then waits until that index is applied here and answers from its own
-//! state.
+//! All reads that arrived before a round began share that round: the leader confirms its leadership
+//! with one exchange of heartbeats and returns its commit index, and a follower asks the leader
+//! once for all its readers. Each reader then waits until that index is applied locally, and reads
+//! the local state.
 //!
-//! Invariants: a round begins after the reads that it serves arrived, and only responses to requests sent
-//! after that confirm it ([`Acknowledgements`]). One round runs at a time for the readers here, and one for
-//! the coordinators that ask this one.
+//! Invariants: a round begins after the reads that it serves arrived, and only responses to
+//! requests sent after that confirm it ([`Acknowledgements`]). One round runs at a time for local
+//! readers, and one for peers.
 
 use std::{
     mem,
@@ -37,7 +37,7 @@ use crate::{
 
 type Index = Result<LogIndex, Unanswered>;
 
-/// Gives read indexes. A clone is another handle.
+/// A cloneable handle for obtaining read indexes.
 #[derive(Clone)]
 pub(crate) struct Reads {
     here: Arc<Waiting>,
@@ -65,13 +65,13 @@ impl Waiting {
 }
 
 impl Reads {
-    /// The index that a read which begins now must wait for.
+    /// Returns the index that must be applied before a read that begins now is served.
     pub(crate) async fn index(&self) -> Index {
         self.here.wait().await
     }
 
-    /// The same for another coordinator, which takes this one for the leader. It is not asked
-    /// further: two that take each other for the leader would wait for each other.
+    /// Like `index`, but fails if this coordinator does not lead. A peer's request is never
+    /// forwarded: two members that each believe the other leads would deadlock.
     pub(crate) async fn index_as_leader(&self) -> Index {
         self.peers.wait().await
     }
@@ -106,7 +106,7 @@ struct Rounds {
     round_max: Duration,
     /// Whether to ask the leader when this coordinator does not lead.
     asks: bool,
-    /// The leader that was asked last, and the handle to it.
+    /// The last leader queried, with its address and connection.
     leader: Option<(MemberId, String, Arc<dyn Peer>)>,
 }
 
@@ -128,7 +128,7 @@ impl Rounds {
                 index = self.round() => index,
             };
             for reader in readers {
-                // A reader that gave up needs no answer.
+                // The reader may have given up.
                 drop(reader.send(index.clone()));
             }
         }
@@ -179,7 +179,8 @@ impl Rounds {
     }
 }
 
-/// The leader's own round: a quorum answers heartbeats sent after this call.
+/// Runs one round on the leader: waits until a quorum has acknowledged requests sent after this
+/// call.
 async fn confirm(raft: &Raft, acknowledgements: &Acknowledgements) -> Index {
     if planted(Mutation::ReadWithoutQuorum) && raft.is_leader() {
         let applied = raft.metrics().borrow_watched().last_applied;

@@ -1,8 +1,8 @@
-//! Notices that this coordinator was removed from its cluster.
+//! Detects that this coordinator was removed from its cluster.
 //!
-//! Nobody tells it: a leader stops to send as soon as the membership without it is in the log. So
-//! a coordinator that is out of contact asks the others, now and then, whether it was removed.
-//! They say so only of what is committed, and an id that was removed never comes back.
+//! A removed member is not notified: the leader stops replicating to it once the new membership is
+//! in the log. So a coordinator without contact periodically asks the others whether it was
+//! removed. They report only committed removals, and a removed id is never reused.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -17,10 +17,10 @@ use crate::{
     transport::{Lane, Peer, Transport},
 };
 
-/// How long to wait before asking again.
+/// Interval between queries.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// What is needed to notice it.
+/// The watcher that detects this coordinator's removal.
 pub(crate) struct Removal {
     pub(crate) me: MemberId,
     pub(crate) cluster: ClusterId,
@@ -28,12 +28,12 @@ pub(crate) struct Removal {
     pub(crate) contact: Contact,
     pub(crate) published: Arc<Published>,
     pub(crate) transport: Arc<dyn Transport>,
-    /// How long one of the others has for its answer.
+    /// Timeout of each request.
     pub(crate) patience: Duration,
 }
 
 impl Removal {
-    /// Returns when this coordinator was removed: who says so.
+    /// Waits until this coordinator is known to be removed, and returns the evidence as text.
     pub(crate) async fn noticed(self) -> String {
         let mut applied = self.published.subscribe();
         let mut peers: BTreeMap<(MemberId, String), Arc<dyn Peer>> = BTreeMap::new();
@@ -60,8 +60,8 @@ impl Removal {
         std::future::pending().await
     }
 
-    /// Whom to ask: the members that this coordinator knows of. After a crash it may have applied
-    /// nothing, and who the members are is in its log alone.
+    /// Adds all known members to `peers`. After a crash nothing may be applied yet, so the
+    /// membership in the log counts too.
     fn know(&self, view: &View, peers: &mut BTreeMap<(MemberId, String), Arc<dyn Peer>>) {
         let logged = self.raft.metrics().borrow_watched().membership_config.clone();
         let logged = logged.nodes().map(|(id, node)| (MemberId(*id), node.peer.clone()));

@@ -6,7 +6,7 @@
 //! - no quorum has acknowledged it for a while (CheckQuorum, Raft thesis, section 6.2). This also ends a
 //!   leadership transfer that failed, since openraft sends no heartbeats during one;
 //! - its disk is much slower than those of a quorum. Disks that are all slow change nothing;
-//! - its disk makes no progress for as long as a follower's may.
+//! - its disk makes no progress for as long as a follower's is allowed to stall.
 //!
 //! Time is counted in heartbeat ticks, so a pause of the whole process counts as one tick.
 
@@ -43,11 +43,11 @@ pub(crate) struct StepDown {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     tick: Duration,
-    /// Without a new acknowledgement by a quorum.
+    /// Maximum time without a new acknowledgement by a quorum.
     silence_max: Duration,
-    /// For the leader's disk to store an entry that a quorum stored immediately.
+    /// Maximum time for the leader's disk to store an entry that a quorum stored immediately.
     lag_max: Duration,
-    /// Without any progress of the leader's disk.
+    /// Maximum time without any progress of the leader's disk.
     stall_max: Duration,
 }
 
@@ -67,11 +67,11 @@ struct Sample {
     acknowledged: Option<Stamp>,
     appended: Option<u64>,
     durable_here: Option<u64>,
-    /// On a quorum that does not include this member.
+    /// The last index that is durable on a quorum without this member.
     durable_elsewhere: Option<u64>,
 }
 
-/// Judges the samples of one term. Does no IO.
+/// Decides from the samples of one term whether the leader must step down. Does no IO.
 #[derive(Debug, Default)]
 struct Fitness {
     now: Duration,
@@ -118,7 +118,7 @@ impl StepDown {
         stop.run_until_cancelled(supervising).await;
     }
 
-    /// None: the term has ended for another reason.
+    /// Waits for a reason to step down. Returns `None` if the term ends first.
     async fn supervise(&self, term: Term) -> Option<Reason> {
         let mut fitness = Fitness::default();
         loop {
@@ -155,13 +155,13 @@ impl StepDown {
         let mut request = VoteRequest::new(Vote::new(term.get() + 1, NOBODY), Some(longest_log));
         // Overrides the leader's own lease.
         request.leadership_transfer = true;
-        // A refusal means that the term has ended already, an error that consensus has.
+        // A rejection means that the term has already ended; an error, that consensus has stopped.
         drop(self.raft.vote(request).await);
     }
 }
 
 impl Fitness {
-    /// Takes the sample of the next tick.
+    /// Processes the next tick's sample, and returns a reason to step down, if there is one.
     fn judge(&mut self, sample: Sample, limits: Limits) -> Option<Reason> {
         self.now += limits.tick;
         let (now, last) = (self.now, std::mem::replace(&mut self.last, sample));

@@ -1,4 +1,4 @@
-//! Replaces a leader that is gone, without waiting for its lease to end.
+//! Fast failover: replaces a failed leader without waiting for its lease to expire.
 //!
 //! ```text
 //! its stream of appends ends ---+
@@ -8,15 +8,16 @@
 //! somebody leads <-- asks for votes, in turns with the others <-- its lease no longer counts here
 //! ```
 //!
-//! openraft gives no vote while it holds the lease of the last leader to be good. Nothing rests on that
-//! lease: a read asks a quorum whether its leader still leads, and a new leader counts the time of sessions
-//! from the beginning. So a follower may end it early. Where this finds nobody, openraft's own election
-//! timeout does.
+//! openraft grants no vote while it considers the last leader's lease valid. Safety does not depend
+//! on that lease: a read confirms leadership with a quorum, and a new leader restarts all session
+//! timers. So a follower may end the lease early. If this module elects no leader, openraft's own
+//! election timeout is the fallback.
 //!
 //! openraft never renews a lease that was ended, for the rest of the term. So votes are also checked against a lease of
 //! our own, which the leader's next message renews: see [`refusal`].
 //!
-//! Invariant: a leader that a majority hears stays. The others refuse the pre-vote, and no term grows.
+//! Invariant: a leader that a majority hears is not deposed. Those voters reject the pre-vote, so
+//! no term is incremented.
 
 use std::{sync::Arc, time::Duration};
 
@@ -33,14 +34,15 @@ use tokio_util::sync::CancellationToken;
 use super::{Raft, contact::LeaderHeard, membership::Members};
 use crate::transport::Lane;
 
-/// How long each voter has for an election before the next one tries, at first: some round trips and writes
-/// to the disk.
+/// Initial time that each voter gets for an election before the next one tries: a few round trips
+/// and fsyncs.
 const TURN: Duration = Duration::from_millis(25);
 
-/// How soon a leader that is well goes on when it has ended a stream: it begins another one.
+/// Time within which a healthy leader resumes on a new stream after ending one.
 const NEXT_STREAM_MAX: Duration = Duration::from_millis(4);
 
-/// The response to a vote or pre-vote request while this follower hears its leader. None: openraft decides.
+/// Returns the rejection of a vote or pre-vote request while this follower hears its leader.
+/// `None`: openraft decides.
 pub(super) fn refusal(
     raft: &Raft,
     heard: &LeaderHeard,
@@ -54,11 +56,12 @@ pub(super) fn refusal(
     refuses.then(|| VoteResponse::new(metrics.vote, None, false))
 }
 
-/// Watches the leader that this coordinator follows.
+/// The follower's failure detector for its leader.
 pub(crate) struct Succession {
     pub(crate) members: Members,
     pub(crate) heard: Arc<LeaderHeard>,
-    /// How long a leader may be silent.
+    /// Time without a message after which the leader counts as failed. It is probed after half of
+    /// that.
     pub(crate) silence_max: Duration,
 }
 
@@ -80,7 +83,7 @@ impl Succession {
         }
     }
 
-    /// Ends with consensus.
+    /// Replaces each failed leader. Returns when consensus has stopped.
     async fn keep(&self) {
         while let Some(lost) = self.lost().await {
             tracing::info!(leader = %lost.id, "the leader does not respond; asking for votes");
@@ -90,7 +93,8 @@ impl Succession {
         }
     }
 
-    /// Waits until the leader that this coordinator follows leads no more. None: consensus has ended.
+    /// Waits until the followed leader appears to have failed or lost leadership. `None`: consensus
+    /// has stopped.
     async fn lost(&self) -> Option<Followed> {
         let mut server = self.members.raft.server_metrics();
         let patience = self.silence_max / 2;
@@ -124,14 +128,15 @@ impl Succession {
         }
     }
 
-    /// Whether nothing is heard of a leader from now on for so long.
+    /// Waits for `limit`, and returns whether no leader was heard in that time.
     async fn is_silent_for(&self, limit: Duration) -> bool {
         let began = Instant::now();
         sleep_until(began + limit).await;
         self.heard.last().is_none_or(|at| at <= began)
     }
 
-    /// The leader that this coordinator has heard and follows, if it may vote.
+    /// Returns the current leader, if this coordinator is a voter that follows and has heard a
+    /// leader.
     fn followed(&self) -> Option<Followed> {
         let raft = &self.members.raft;
         let metrics = raft.server_metrics();
@@ -146,12 +151,13 @@ impl Succession {
         })
     }
 
-    /// Whether it says within the limit that it leads, with a majority behind it. A leader that is too busy for that
-    /// leads if it was heard meanwhile.
+    /// Whether the leader confirms its leadership with a quorum within `limit`. If it is too busy
+    /// to respond, any message from it in the meantime suffices.
     async fn leads(&self, leader: &Followed, limit: Duration) -> bool {
         let (from, cluster_id) = (self.members.me.get(), self.members.cluster.get());
         let header = v1::PeerHeader { cluster_id, from, to: leader.id.get() };
-        // A new handle makes a new connection: one that broke says nothing of who is there now.
+        // A new handle opens a new connection: a broken one does not show whether the leader is
+        // still there.
         let peer = self.members.transport.peer(leader.id, &leader.address, Lane::Control);
         let asked = peer.read_index(v1::ReadIndexRequest { header: Some(header) });
         let asked_at = Instant::now();
@@ -161,18 +167,18 @@ impl Succession {
         }
     }
 
-    /// Asks for votes until somebody leads. None: consensus has ended.
+    /// Campaigns until there is a leader. `None`: consensus has stopped.
     async fn replace(&self, lost: &Followed) -> Option<()> {
         let raft = &self.members.raft;
         let lost_at = Instant::now();
         self.heard.drop_lease();
-        // Ends openraft's lease here and does no more, since it names another member than this one.
+        // Only ends openraft's lease on this member, since the transfer's target is another member.
         let end_of_lease = TransferLeaderRequest::new(lost.vote, lost.id.get(), None);
         raft.handle_transfer_leader(end_of_lease).await.ok()?.ok();
 
         let mut server = raft.server_metrics();
         let (before, mut turn, mut seen) = (self.voters_before(lost.id), TURN, lost.vote);
-        // The others need a moment, too, to see that it is gone.
+        // The other voters also need a moment to detect the failure.
         let mut next_at = Instant::now() + turn * before + turn / 5;
         while !self.is_settled(lost, lost_at) {
             match timeout_at(next_at, server.changed()).await {
@@ -182,7 +188,7 @@ impl Succession {
                     if std::mem::replace(&mut seen, vote) == vote {
                         continue;
                     }
-                    // Somebody stands for election, and has a turn.
+                    // Another voter is campaigning; give it a turn.
                 }
                 Err(_) => {
                     raft.trigger().elect(true).await.ok()?;
@@ -194,7 +200,7 @@ impl Succession {
         Some(())
     }
 
-    /// How many of the other voters have their turn before this one.
+    /// Returns how many of the other voters campaign before this one.
     fn voters_before(&self, lost: MemberId) -> u32 {
         let voters = self.members.raft.voter_ids().filter(|voter| *voter != lost.get());
         voters.map(|voter| u32::from(voter < self.members.me.get())).sum()

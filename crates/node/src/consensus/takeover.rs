@@ -4,8 +4,8 @@
 //! One of those may be connected to both. If it reaches more voters than the leader can be serving, it asks the
 //! leader for a transfer.
 //!
-//! With stable links each takeover serves more voters, so they end. A link that works in one direction only can
-//! deceive the count, so the pause after a takeover doubles each time.
+//! With stable links each takeover serves more voters, so takeovers converge. A one-way link can
+//! distort the count, so the pause after a takeover doubles each time.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -42,7 +42,8 @@ impl Leaderless {
     }
 }
 
-/// See the module.
+/// The background task that requests leadership when this member reaches voters that are cut off
+/// from the leader.
 pub(crate) struct Takeover {
     pub(crate) members: Members,
     pub(crate) leaderless: Arc<Leaderless>,
@@ -76,7 +77,8 @@ impl Takeover {
         stop.run_until_cancelled(watching).await;
     }
 
-    /// The voters that stay without the leader, if this member would serve more than it.
+    /// Returns the voters that remain cut off from the leader, if this member would serve more
+    /// voters than the leader does.
     async fn lasting_gain(&self) -> Option<Vec<MemberId>> {
         let limit = self.members.contact_max;
         let leader = self.members.contact.leader().filter(|it| *it != self.members.me)?;
@@ -98,7 +100,8 @@ impl Takeover {
         (is_better && may_lead && self.members.contact.leader() == Some(leader)).then_some(cut_off)
     }
 
-    /// The voters that ask for a pre-vote in a period that is longer than their election timeout.
+    /// Waits for longer than an election timeout, and returns the voters that requested a pre-vote
+    /// in that time.
     async fn next_window(&self) -> Vec<MemberId> {
         let start = Instant::now();
         sleep(self.members.contact_max * 3 / 2).await;

@@ -24,7 +24,8 @@ impl Ticker {
         self.every(self.period).await;
     }
 
-    /// Waits at most `interval`, for the next multiple of as many whole ticks as fit into it.
+    /// Waits for the next multiple of `interval`, rounded down to whole ticks. So it waits at most
+    /// `interval`.
     pub(crate) async fn every(self, interval: Duration) {
         sleep_until(self.next(Instant::now(), interval)).await;
     }

@@ -1,6 +1,6 @@
-//! Hands leadership to another voter.
+//! Transfers leadership to another voter.
 //!
-//! Only the leader can do it; a coordinator that follows asks the leader to.
+//! Only the leader can start a transfer, so a follower forwards the request.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use crate::{
     transport::Lane,
 };
 
-/// Transfers leadership, from wherever it is, and waits until the target leads.
+/// Transfers leadership from any coordinator, and waits until the target leads. Without a target,
+/// the leader picks one.
 pub(crate) async fn transfer(
     members: &Members,
     target: Option<MemberId>,
@@ -80,7 +81,7 @@ async fn ask(
     }
 }
 
-/// The leader's part.
+/// Performs the leader's side of a transfer, and returns the new leader.
 pub(super) async fn hand_over(
     raft: &Raft,
     target: Option<MemberId>,
@@ -120,8 +121,9 @@ pub(super) async fn hand_over(
     Err(unknown(Some(leader), format!("member {leader} won the election, not member {target}")))
 }
 
-/// Waits until the target has responded again, and had all entries that the leader had a moment before. One that
-/// is restarting or lags could not lead, and until others were elected nobody would.
+/// Waits until the target has responded again, and holds all entries that the leader had a moment
+/// earlier. A restarting or lagging target could not win, which would leave the cluster without a
+/// leader until another election.
 async fn catch_up(raft: &Raft, target: MemberId, deadline: Instant) -> Result<(), Unanswered> {
     let config = raft.config();
     let [moment, heard_max] =
@@ -177,7 +179,7 @@ fn refused(raft: &Raft, message: String) -> Unanswered {
     Unanswered::Unavailable { fate: Fate::NotApplied, leader, message }
 }
 
-/// The other voter in contact whose log matches furthest; among equals the lowest id.
+/// Returns the reachable other voter with the longest matching log. Ties go to the lowest id.
 fn most_up_to_date(raft: &Raft) -> Option<MemberId> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();

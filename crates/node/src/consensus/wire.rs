@@ -1,7 +1,7 @@
 //! Conversions between openraft's messages and the peer protocol.
 //!
-//! openraft's types end here: the wire knows terms, indexes and bytes. A message that lacks what
-//! it must have is refused as [`PeerErrorKind::Invalid`].
+//! openraft's types do not cross this boundary: the wire carries only terms, indexes and bytes. A
+//! message that lacks a required field is rejected as [`PeerErrorKind::Invalid`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -149,7 +149,7 @@ fn own_commit(vote: &Vote, commit: Option<LogId>) -> Option<LogId> {
     commit.filter(|commit| commit.leader_id.term <= vote.leader_id.term)
 }
 
-/// Reads the answer to an append request.
+/// Reads an append response.
 pub(super) fn append_response(
     response: v1::AppendResponse,
 ) -> Result<StreamAppendResult<TypeConfig>, PeerError> {
@@ -161,7 +161,7 @@ pub(super) fn append_response(
     })
 }
 
-/// Writes the answer to an append request.
+/// Writes an append response.
 pub(super) fn to_append_response(result: StreamAppendResult<TypeConfig>) -> v1::AppendResponse {
     use v1::append_response::Result as Answer;
     let answer = match result {
@@ -192,7 +192,7 @@ pub(super) fn to_vote_request(
     }
 }
 
-/// Reads the answer to a vote request.
+/// Reads a vote response.
 pub(super) fn vote_response(
     response: v1::VoteResponse,
 ) -> Result<VoteResponse<TypeConfig>, PeerError> {
@@ -203,7 +203,7 @@ pub(super) fn vote_response(
     })
 }
 
-/// Writes the answer to a vote request.
+/// Writes a vote response.
 pub(super) fn to_vote_response(response: &VoteResponse<TypeConfig>) -> v1::VoteResponse {
     v1::VoteResponse {
         vote: Some(to_vote(&response.vote)),
@@ -212,7 +212,7 @@ pub(super) fn to_vote_response(response: &VoteResponse<TypeConfig>) -> v1::VoteR
     }
 }
 
-/// Reads a request to take leadership over.
+/// Reads a leadership transfer request.
 pub(super) fn transfer_request(
     request: v1::PeerTransferRequest,
 ) -> Result<TransferLeaderRequest<TypeConfig>, PeerError> {
@@ -220,7 +220,7 @@ pub(super) fn transfer_request(
     Ok(TransferLeaderRequest::new(from, request.to, request.last.map(log_id)))
 }
 
-/// Writes a request to take leadership over.
+/// Writes a leadership transfer request.
 pub(super) fn to_transfer_request(
     request: &TransferLeaderRequest<TypeConfig>,
     header: v1::PeerHeader,

@@ -8,12 +8,13 @@ use std::time::Duration;
 use super::Context;
 use crate::consensus::contact::Contact;
 
-/// Interval of a member that is not a seed, or has no leader.
+/// Probe interval of a member that is not a seed, or has no leader.
 pub(super) const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(400);
-/// Interval of a seed with a leader. The other seeds probe it anyway.
+/// Probe interval of a seed with a leader. The other seeds probe it anyway.
 const SEED_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Returns when this member was removed: who says so.
+/// Probes the seeds until one reports that this member was removed, and returns that evidence as
+/// text.
 pub(crate) async fn announce(context: &Context, contact: &Contact) -> String {
     let seeds = context.seeds.distinct();
     if seeds.is_empty() {

@@ -1,10 +1,10 @@
-//! When the sessions of one term end if nothing more is heard of them.
+//! The leader's expiry timers for sessions (leases), valid for one term.
 //!
-//! Pure: time is an argument. Owns which sessions are counted, when each was heard, and for which
-//! an expiry is under way.
+//! Pure: time is an argument. Tracks which sessions have a timer, when each was last renewed, and
+//! which have an expiry in flight.
 //!
-//! Invariants: a session's time never moves to an earlier end; while its expiry is under way no
-//! keep-alive of it is taken; a term is led once, so what was forgotten is never taken up again.
+//! Invariants: a session's deadline never moves earlier. No keep-alive is accepted for a session
+//! whose expiry is in flight. Once a term's timers are discarded, that term is never resumed.
 
 use std::{
     cmp::Reverse,
@@ -20,33 +20,33 @@ use tokio::time::Instant;
 
 use super::KeepAliveOutcome;
 
-/// The bound on the error of clock rates, in thousandths: holders count less than the time to
-/// live by it, the leader more.
+/// The assumed bound on clock rate error, in thousandths. Holders shorten the time to live by this
+/// much, and the leader extends it.
 const RATE_ERROR_PERMILLE: u64 = 10;
 
-/// How long a session is waited for.
+/// Returns how long the leader waits for a keep-alive: the time to live plus the clock rate margin.
 pub(super) fn allowed(ttl_ms: u64) -> Duration {
     Duration::from_micros(ttl_ms.saturating_mul(1_000 + RATE_ERROR_PERMILLE))
 }
 
-/// What came of an expiry.
+/// The result of a proposed expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ExpiryOutcome {
-    /// The session is no more.
+    /// The session has ended.
     Ended,
-    /// It will never be applied.
+    /// The expiry will never be applied.
     Void,
 }
 
 /// The deadlines of all sessions, in the term in which this coordinator leads.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    /// None: it does not lead, and nothing is known.
+    /// `None`: this coordinator does not lead, and has no timers.
     term: Option<Term>,
-    /// The last term that was led.
+    /// The last term in which this coordinator led.
     led: Term,
     timers: BTreeMap<SessionId, Timer>,
-    /// Each timer without an expiry under way is here once, at its deadline or before.
+    /// Holds each timer without an expiry in flight once, keyed at or before its deadline.
     queue: BinaryHeap<Reverse<(Instant, SessionId)>>,
     /// Sessions up to this one have, or had, a timer.
     armed: Option<SessionId>,
@@ -61,12 +61,12 @@ struct Timer {
 }
 
 impl Deadlines {
-    /// The term that is led.
+    /// Returns the term in which this coordinator leads.
     pub(super) fn term(&self) -> Option<Term> {
         self.term
     }
 
-    /// Sessions up to this one have, or had, a timer.
+    /// Returns the highest session that has, or had, a timer.
     pub(super) fn armed(&self) -> Option<SessionId> {
         self.armed
     }
@@ -76,10 +76,10 @@ impl Deadlines {
         self.timers.len() > sessions.saturating_mul(2).saturating_add(1_024)
     }
 
-    /// Notes which term this coordinator leads now. With another term everything is forgotten.
-    /// True when that changed.
+    /// Records the term in which this coordinator now leads. A change discards all timers and
+    /// returns true.
     pub(super) fn lead(&mut self, term: Option<Term>) -> bool {
-        // Once forgotten, a term's expiries cannot be told from none.
+        // Never resume a term: its expiries in flight were forgotten.
         let term = term.filter(|term| self.term == Some(*term) || *term > self.led);
         if term == self.term {
             return false;
@@ -88,8 +88,8 @@ impl Deadlines {
         true
     }
 
-    /// Starts the times of sessions after [`Deadlines::armed`], in order, each with its time to
-    /// live in milliseconds.
+    /// Starts the timers of the sessions after [`Deadlines::armed`]. They come in order, each with
+    /// its time to live in milliseconds.
     pub(super) fn arm(&mut self, sessions: impl Iterator<Item = (SessionId, u64)>, now: Instant) {
         for (id, ttl_ms) in sessions {
             let allowed = allowed(ttl_ms) / if planted(Mutation::EarlyExpiry) { 2 } else { 1 };
@@ -99,8 +99,8 @@ impl Deadlines {
         }
     }
 
-    /// Takes a keep-alive. False when an expiry is under way: it must wait. What has no timer yet
-    /// gets one later than this.
+    /// Renews a session. Returns false if its expiry is in flight, so the keep-alive must wait. A
+    /// session without a timer counts as renewed, since its timer will start later.
     pub(super) fn heard(&mut self, id: SessionId, at: Instant) -> bool {
         let Some(timer) = self.timers.get_mut(&id) else { return true };
         if !timer.proposed {
@@ -109,12 +109,12 @@ impl Deadlines {
         !timer.proposed
     }
 
-    /// When a session's time last began. None: it has no timer.
+    /// Returns when a session's timer was last started or renewed. `None`: it has no timer.
     pub(super) fn last_heard(&self, id: SessionId) -> Option<Instant> {
         self.timers.get(&id).map(|timer| timer.heard)
     }
 
-    /// Takes keep-alives, and notes those that are not alive, or of which nothing is decided.
+    /// Renews `sessions`, and adds to `kept` those that have ended or are undecided.
     pub(super) fn keep(
         &mut self,
         sessions: &[SessionId],
@@ -131,8 +131,8 @@ impl Deadlines {
         }
     }
 
-    /// Sessions whose time is over, and whose expiry is under way from now on. At most `in_flight_max`
-    /// expiries are under way at a time. What `exists` does not know has ended already.
+    /// Returns the sessions that are due, and marks their expiry as in flight, up to
+    /// `in_flight_max` in total. Sessions for which `exists` is false have already ended.
     pub(super) fn take_due(
         &mut self,
         now: Instant,
@@ -160,8 +160,9 @@ impl Deadlines {
         due
     }
 
-    /// The earliest time at which a session can be due: `now` while an expiry is under way, since it may be void.
-    /// Brings at most `steps_max` places in the queue up to date, so the result may be too early, and never too late.
+    /// Returns the earliest time at which a session can be due: `now` while an expiry is in flight,
+    /// since it may be void. Refreshes at most `steps_max` queue entries, so the result may be too
+    /// early, but never too late.
     pub(super) fn next_due(&mut self, now: Instant, steps_max: usize) -> Option<Instant> {
         if self.proposed > 0 {
             return Some(now);
@@ -178,7 +179,7 @@ impl Deadlines {
         self.queue.peek().map(|Reverse((at, _))| *at)
     }
 
-    /// Notes what came of an expiry that was under way in a term.
+    /// Records the result of an expiry that was proposed in `term`.
     pub(super) fn settle(&mut self, id: SessionId, term: Term, settled: ExpiryOutcome) {
         if self.term != Some(term) {
             return;
@@ -194,7 +195,7 @@ impl Deadlines {
         }
     }
 
-    /// Drops the timers of sessions that are no more.
+    /// Drops the timers of sessions that have ended.
     pub(super) fn prune(&mut self, exists: impl Fn(SessionId) -> bool) {
         self.timers.retain(|id, timer| timer.proposed || exists(*id));
         let timers = &self.timers;

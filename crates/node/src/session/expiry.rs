@@ -1,23 +1,23 @@
-//! What is known of a session's expiry, over all that was proposed of it in one term. Pure.
+//! Decides the outcome of a session's expiry across all its proposals in one term. Pure.
 //!
-//! Invariant: it is void only when no proposal of it can be applied any more. One whose fate is not
-//! known may be in the log, and what is refused later says nothing of it; but what is applied later
-//! comes after it in the log.
+//! Invariant: an expiry is void only when none of its proposals can still be applied. A proposal
+//! with an unknown outcome may be in the log. A later one that never reaches the log proves nothing
+//! about it, but a later one that is applied follows it in the log.
 
 use quorate_core::Reason;
 
 use super::deadlines::ExpiryOutcome;
 use crate::{consensus::proposer::Answer, outcome::Fate};
 
-/// See the module.
+/// The retry state of one session's expiry.
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
-    /// A proposal may be in the log.
+    /// Whether an earlier proposal may be in the log.
     in_doubt: bool,
 }
 
 impl Expiry {
-    /// Takes the answer to a proposal. None: nothing is known yet, it must be proposed again.
+    /// Processes the result of a proposal. `None`: the outcome is still unknown, so propose again.
     pub(super) fn settled(&mut self, answer: Answer) -> Option<ExpiryOutcome> {
         match answer.map(|committed| committed.outcome.result) {
             Ok(Ok(_)) => Some(ExpiryOutcome::Ended),

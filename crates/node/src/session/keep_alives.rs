@@ -1,11 +1,11 @@
-//! The keep-alives of this coordinator's clients, on their way to the leader.
+//! Batches the keep-alives of this coordinator's clients and sends them to the leader.
 //!
-//! What arrives while one batch is under way makes the next one. A batch that finds no leader is
-//! tried again, with what came meanwhile, until those in it have waited long enough; so are those
-//! of which a session's expiry is under way, while all others are answered.
+//! Requests that arrive while a batch is in flight form the next one. A batch that finds no leader
+//! is retried, with any new requests, until its requests time out. Requests for a session whose
+//! expiry is in flight are retried too, while all others get their response.
 //!
-//! Invariant: a session is told to be alive only by a batch that was sent after its keep-alive
-//! came in.
+//! Invariant: a session is reported alive only by a batch that was sent after its keep-alive
+//! arrived.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -24,14 +24,14 @@ use crate::{
     transport::{Lane, Peer},
 };
 
-/// Requests of clients that wait, at most; one more is refused.
+/// Maximum number of queued client requests. Further ones are rejected as overloaded.
 const WAITING_MAX: usize = 8_192;
-/// How long to wait before a batch is tried again.
+/// Delay before a batch is retried.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
 type Ended = Result<Vec<SessionId>, Unanswered>;
 
-/// The way in. A clone is another handle.
+/// A cloneable handle for submitting keep-alives.
 #[derive(Clone)]
 pub(super) struct KeepAlives {
     queue: mpsc::Sender<Waiting>,
@@ -45,7 +45,7 @@ struct Waiting {
 }
 
 impl KeepAlives {
-    /// Starts to send batches.
+    /// Spawns the task that sends the batches.
     pub(super) fn start(parts: Arc<Parts>, keeper: Keeper) -> Self {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
         let wait_max = parts.wait_max;
@@ -54,7 +54,7 @@ impl KeepAlives {
         Self { queue, wait_max }
     }
 
-    /// Gives those of the sessions that have ended; all others are alive.
+    /// Renews `sessions`, and returns those that have ended. All others are alive.
     pub(super) async fn keep_alive(&self, sessions: Vec<SessionId>) -> Ended {
         let (answer, ended) = oneshot::channel();
         let give_up = Instant::now() + self.wait_max;
@@ -81,7 +81,7 @@ struct Batches {
     parts: Arc<Parts>,
     keeper: Keeper,
     waiting: Vec<Waiting>,
-    /// The leader that was asked last, and the handle to it.
+    /// The last leader called, with its address and connection.
     leader: Option<(MemberId, String, Arc<dyn Peer>)>,
 }
 
@@ -111,11 +111,12 @@ impl Batches {
                 }
             }
         };
-        // Who still waits after that finds that nobody will answer.
+        // Requests that are still queued after this fail, because their channels are dropped.
         stop.run_until_cancelled(batches).await;
     }
 
-    /// Takes all that waits. False when no more will come.
+    /// Collects all queued requests, waiting for one if there are none. Returns false if the queue
+    /// is closed.
     async fn gather(&mut self, queue: &mut mpsc::Receiver<Waiting>) -> bool {
         self.waiting.retain(|one| !one.answer.is_closed());
         if self.waiting.is_empty() {
@@ -130,7 +131,7 @@ impl Batches {
         true
     }
 
-    /// Tells those who have waited long enough; out of contact, everybody.
+    /// Fails the requests that have timed out, or all of them if there is no contact with a leader.
     fn give_up(&mut self, error: &Unanswered) {
         let soon = Instant::now() + AGAIN_AFTER;
         let all = !self.parts.contact.is_there();
@@ -177,7 +178,7 @@ impl Batches {
     }
 }
 
-/// Answers all but those who ask for a session of which nothing is decided: gives these.
+/// Responds to the requests whose sessions are all decided, and returns the rest.
 fn answer(all: Vec<Waiting>, kept: &KeepAliveOutcome) -> Vec<Waiting> {
     let ended: BTreeSet<_> = kept.ended.iter().collect();
     let undecided: BTreeSet<_> = kept.undecided.iter().collect();
@@ -185,13 +186,13 @@ fn answer(all: Vec<Waiting>, kept: &KeepAliveOutcome) -> Vec<Waiting> {
     let (decided, waiting): (Vec<_>, Vec<_>) = all.into_iter().partition(decided);
     for Waiting { mut sessions, answer, .. } in decided {
         sessions.retain(|id| ended.contains(id));
-        // Who gave up needs no answer.
+        // The caller may have given up.
         drop(answer.send(Ok(sessions)));
     }
     waiting
 }
 
-/// Returns when this coordinator takes another one for the leader.
+/// Waits until this coordinator no longer considers `leader` the leader.
 async fn leads_no_more(raft: &Raft, leader: MemberId) {
     let mut metrics = raft.server_metrics();
     while metrics.borrow_watched().current_leader == Some(leader.get()) {

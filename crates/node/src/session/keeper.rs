@@ -1,4 +1,4 @@
-//! The leader's part: hears sessions, and ends those that it has not heard in time.
+//! The leader's side of sessions: renews them, and expires those without a timely keep-alive.
 //!
 //! Invariants: see [`super`]. The mutex around the deadlines is never held across an await, nor for
 //! more than [`CHUNK`] sessions at a time.
@@ -40,16 +40,16 @@ use crate::{
     outcome::{Fate, Unanswered},
 };
 
-/// How many sessions are looked at before others get their turn.
+/// Number of sessions processed before yielding to other tasks.
 const CHUNK: usize = 1_000;
-/// Expiries that are under way at a time, at most: the rest of a crowd waits for them.
+/// Maximum number of expiries in flight. Further due sessions wait for them.
 const EXPIRIES_MAX: usize = 256;
-/// How long to wait before an expiry of which nothing is known is proposed again.
+/// Delay before an expiry with an unknown outcome is proposed again.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// How long to sleep without any deadline, unless the state changes.
 const IDLE_MAX: Duration = Duration::from_secs(3_600);
 
-/// The leader's knowledge of sessions. A clone is another handle.
+/// A cloneable handle to the leader's session timers.
 #[derive(Clone)]
 pub(crate) struct Keeper {
     shared: Arc<Shared>,
@@ -79,7 +79,7 @@ impl SessionKeeper for Keeper {
 }
 
 impl Keeper {
-    /// Starts to look for sessions whose time is over.
+    /// Spawns the task that expires sessions.
     pub(super) fn start(parts: Arc<Parts>) -> Self {
         let shared = Shared {
             parts,
@@ -98,12 +98,12 @@ impl Keeper {
         self.shared.expired.load(Ordering::Relaxed)
     }
 
-    /// How many batches of keep-alives it has answered.
+    /// How many batches of keep-alives this coordinator has served.
     pub(crate) fn batches(&self) -> u64 {
         self.shared.batches.load(Ordering::Relaxed)
     }
 
-    /// Takes keep-alives that arrived now.
+    /// Renews sessions as of now, and responds once a quorum has confirmed this leader.
     pub(crate) async fn keep_alive(
         &self,
         sessions: &[SessionId],
@@ -111,7 +111,8 @@ impl Keeper {
         let received = Instant::now();
         let give_up = received + self.shared.parts.wait_max;
         let (refused, sessions) = self.split_refused(sessions);
-        // Counted at once, so that nothing is decided without what has arrived already.
+        // Renew immediately, so that no expiry is decided despite a keep-alive that has already
+        // arrived.
         for chunk in sessions.chunks(CHUNK) {
             let mut deadlines = self.lock();
             for id in chunk {
@@ -132,7 +133,7 @@ impl Keeper {
         Ok(kept)
     }
 
-    /// The sessions that must not be renewed, and the others.
+    /// Splits `sessions` into those that must not be renewed, and the others.
     fn split_refused(&self, sessions: &[SessionId]) -> (Vec<SessionId>, Vec<SessionId>) {
         let view = self.shared.parts.published.load();
         let mut revocations =
@@ -196,8 +197,8 @@ impl Keeper {
         self.shared.deadlines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Brings the deadlines to the term that is led. It is led from when its first entry is
-    /// applied: until then the state may lack what earlier leaders logged.
+    /// Updates the deadlines to the term in which this coordinator leads. A term counts only once
+    /// its first entry is applied: until then the state may lack entries of earlier leaders.
     fn renew(&self, deadlines: &mut Deadlines) -> Arc<View> {
         let parts = &self.shared.parts;
         let view = parts.published.load();
@@ -236,7 +237,7 @@ impl Keeper {
         parts.stop.run_until_cancelled(checking).await;
     }
 
-    /// Starts the times of sessions that are new here. False when this coordinator does not lead.
+    /// Starts the timers of new sessions. Returns false if this coordinator does not lead.
     async fn arm(&self) -> bool {
         loop {
             {
@@ -272,7 +273,7 @@ impl Keeper {
         }
     }
 
-    /// Proposes an expiry until it is known what came of it, or another term has begun.
+    /// Proposes an expiry until its outcome is known, or the term has ended.
     async fn expire(self, id: SessionId, term: Term) {
         let reason = why_expired(&self.shared.parts.published.load().state, id);
         let origin = Origin::new("", reason);
@@ -289,7 +290,7 @@ impl Keeper {
                 self.lock().settle(id, term, settled);
                 return;
             }
-            // It may be in the log: what is proposed after it tells what came of it.
+            // The proposal may be in the log. The result of a later one will show its outcome.
             tokio::select! {
                 biased;
                 () = self.shared.parts.stop.cancelled() => return,
@@ -302,7 +303,8 @@ impl Keeper {
     }
 
     async fn propose(&self, request: EncodedRequest) -> Answer {
-        // As if it came from a peer: what this coordinator can no longer propose is forwarded to nobody.
+        // Marked as forwarded, so that a deposed leader does not forward the expiry to its
+        // successor.
         let submitted = self.shared.parts.proposer.submit(request, proposer::Origin::Forwarded);
         let unknown = || Err(Unanswered::Stopped { fate: Fate::Unknown });
         submitted?.await.unwrap_or_else(|_| unknown())

@@ -1,4 +1,4 @@
-//! Sessions: whose holders show that they are alive, and the end of those whose holders do not.
+//! Sessions (leases): renews them on keep-alives, and expires those whose keep-alives stop.
 //!
 //! ```text
 //! streams of clients --> keep_alives: one batch at a time --> leading: keeper
@@ -7,24 +7,25 @@
 //!                                        the leader's keeper
 //! ```
 //!
-//! Keep-alives are not logged: only the leader knows when it heard a session, and forgets it when
-//! it leads no more. What makes that safe:
+//! Keep-alives are not logged: only the leader knows when a session was last renewed, and it
+//! forgets that when it loses leadership. This is safe because:
 //!
-//! - An answer comes only after a quorum confirmed the leader in a round begun after the
-//!   receipt. A later leader was therefore elected after the receipt, and starts all times afresh.
-//! - An answer comes only from a leader that has applied the first entry of its term. What earlier
-//!   leaders may have logged about the session was applied by then. It waits for no later entry: this
-//!   leader knows its own expiries, and a session that is closed ends when the close is applied here,
-//!   before that is acknowledged. A session that is too new for the applied state is undecided.
-//! - An expiry is proposed later than the holder could still count on any answer, and from then on
-//!   the session's keep-alives wait for what comes of it, and hold up nobody else's. Marking it and
-//!   taking a keep-alive exclude each other. Once a proposal may be in the log, only the log says
-//!   what came of it.
+//! - A keep-alive is acknowledged only after a quorum has confirmed the leader in a round that
+//!   began after its receipt. Any later leader is therefore elected after the receipt, and restarts
+//!   all timers.
+//! - Only a leader that has applied the first entry of its term responds, so everything that
+//!   earlier leaders logged about the session is applied. It waits for no later entry: this leader
+//!   knows its own expiries, and a closed session ends when the close is applied here, before the
+//!   close is acknowledged. A session that is too new for the applied state is undecided.
+//! - An expiry is proposed only after every lease acknowledged to the holder has run out. From then
+//!   on the session's keep-alives wait for its outcome, without delaying those of other sessions.
+//!   Marking an expiry and accepting a keep-alive are mutually exclusive. Once a proposal may be in
+//!   the log, only the log decides its outcome.
 //! - An expiry that was proposed in one term and logged in another is rejected by `core`.
 //! - A session that is evicted or has lost access is reported as ended, and is not renewed. Its deadline stays,
 //!   so it outlasts every lease that was acknowledged.
 //!
-//! Must not know what a session holds.
+//! This module must not know what a session holds.
 
 mod deadlines;
 mod expiry;
@@ -51,7 +52,7 @@ use crate::{
 use keep_alives::KeepAlives;
 pub(crate) use keeper::Keeper;
 
-/// What sessions work with.
+/// The dependencies of the session tasks.
 pub(crate) struct Parts {
     pub(crate) raft: Raft,
     pub(crate) cluster: ClusterId,
@@ -60,18 +61,18 @@ pub(crate) struct Parts {
     pub(crate) reads: Reads,
     pub(crate) contact: Contact,
     pub(crate) transport: Arc<dyn Transport>,
-    /// How long a keep-alive waits for a leader, and there for its answer.
+    /// How long a keep-alive waits for a leader, and on the leader for its response.
     pub(crate) wait_max: Duration,
     pub(crate) tasks: Tasks,
     pub(crate) stop: CancellationToken,
 }
 
-/// What became of sessions whose keep-alives a leader took: all but these are alive.
+/// The leader's response to a batch of keep-alives. Sessions that are not listed are alive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct KeepAliveOutcome {
-    /// They have ended, or are no longer renewed.
+    /// Sessions that have ended, or are no longer renewed.
     ended: Vec<SessionId>,
-    /// Their expiry is under way, or their opening may not be applied yet.
+    /// Sessions whose expiry is in flight, or whose opening may not be applied yet.
     undecided: Vec<SessionId>,
 }
 
@@ -89,7 +90,7 @@ impl From<v1::KeptAlive> for KeepAliveOutcome {
     }
 }
 
-/// Sessions, as this coordinator sees to them. A clone is another handle.
+/// A cloneable handle to this coordinator's session tasks.
 #[derive(Clone)]
 pub(crate) struct Sessions {
     #[cfg(feature = "etcd")]
@@ -99,7 +100,7 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// Starts to gather keep-alives and, while leading, to look for sessions whose time is over.
+    /// Spawns the tasks that batch keep-alives and, on the leader, expire sessions.
     pub(crate) fn start(parts: Parts) -> Self {
         let parts = Arc::new(parts);
         let keeper = Keeper::start(parts.clone());
@@ -112,12 +113,12 @@ impl Sessions {
         }
     }
 
-    /// The leader's part.
+    /// Returns the leader-side component.
     pub(crate) fn keeper(&self) -> &Keeper {
         &self.keeper
     }
 
-    /// Tells whoever leads. Gives those of the sessions that have ended; all others are alive.
+    /// Renews `sessions` on the leader, and returns those that have ended. All others are alive.
     pub(crate) async fn keep_alive(
         &self,
         sessions: Vec<SessionId>,

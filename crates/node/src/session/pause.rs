@@ -1,8 +1,8 @@
-//! Whether a leader may decide about sessions now, or was itself asleep.
+//! Delays session expiry after the leader's process was paused.
 //!
-//! A process that was paused finds all deadlines passed, while the keep-alives that came meanwhile
-//! still wait to be read. It gives them time first. One that is always late decides all the same,
-//! after each wait.
+//! A process that was paused finds all deadlines passed, while the keep-alives that arrived in the
+//! meantime are still unread. It first allows time to read them. A process that is always late
+//! still expires sessions, after each such wait.
 
 use std::time::Duration;
 
@@ -10,28 +10,28 @@ use tokio::time::Instant;
 
 /// How often deadlines are checked while one is near.
 pub(super) const EVERY: Duration = Duration::from_millis(50);
-/// A look that comes later than this after it should have was held up.
+/// A check that runs more than this behind schedule indicates a pause.
 const LATE: Duration = Duration::from_millis(50);
-/// How long is waited after that: as long as it was held up, within these bounds.
+/// Bounds of the grace period after a pause, which otherwise lasts as long as the pause did.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// Looks begin this long before the first deadline. A pause that covers the first of them is either measured as
-/// [`WAIT_MAX`] or more, or ends that long before the deadline.
+/// Checks begin this long before the first deadline. A pause that covers the first check is either
+/// measured as [`WAIT_MAX`] or more, or ends that long before the deadline.
 pub(super) const LEAD_TIME: Duration = WAIT_MAX.saturating_mul(2);
 
-/// Notices looks that come too late.
+/// Detects pauses from deadline checks that run late.
 #[derive(Debug, Default)]
 pub(super) struct PauseGuard {
     wait_until: Option<Instant>,
 }
 
 impl PauseGuard {
-    /// Notes a look that was planned for `planned`. True when it may decide.
+    /// Records a check that was scheduled for `planned`. Returns whether it may expire sessions.
     pub(super) fn look(&mut self, planned: Instant, now: Instant) -> bool {
         let late = now.saturating_duration_since(planned);
         match self.wait_until {
             Some(until) if now < until => false,
-            // The end of a wait excuses only the look that it was planned for.
+            // The end of a grace period excuses only the check that was scheduled for it.
             Some(until) if planned <= until + EVERY => {
                 self.wait_until = None;
                 true

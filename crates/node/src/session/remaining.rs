@@ -13,11 +13,11 @@ use crate::{
     transport::{Lane, Peer},
 };
 
-/// See the module.
+/// A client that queries the leader for a session's remaining time to live.
 pub(crate) struct Remaining {
     parts: Arc<Parts>,
     keeper: Keeper,
-    /// The leader that was asked last. A handle is a connection.
+    /// The last leader queried, cached because each handle has its own connection.
     asked: Mutex<Option<(MemberId, Arc<dyn Peer>)>>,
 }
 
@@ -26,7 +26,8 @@ impl Remaining {
         Self { parts, keeper, asked: Mutex::default() }
     }
 
-    /// None: its time has not begun, or it has ended.
+    /// Returns the session's remaining time to live. `None`: its timer has not started, or it has
+    /// ended.
     pub(crate) async fn of(&self, session: SessionId) -> Result<Option<Duration>, Unanswered> {
         let (parts, from) = (&self.parts, *self.parts.raft.node_id());
         let (leader, address) =

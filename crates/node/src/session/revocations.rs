@@ -10,10 +10,12 @@ use quorate_core::{
     internal::{authorize_renewal, is_evicted},
 };
 
-/// Verdicts on ended sessions that may accumulate, beyond one for each live session.
+/// Number of cached verdicts on ended sessions that may accumulate, beyond one for each live
+/// session.
 const STALE_MAX: usize = 1_024;
 
-/// A cache: checking a session costs as much as it holds, so it is done once per change of roles or accounts.
+/// Caches each session's verdict until roles or accounts change, since a check costs time
+/// proportional to what the session holds.
 #[derive(Debug, Default)]
 pub(super) struct Revocations {
     access_changed: Revision,

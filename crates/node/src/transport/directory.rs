@@ -1,11 +1,11 @@
-//! Where members are reached now, whatever address their peers were given before.
+//! Tracks the current address of each member, so that existing peer handles follow a move.
 //!
-//! openraft and others keep a handle to a peer for as long as they need it, with the address that was
-//! recorded when they made it. Through [`Located`] such a handle follows the member: each call goes to
-//! the address that the directory has by then.
+//! openraft and other components keep a peer handle indefinitely, with the address that was
+//! recorded when they created it. Through [`Located`], each call on such a handle goes to the
+//! directory's current address instead.
 //!
-//! Invariant: the newest address wins, a recorded one as well as one at which the member was found. Must
-//! not know how a member proves who it is.
+//! Invariant: the newest address wins, whether recorded or discovered. This module must not know
+//! how a member proves its identity.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -28,8 +28,8 @@ struct Place {
 }
 
 impl Directory {
-    /// Takes the address that the cluster has recorded. Where the member was found counts until the record
-    /// changes.
+    /// Stores the address that the cluster has recorded. A discovered address stays in use until
+    /// the record changes.
     pub(crate) fn record(&self, id: MemberId, address: &str) {
         let mut places = self.0.write();
         if places.get(&id).is_none_or(|place| place.recorded != address) {
@@ -38,14 +38,14 @@ impl Directory {
         }
     }
 
-    /// The member was found at this address.
+    /// Stores an address at which the member was discovered.
     pub(crate) fn found(&self, id: MemberId, address: &str) {
         if let Some(place) = self.0.write().get_mut(&id) {
             address.clone_into(&mut place.now);
         }
     }
 
-    /// Where a member is now. None: nothing is recorded.
+    /// Returns a member's current address. `None`: none is recorded.
     pub(crate) fn address(&self, id: MemberId) -> Option<String> {
         self.0.read().get(&id).map(|place| place.now.clone())
     }
@@ -81,7 +81,7 @@ struct LocatedPeer {
 }
 
 impl LocatedPeer {
-    /// A handle to where the member is now.
+    /// Returns a handle to the member's current address.
     fn now(&self) -> Arc<dyn Peer> {
         let mut at = self.at.lock();
         if let Some(address) = self.directory.address(self.id).filter(|address| *address != at.0) {

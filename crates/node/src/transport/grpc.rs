@@ -1,8 +1,9 @@
-//! Peers over gRPC.
+//! The gRPC implementation of the peer transport.
 //!
-//! One lazily made HTTP/2 connection per peer and lane. Dead connections are noticed by HTTP/2
-//! pings and `TCP_USER_TIMEOUT`, within [`Timing::dead_after`], and made again on next use. A connection without a
-//! call is probed by TCP keep-alive instead, which wakes no thread on either side.
+//! There is one lazily opened HTTP/2 connection per peer and lane. HTTP/2 pings and
+//! `TCP_USER_TIMEOUT` detect a dead connection within [`Timing::dead_after`], and it is reopened on
+//! next use. An idle connection is probed by TCP keep-alive instead, which wakes no thread on
+//! either side.
 
 use std::{
     pin::Pin,
@@ -32,26 +33,27 @@ use super::{
     seed::{GrpcSeed, Seed},
 };
 
-/// Largest peer message, bytes: an append request holds at most one entry beyond the byte cap.
+/// Maximum size of a peer message, in bytes. An append request exceeds its byte cap by at most one
+/// entry.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
-/// On a slow link, a ping waits behind the entries or checkpoint blocks that were sent before it. Those lanes have
-/// deadlines of their own, by progress.
+/// On a slow link, a ping queues behind earlier entries or checkpoint blocks. Those lanes have
+/// their own progress-based timeouts.
 const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long peers are waited for.
+/// Timeouts of peer connections and calls.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
-    /// For a connection to be made.
+    /// Timeout for establishing a connection.
     pub connect: Duration,
-    /// For the answer to a unary call.
+    /// Timeout of a unary call.
     pub call: Duration,
-    /// How long a connection may show no sign of life before it is dropped.
+    /// How long a connection may be unresponsive before it is dropped.
     pub dead_after: Duration,
 }
 
 impl Timing {
-    /// What suits coordinators with this largest election timeout.
+    /// Derives the timeouts from the maximum election timeout.
     #[must_use]
     pub fn of(election_max: Duration) -> Self {
         Self { connect: election_max / 2, call: election_max, dead_after: election_max * 2 }
@@ -66,13 +68,13 @@ pub struct GrpcTransport {
 }
 
 impl GrpcTransport {
-    /// Makes the transport, without security.
+    /// Creates a transport without TLS.
     #[must_use]
     pub fn new(timing: Timing) -> Self {
         Self { timing, connector: Connector::plain(tcp(timing)) }
     }
 
-    /// Makes the transport.
+    /// Creates a transport that uses the TLS settings of `security`.
     pub(crate) fn secured(timing: Timing, security: &Security) -> Self {
         Self { timing, connector: security.to_peers(tcp(timing), timing.connect) }
     }
@@ -155,7 +157,7 @@ impl GrpcPeer {
         request
     }
 
-    /// For a call whose message says how long it may take.
+    /// Builds a request for a call that carries its own timeout, `wait_ms_max`.
     fn patient<T>(&self, wait_ms_max: u64, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.call.max(Duration::from_millis(wait_ms_max)));

@@ -4,7 +4,8 @@
 //! an `Append` call marked with [`MARK`]. A peer that echoes the mark handles each request as a heartbeat. Older releases
 //! do not, and get unary calls after the first heartbeat.
 //!
-//! Invariant: a stream is reused only after its last request was answered, so a response always belongs to its request.
+//! Invariant: a stream is reused only after its last request got a response, so a response always
+//! belongs to its request.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,7 +17,7 @@ use tonic::{Request, Status, Streaming, metadata::MetadataValue, transport::Chan
 /// The metadata key that marks a stream of heartbeats.
 pub(super) const MARK: &str = "quorate-heartbeats";
 
-/// See the module.
+/// The heartbeat sender for one peer, which caches the stream between heartbeats.
 #[derive(Default)]
 pub(super) struct Heartbeats {
     /// Taken while a heartbeat is in flight: one that is cancelled ends the stream.
@@ -40,7 +41,8 @@ impl Heartbeats {
             return Ok(client.heartbeat(request).await?.into_inner());
         }
         let idle = self.idle.lock().take();
-        // A stream that has ended says nothing of the peer: it may have restarted since.
+        // An ended stream does not mean that the peer is down: it may have restarted. Open a new
+        // one.
         if let Some(mut stream) = idle
             && stream.requests.unbounded_send(request.clone()).is_ok()
             && let Some(Ok(response)) = stream.responses.next().await

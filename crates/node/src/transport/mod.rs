@@ -1,11 +1,11 @@
-//! How coordinators reach each other.
+//! The transport between coordinators.
 //!
 //! Owns the [`Transport`] and [`Peer`] traits and the gRPC implementation behind them. A
 //! coordinator serves its peers through the same [`Peer`] trait that it calls them by, so that a
 //! simulated network can stand between two of them without a socket.
 //!
-//! Invariants: messages on one append or forward stream arrive in order or the stream ends with
-//! an error; every unary call has a deadline. Must not know what the messages mean.
+//! Invariants: messages on one append or forward stream arrive in order, or the stream ends with an
+//! error; every unary call has a deadline. This module must not interpret the messages.
 
 pub(crate) mod content_type;
 pub(crate) mod directory;
@@ -21,7 +21,7 @@ use futures::stream::BoxStream;
 use quorate_core::MemberId;
 use quorate_proto::v1;
 
-/// What a call is for. Each lane has a connection of its own, so that a heartbeat never queues
+/// A class of peer traffic. Each lane has its own connection, so that a heartbeat never queues
 /// behind bulk replication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -36,32 +36,33 @@ pub enum Lane {
     Forward,
 }
 
-/// Makes connections to peers.
+/// A factory of connections to peers.
 pub trait Transport: Send + Sync + 'static {
-    /// A handle to the peer at this address. Does not wait: a connection is made when it is
-    /// first used, and again when it broke.
+    /// Returns a handle to the peer at `address`, without blocking. The connection is opened on
+    /// first use, and reopened if it breaks.
     fn peer(&self, id: MemberId, address: &str, lane: Lane) -> Arc<dyn Peer>;
 
-    /// A handle to whichever coordinator is at this address. None: seeds are not supported.
+    /// Returns a handle to whichever coordinator is at this address. `None`: seeds are not
+    /// supported.
     #[doc(hidden)]
     fn seed(&self, _address: &str) -> Option<Arc<dyn seed::Seed>> {
         None
     }
 }
 
-/// A stream of what a peer sends.
+/// A stream of messages from a peer.
 pub type PeerStream<T> = BoxStream<'static, Result<T, PeerError>>;
 
-/// What coordinators ask of each other: [`v1`]'s `RaftService` and `ForwardService`.
+/// The RPCs between coordinators: [`v1`]'s `RaftService` and `ForwardService`.
 #[async_trait]
 pub trait Peer: Send + Sync + 'static {
-    /// Replicates log entries; one answer for each request, in order.
+    /// Replicates log entries. Each request gets one response, in order.
     async fn append(
         &self,
         requests: BoxStream<'static, v1::AppendRequest>,
     ) -> Result<PeerStream<v1::AppendResponse>, PeerError>;
 
-    /// One append, on its own.
+    /// Sends a single append request as a heartbeat, outside the replication stream.
     async fn heartbeat(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, PeerError>;
 
     /// Asks for a vote.
@@ -70,7 +71,7 @@ pub trait Peer: Send + Sync + 'static {
     /// Asks whether a vote would be granted.
     async fn pre_vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError>;
 
-    /// Tells that leadership should move.
+    /// Notifies a voter of a leadership transfer.
     async fn transfer_leader(
         &self,
         request: v1::PeerTransferRequest,
@@ -82,7 +83,7 @@ pub trait Peer: Send + Sync + 'static {
         chunks: BoxStream<'static, v1::InstallChunk>,
     ) -> Result<v1::InstallResponse, PeerError>;
 
-    /// Asks who is there.
+    /// Asks for the peer's identity and cluster.
     async fn identify(
         &self,
         request: v1::IdentifyRequest,
@@ -91,7 +92,7 @@ pub trait Peer: Send + Sync + 'static {
     /// Proposes a cluster id.
     async fn prepare(&self, request: v1::PrepareRequest) -> Result<v1::PrepareResponse, PeerError>;
 
-    /// Forwards commands; answers in any order.
+    /// Forwards commands to the leader. Responses may arrive in any order.
     async fn propose(
         &self,
         requests: BoxStream<'static, v1::ProposeRequest>,
@@ -103,7 +104,7 @@ pub trait Peer: Send + Sync + 'static {
         request: v1::ReadIndexRequest,
     ) -> Result<v1::ReadIndexResponse, PeerError>;
 
-    /// Tells the leader whose holders were heard.
+    /// Forwards session keep-alives to the leader.
     async fn keep_alive(
         &self,
         request: v1::ForwardedKeepAlives,
@@ -118,7 +119,7 @@ pub trait Peer: Send + Sync + 'static {
         Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot ask for deadlines"))
     }
 
-    /// Tells a member that may have restarted who the members are.
+    /// Sends the membership to a member that may have restarted.
     #[doc(hidden)]
     async fn notify(
         &self,
@@ -127,48 +128,48 @@ pub trait Peer: Send + Sync + 'static {
         Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot send memberships"))
     }
 
-    /// Asks the leader to hand leadership over. Its deadline is in the request.
+    /// Asks the leader to transfer leadership. The request carries its own timeout.
     async fn hand_over(
         &self,
         request: v1::HandOverRequest,
     ) -> Result<v1::HandOverResponse, PeerError>;
 
-    /// Asks to be let in.
+    /// Asks to join the cluster.
     async fn join(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, PeerError>;
 
-    /// Asks the leader to change the membership. Its deadline is in the request.
+    /// Asks the leader to change the membership. The request carries its own timeout.
     async fn change_members(
         &self,
         request: v1::ChangeMembersRequest,
     ) -> Result<v1::ChangeMembersResponse, PeerError>;
 }
 
-/// A peer did not answer, or refused to.
+/// A failed call to a peer: it did not respond, or rejected the request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct PeerError {
-    /// What kind of failure.
+    /// The category of the failure.
     pub kind: PeerErrorKind,
-    /// What happened.
+    /// A human-readable description.
     pub message: String,
 }
 
 /// Kinds of failed peer calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerErrorKind {
-    /// No connection, or it broke.
+    /// The connection could not be established, or broke.
     Unreachable,
-    /// No answer in time.
+    /// The peer did not respond in time.
     Timeout,
-    /// It is not ready to serve: starting or stopping.
+    /// The peer is not ready to serve, for example while starting or stopping.
     NotReady,
-    /// It belongs to another cluster, or is another member.
+    /// The peer belongs to another cluster, or is another member.
     WrongCluster,
-    /// The message makes no sense.
+    /// The message is malformed.
     Invalid,
 }
 
 impl PeerError {
-    /// Makes an error.
+    /// Creates an error of the given kind.
     #[must_use]
     pub fn new(kind: PeerErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }

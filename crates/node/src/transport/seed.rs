@@ -20,7 +20,7 @@ pub(crate) const ENROLL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of cached connections.
 const HANDLES_MAX: usize = 128;
 
-/// [`v1`]'s `SeedService`.
+/// The RPCs of [`v1`]'s `SeedService`.
 #[async_trait]
 pub trait Seed: Send + Sync + 'static {
     /// Asks for the coordinator's state.
@@ -30,7 +30,7 @@ pub trait Seed: Send + Sync + 'static {
     async fn enroll(&self, request: v1::EnrollRequest) -> Result<v1::EnrollResponse, PeerError>;
 }
 
-/// Calls coordinators by address, with deadlines. Errors are messages for people.
+/// Calls coordinators by address, with timeouts. Errors are human-readable messages.
 pub(crate) struct SeedClient {
     transport: Arc<dyn Transport>,
     probe_timeout: Duration,
@@ -42,7 +42,7 @@ impl SeedClient {
         Self { transport, probe_timeout, handles: Mutex::default() }
     }
 
-    /// Fails, too, if the coordinator has another cluster name than the request.
+    /// Probes a coordinator. Also fails if its cluster name differs from the request's.
     pub(crate) async fn probe(
         &self,
         address: &str,

@@ -50,7 +50,7 @@ pub(crate) fn router(config: &Config, routes: Routes) -> Router {
         .add_routes(Routes::from(routes).prepare())
 }
 
-/// Accepts connections. Of too many that have not called a peer's service, the oldest is closed.
+/// Accepts connections. If too many have not yet made a gRPC call, the oldest of those is closed.
 pub(crate) fn incoming(
     listener: TcpListener,
     acceptor: Acceptor,
@@ -59,7 +59,8 @@ pub(crate) fn incoming(
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).map_ok(|it| (it, ()));
     let strangers = Strangers::default();
     acceptor.accept_all(incoming, pending_max).try_filter_map(move |(accepted, ())| {
-        // One that should have used TLS is not from a coordinator of this cluster, and gets no response.
+        // A connection without the required TLS is not from a coordinator of this cluster, and gets
+        // no response.
         let connection = (!accepted.is_refused).then(|| {
             let control = Control::new(None);
             let stranger = strangers.enter(&control, pending_max);
@@ -88,7 +89,8 @@ async fn admit(request: axum::extract::Request, next: Next) -> axum::response::R
     next.run(request).await
 }
 
-/// The gRPC services of a coordinator for its peers. Streams end when `stop` is cancelled.
+/// Returns the gRPC services that a coordinator offers its peers. Streams end when `stop` is
+/// cancelled.
 #[must_use]
 pub fn routes(peer: Arc<dyn Peer>, stop: CancellationToken) -> Routes {
     let server = PeerServer { peer, stop };
@@ -137,14 +139,14 @@ async fn ok<T>(item: Result<T, Status>) -> Option<T> {
 type Outgoing<T> = BoxStream<'static, Result<T, Status>>;
 
 impl PeerServer {
-    /// A request stream ends at its first error: the sender learns of it by its responses ending. It ends with this
-    /// coordinator, too: who waits for the next request would keep the connection open.
+    /// Ends a request stream at its first error; the sender notices because its responses end. The
+    /// stream also ends at shutdown, since a pending read would keep the connection open.
     fn requests<T: Send + 'static>(&self, stream: Request<Streaming<T>>) -> BoxStream<'static, T> {
         let whole = stream.into_inner().take_while(|item| future::ready(item.is_ok()));
         whole.filter_map(ok).take_until(self.stop.clone().cancelled_owned()).boxed()
     }
 
-    /// Peers keep their streams open, so a stream ends with this coordinator.
+    /// Ends a response stream at shutdown, since peers keep their streams open.
     fn outgoing<T: Send + 'static>(&self, stream: PeerStream<T>) -> Response<Outgoing<T>> {
         let stopped = self.stop.clone().cancelled_owned();
         Response::new(stream.map(|item| item.map_err(Status::from)).take_until(stopped).boxed())

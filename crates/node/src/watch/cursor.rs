@@ -1,4 +1,4 @@
-//! What a subscriber is sent next, given a view. Pure but for the sharing of slices.
+//! Computes a subscriber's next message from a view. Pure, except for the shared slice cache.
 //!
 //! ```text
 //! Walk ──last chunk at R──> Follow(R + 1) ──history no longer holds it──> lost
@@ -7,10 +7,10 @@
 //!                                                                 else: Step::Lost
 //! ```
 //!
-//! Invariant: what was sent so far is the snapshot, if there was one, and every matching change
-//! after it (or from the start that was asked for) and before `next`, once each and in order.
-//! A state that was installed rather than reached by applying needs no case of its own: its
-//! history holds the cursor's place, or it does not.
+//! Invariant: the subscriber has been sent the snapshot, if there was one, and every matching
+//! change after it (or from the requested start) and before `next`, once each and in order. A state
+//! installed from a checkpoint needs no special case: its history either contains the cursor's
+//! position or does not.
 
 use std::sync::Arc;
 
@@ -27,16 +27,16 @@ use super::{
     walk::{Chunk, Walk},
 };
 
-/// What to do when history no longer holds a subscriber's place.
+/// What to do when a subscriber's position has been compacted out of the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnLoss {
-    /// Tell it, and end.
+    /// End the stream with an error.
     End,
-    /// Tell it, and go on with a new snapshot.
+    /// Notify the subscriber, and continue with a new snapshot.
     Resync,
 }
 
-/// A subscriber's place.
+/// A subscriber's position in its stream.
 #[derive(Debug)]
 pub(super) struct Cursor {
     seat: Seat,
@@ -50,18 +50,18 @@ enum Phase {
     Follow { next: Revision },
 }
 
-/// What comes next.
+/// The result of advancing a cursor.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// This message; then step again.
+    /// Send this message, then step again.
     Send(Frame),
     /// As `Send`; the subscriber lost history and a new snapshot begins with this message.
     Resync(Frame),
     /// Nothing matched so far; step again.
     Again,
-    /// Nothing until there is a newer view.
+    /// Nothing to send until there is a newer view.
     Idle,
-    /// The stream ends: what comes next is no longer known.
+    /// The stream ends, because its next changes were compacted.
     Lost {
         /// The oldest revision from which a stream can start.
         oldest: Revision,
@@ -69,12 +69,12 @@ pub(super) enum Step {
 }
 
 impl Cursor {
-    /// Starts at a revision.
+    /// Creates a cursor that starts at revision `next`.
     pub(super) fn follow(seat: Seat, on_loss: OnLoss, next: Revision) -> Self {
         Self { seat, on_loss, phase: Phase::Follow { next } }
     }
 
-    /// Starts with the records of a view.
+    /// Creates a cursor that starts with a snapshot of `view`.
     pub(super) fn snapshot(seat: Seat, on_loss: OnLoss, view: Arc<View>) -> Self {
         let walk = Walk::new(seat.pin(view), &seat.lens().filter, false);
         Self { seat, on_loss, phase: Phase::Walk(walk) }
@@ -85,10 +85,10 @@ impl Cursor {
         matches!(&self.phase, Phase::Follow { next } if *next > revision)
     }
 
-    /// Like [`Self::step`], but only for a message whose size `fits`.
+    /// Like [`Self::step`], but advances only if the message's size `fits`.
     ///
     /// # Errors
-    /// The size of one that does not. The cursor has not moved.
+    /// Fails with the size of a message that does not fit. The cursor has not moved.
     pub(super) fn step_within(
         &mut self,
         view: &Arc<View>,
@@ -105,7 +105,7 @@ impl Cursor {
         Ok(step)
     }
 
-    /// What comes next, as of this view.
+    /// Advances the cursor by one step against `view`.
     pub(super) fn step(&mut self, view: &Arc<View>) -> Step {
         match &mut self.phase {
             Phase::Walk(walk) => match walk.next(self.seat.lens(), self.seat.member()) {
@@ -130,7 +130,7 @@ impl Cursor {
         }
     }
 
-    /// A progress notice, when everything up to a revision was delivered.
+    /// Returns a progress notice with the last revision fully delivered. `None` during a snapshot.
     pub(super) fn progress(&self, view: &View) -> Option<Frame> {
         let Phase::Follow { next } = &self.phase else { return None };
         let revision = Revision(next.get().saturating_sub(1));

@@ -1,4 +1,4 @@
-//! gRPC frames of a change stream: encoded once, shared by all who are sent the same.
+//! gRPC frames of a change stream, encoded once and shared by all subscribers that receive them.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use quorate_core::{MemberId, Revision};
@@ -13,10 +13,11 @@ use crate::rpc::header;
 /// A gRPC frame's prefix: no compression, and the length as four bytes.
 const PREFIX_BYTES: usize = 5;
 
-/// The largest message that every gRPC client accepts unless told otherwise, bytes.
+/// The default maximum message size of gRPC clients, in bytes.
 pub(super) const MESSAGE_BYTES_DEFAULT: usize = 4 << 20;
 
-/// What is at most around the only event of a message, bytes: its prefix, the header and the token.
+/// Maximum overhead of a message with one event, in bytes: the prefix, the header and the resume
+/// token.
 pub(super) const AROUND_EVENT_BYTES: usize = 256;
 
 /// A message of a stream, ready to be sent. A clone shares its bytes.
@@ -29,7 +30,8 @@ pub(super) struct Frame {
 }
 
 impl Frame {
-    /// Encodes a message. `resume`: everything up to this revision was delivered with it.
+    /// Encodes a message. `resume` is the revision up to which delivery is complete with this
+    /// message.
     pub(super) fn new(
         member: MemberId,
         view: &View,

@@ -1,4 +1,4 @@
-//! Subscribers who see through the same lens share what is encoded for them.
+//! Shares encoded messages among subscribers with the same `Lens` (filter and options).
 //!
 //! Caught-up subscribers all stand at the same revision, so one slice serves all of them: the
 //! first one takes it, the others are handed the same bytes. Invariants: slices are kept only
@@ -54,7 +54,7 @@ struct Shared {
     slices: VecDeque<Slice>,
 }
 
-/// A subscriber's place in its group.
+/// A subscriber's membership in its group. Dropping it leaves the group.
 #[derive(Debug)]
 pub(super) struct Seat {
     groups: Groups,
@@ -62,13 +62,13 @@ pub(super) struct Seat {
 }
 
 impl Groups {
-    /// No groups yet. `encoded` counts the messages that are put together.
+    /// Creates an empty set of groups. `encoded` counts the messages that are encoded.
     pub(super) fn new(member: MemberId, encoded: IntCounter) -> Self {
         let (kept_bytes, groups) = (AtomicUsize::new(0), Mutex::default());
         Self(Arc::new(Inner { member, encoded, kept_bytes, pins: Pins::default(), groups }))
     }
 
-    /// Joins those who see the same.
+    /// Joins the group of subscribers with an equal lens, creating it if necessary.
     pub(super) fn join(&self, mut lens: Lens) -> Seat {
         lens.filter.kinds.sort_unstable();
         lens.filter.kinds.dedup();
@@ -121,7 +121,7 @@ impl Groups {
 }
 
 impl Seat {
-    /// What this subscriber sees.
+    /// Returns this subscriber's filter and options.
     pub(super) fn lens(&self) -> &Lens {
         &self.group.lens
     }
@@ -131,13 +131,13 @@ impl Seat {
         self.groups.0.pins.pin(view)
     }
 
-    /// The coordinator that sends.
+    /// Returns the id of the sending coordinator.
     pub(super) fn member(&self) -> MemberId {
         self.groups.0.member
     }
 
-    /// The slice from revision `from` on, which the view's history holds. May be one that another
-    /// subscriber took from a newer view.
+    /// Returns the slice that starts at revision `from`, which must be in the view's history. It
+    /// may be one that another subscriber encoded from a newer view.
     pub(super) fn slice(&self, from: Revision, view: &View) -> Slice {
         let mut shared = self.group.shared.lock();
         if let Some(slice) = shared.slices.iter().rev().find(|slice| slice.from == from) {
@@ -158,7 +158,7 @@ impl Drop for Seat {
     }
 }
 
-/// Equal for equal lenses only.
+/// Returns a group key that is equal only for equal lenses.
 fn name(lens: &Lens) -> Vec<u8> {
     let mut name = v1::WatchFilter::from(lens.filter.clone()).encode_to_vec();
     name.push(u8::from(lens.with_previous));

@@ -1,8 +1,10 @@
-//! What all streams of a coordinator share: when to look for changes, and how many there may be.
+//! State shared by all change streams of a coordinator: change notification, and the limit on their
+//! number.
 //!
-//! The pacer tells every stream of a newer revision. With many streams it waits a little between
-//! two tellings, so that one message carries several revisions instead of waking everybody for
-//! each. Invariants: the newest revision is always told in the end; a lone change is told at once.
+//! The pacer notifies every stream of a newer revision. With many streams it pauses between
+//! notifications, so that one message carries several revisions instead of each revision waking
+//! every stream. Invariants: the newest revision is always announced eventually; an isolated change
+//! is announced immediately.
 
 use std::{
     sync::{
@@ -21,22 +23,22 @@ use tonic::{Code, Status};
 use super::group::Groups;
 use crate::{config::Limits, coordinator::Coordinator, metrics::StreamMetrics};
 
-/// What one more stream adds to the time between two tellings. A message costs some 15 microseconds
-/// from waking the stream to the socket, so telling takes about a tenth of a core at most, and
-/// leaves the rest to the writes that are told of.
+/// Delay between notifications per open stream. A message costs about 15 microseconds from waking
+/// the stream to the socket, so notifying takes at most about 10% of a core and leaves the rest for
+/// writes.
 const PACE_PER_STREAM: Duration = Duration::from_micros(150);
 
-/// The longest time between two tellings.
+/// The longest delay between notifications.
 const PACE_MAX: Duration = Duration::from_millis(100);
 
-/// Below this the timer could not tell the difference.
+/// Shorter delays are below the timer's resolution, and are skipped.
 const PACE_MIN: Duration = Duration::from_millis(1);
 
-/// The change streams of a coordinator. A clone is a handle.
+/// A cloneable handle to the change streams of a coordinator.
 #[derive(Clone)]
 pub struct Watches(pub(super) Arc<Hub>);
 
-/// See [`Watches`].
+/// The shared state behind [`Watches`].
 pub(super) struct Hub {
     pub(super) coordinator: Coordinator,
     pub(super) limits: Limits,
@@ -46,12 +48,12 @@ pub(super) struct Hub {
     open: AtomicUsize,
 }
 
-/// What streams are told.
+/// The notification that all streams receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Tick {
-    /// There are views up to this revision.
+    /// The newest published revision.
     pub(super) revision: Revision,
-    /// When roles and accounts changed last.
+    /// The revision at which roles or accounts last changed.
     pub(super) access_changed: Revision,
     /// Why every stream must end now.
     pub(super) ended: Option<Ended>,
@@ -62,7 +64,7 @@ pub(super) struct Tick {
 pub(super) enum Ended {
     /// This coordinator has had no contact with a quorum for too long.
     NoContact,
-    /// It is stopping.
+    /// This coordinator is stopping.
     Stopping,
 }
 
@@ -91,10 +93,10 @@ impl Watches {
     }
 }
 
-/// What a cursor of another protocol needs of the hub.
+/// Access to the hub for the watches of the etcd API.
 #[cfg(feature = "etcd")]
 impl Watches {
-    /// Lets one more watch in.
+    /// Admits one more watch, or fails at the limit.
     pub(crate) fn admit(&self) -> Result<Permit, Status> {
         self.0.admit()
     }
@@ -104,13 +106,13 @@ impl Watches {
     }
 }
 
-/// Tells of newer revisions, at the hub's pace.
+/// A receiver of the hub's paced revision notifications.
 #[cfg(feature = "etcd")]
 pub(crate) struct Ticks(Arc<Hub>, watch::Receiver<Tick>);
 
 #[cfg(feature = "etcd")]
 impl Ticks {
-    /// The newest revision that was told. An error if every stream must end.
+    /// Returns the newest announced revision, or an error if every stream must end.
     pub(crate) fn revision(&mut self) -> Result<Revision, Status> {
         let tick = *self.1.borrow_and_update();
         tick.ended.map_or(Ok(tick.revision), |ended| Err(self.0.ending(ended)))
@@ -123,7 +125,7 @@ impl Ticks {
 }
 
 impl Hub {
-    /// Lets one more stream in.
+    /// Admits one more stream, or fails at `limits.watchers_max`.
     pub(super) fn admit(self: &Arc<Self>) -> Result<Permit, Status> {
         let max = self.limits.watchers_max;
         let admitted = self.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
@@ -141,12 +143,12 @@ impl Hub {
         Ok(Permit(Arc::clone(self)))
     }
 
-    /// Tells of newer revisions.
+    /// Subscribes to revision notifications.
     pub(super) fn ticks(&self) -> watch::Receiver<Tick> {
         self.ticks.subscribe()
     }
 
-    /// What a stream is told when it must end.
+    /// Returns the status with which a stream ends.
     pub(super) fn ending(&self, ended: Ended) -> Status {
         let message = match ended {
             Ended::NoContact => "this coordinator has lost contact with the quorum",
@@ -170,7 +172,7 @@ impl Hub {
     }
 }
 
-/// An open stream's place under the limit.
+/// An open stream's slot under `limits.watchers_max`. Released on drop.
 pub(crate) struct Permit(pub(super) Arc<Hub>);
 
 impl Drop for Permit {
@@ -192,9 +194,10 @@ impl Pacer {
         hub.tell(Some(Ended::Stopping));
     }
 
-    /// Tells what there is and waits for more. False: there will be no more.
+    /// Announces the current revision and waits for the next change. Returns false on shutdown.
     async fn look(&mut self, hub: &Hub) -> bool {
-        // Seen before the view is loaded: what is published after that wakes the wait below.
+        // Mark as seen before loading the view, so that anything published later wakes the wait
+        // below.
         self.applied.mark_unchanged();
         let in_contact = *self.contact.borrow_and_update();
         hub.tell((!in_contact).then_some(Ended::NoContact));

@@ -6,19 +6,18 @@
 //!                                  └──frame──> body ──> HTTP/2
 //! ```
 //!
-//! Owns where a stream starts (`start`), what it is sent next (`cursor`, `walk`, `scan`:
-//! pure, given a view), when it looks again (`hub`, `subscription`), and the bytes on the wire
-//! (`frame`, `server`).
+//! Owns where a stream starts (`start`), its next message (`cursor`, `walk`, `scan`: pure, given a
+//! view), when it wakes (`hub`, `subscription`), and the bytes on the wire (`frame`, `server`).
 //!
 //! Invariants:
 //! - A subscriber pulls. It holds a revision and no queue, so a slow one costs nothing that grows
 //!   with its lag. A snapshot in progress pins one state; `pins` bounds what those cost. A message
 //!   that must wait for memory is dropped, and built again later.
 //! - Everything up to a message's resume token was delivered; a revision is never split.
-//! - Subscribers with equal filters at equal revisions are sent the very same bytes (`group`).
-//! - A stream never ends or jumps in silence: it ends with a status, or says `RESYNC`.
+//! - Subscribers with equal filters at equal revisions share the same encoded bytes (`group`).
+//! - A stream never ends or skips changes silently: it ends with a status, or sends `RESYNC`.
 //!
-//! Must not know about Raft, or how a view comes about.
+//! This module must not know about Raft, or how views are produced.
 
 mod cursor;
 mod frame;

@@ -1,8 +1,9 @@
 //! The states that snapshots are read from.
 //!
-//! States whose later changes the history still holds share most of their memory. An outdated one can
-//! become a whole copy, and its subscriber cannot go on after it anyway. So when a snapshot begins, only
-//! the newest [`OUTDATED_MAX`] of those stay; the subscribers of the others have lost their place.
+//! A state whose later changes are still in the history shares most of its memory with the current
+//! one. An outdated state can become a full copy, and its subscriber cannot continue from it
+//! anyway. So when a snapshot begins, only the newest [`OUTDATED_MAX`] outdated states are kept;
+//! the subscribers of the others lose their position.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,7 +11,7 @@ use parking_lot::Mutex;
 use quorate_core::Revision;
 use quorate_storage::View;
 
-/// Maximum number of snapshots that go on although the history has left them behind.
+/// Maximum number of snapshots that continue although the changes after them were compacted.
 pub(super) const OUTDATED_MAX: usize = 4;
 
 /// A state's revision, and a number that no other pin has.
@@ -45,7 +46,7 @@ impl Pins {
         views.pins += 1;
         let id = (view.state.revision(), views.pins);
         views.by_pin.insert(id, Arc::new(view));
-        // Freeing a state takes a while, for which nobody else is to wait.
+        // Freeing a state is slow, so do it outside the lock.
         drop(views);
         drop(released);
         Pin { pins: self.clone(), id }
@@ -53,7 +54,7 @@ impl Pins {
 }
 
 impl Pin {
-    /// The view. None: it was released.
+    /// Returns the pinned view. `None`: it was released.
     pub(super) fn view(&self) -> Option<Arc<View>> {
         self.pins.0.lock().by_pin.get(&self.id).cloned()
     }

@@ -1,4 +1,4 @@
-//! The next piece of history for a filter. Pure.
+//! Scans the history for a filter's next message. Pure.
 
 use quorate_core::{
     AccountName, Change, Event, Filter, Key, MemberId, Record, Revision, State,
@@ -10,37 +10,39 @@ use quorate_storage::View;
 
 use super::frame::{AROUND_EVENT_BYTES, Frame, MESSAGE_BYTES_DEFAULT};
 
-/// The size at which a message is sent, bytes. A revision is never split, so one that goes alone may be
-/// larger.
+/// Target size of a message, in bytes. A revision is never split, so a message with a single one
+/// may be larger.
 pub(super) const FRAME_BYTES: usize = 128 << 10;
 
-/// Maximum number of changes, about, that are looked at in one go, so that a filter that matches little
-/// does not keep its thread from others.
+/// Approximate limit on the changes scanned in one step, so that a selective filter does not
+/// monopolize its thread.
 const SCANNED_MAX: usize = 8_192;
 
-/// What a subscriber sees.
+/// A subscriber's filter and options, which determine what it receives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Lens {
-    /// The changes it wants.
+    /// Selects the changes.
     pub(super) filter: Filter,
-    /// Whether they come with the record before them.
+    /// Whether changes include the previous record.
     pub(super) with_previous: bool,
-    /// The largest event that comes with the records before, bytes.
+    /// Maximum size of an event with previous records, in bytes. A larger one is sent without them.
     pub(super) event_bytes_max: usize,
     /// Only what this account may read. None: the subscriber may read all that the filter can match.
     pub(super) viewer: Option<AccountName>,
 }
 
 impl Lens {
-    /// What a subscriber sees that accepts messages of so many bytes, or of gRPC's default.
+    /// Creates the lens of a subscriber that accepts messages of `message_bytes_max` bytes, or of
+    /// gRPC's default if that is larger.
     pub(super) fn new(filter: Filter, with_previous: bool, message_bytes_max: usize) -> Self {
-        // Of no meaning without the records before: all who do without them see the same.
+        // The limit matters only with previous records, so subscribers without them can share a
+        // group.
         let accepted = if with_previous { message_bytes_max } else { 0 };
         let event_bytes_max = accepted.max(MESSAGE_BYTES_DEFAULT) - AROUND_EVENT_BYTES;
         Self { filter, with_previous, event_bytes_max, viewer: None }
     }
 
-    /// Whether it sees a record of a snapshot.
+    /// Whether a record belongs in the subscriber's snapshot.
     pub(super) fn shows(&self, key: &Key, record: &Record, state: &State) -> bool {
         self.filter.matches_record(key, record)
             && self.viewer.as_ref().is_none_or(|viewer| is_visible(state, viewer, key, record))
@@ -54,7 +56,7 @@ impl Lens {
         self.filter.matches(change) && self.viewer.as_ref().is_none_or(is_shown_to)
     }
 
-    /// What it sees of an event; None: nothing.
+    /// Encodes the visible part of an event. `None`: nothing is visible.
     fn see(&self, event: &Event, state: &State) -> Option<EncodedEvent> {
         let encode = |with_previous| {
             EncodedEvent::changes(event, with_previous, |change| self.shows_change(change, state))
@@ -67,18 +69,18 @@ impl Lens {
     }
 }
 
-/// A piece of history as seen through a lens.
+/// A range of revisions, filtered and encoded for one lens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Slice {
     /// Its first revision.
     pub(super) from: Revision,
     /// Its last revision.
     pub(super) through: Revision,
-    /// What matches; None: nothing does.
+    /// The matching changes. `None`: nothing matches.
     pub(super) frame: Option<Frame>,
 }
 
-/// Takes the slice from revision `from` on, which the view's history holds.
+/// Builds the slice that starts at revision `from`, which must be in the view's history.
 pub(super) fn slice(lens: &Lens, from: Revision, view: &View, member: MemberId) -> Slice {
     let (mut events, mut bytes, mut scanned) = (Vec::new(), 0, 0);
     let mut through = from;
@@ -104,7 +106,7 @@ pub(super) fn slice(lens: &Lens, from: Revision, view: &View, member: MemberId) 
     Slice { from, through, frame }
 }
 
-/// An event for each change: the fault [`Mutation::SplitRevision`].
+/// Splits an event into one per change, for the injected fault [`Mutation::SplitRevision`].
 fn one_by_one(event: EncodedEvent) -> Vec<EncodedEvent> {
     let EncodedEvent::Changes { revision, changes, origin, time_ms, previous_left_out } = event
     else {

@@ -1,6 +1,6 @@
-//! `WatchService` on the wire. Written by hand where the generated server would encode each
-//! message for each subscriber: here a message is a frame that was put together before, and its
-//! bytes are handed to HTTP/2 as they are.
+//! The gRPC server of `WatchService`. It is not generated, because the generated server would
+//! encode each message once per subscriber. Here, pre-encoded frames are passed to HTTP/2
+//! unchanged.
 
 use std::{
     convert::Infallible,
@@ -29,19 +29,19 @@ use crate::{
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// How often a quiet stream says how far it is, when the request does not say.
+/// Default interval of progress notices on an idle stream.
 const PROGRESS_DEFAULT: Duration = Duration::from_secs(1);
 const PROGRESS_MIN: Duration = Duration::from_millis(100);
 const PROGRESS_MAX: Duration = Duration::from_secs(60);
 
-/// `WatchService`.
+/// The gRPC server of `WatchService`.
 #[derive(Clone)]
 pub struct WatchServer {
     watches: Watches,
 }
 
 impl WatchServer {
-    /// Serves these streams.
+    /// Creates a server for `watches`.
     #[must_use]
     pub fn new(watches: Watches) -> Self {
         Self { watches }

@@ -1,7 +1,7 @@
-//! Where a stream starts.
+//! Resolves where a stream starts.
 //!
-//! A start is measured against the cluster's revision, by a read index, unless this coordinator
-//! has already applied what is asked for.
+//! The start is checked against the cluster's revision with a read index, unless this coordinator
+//! has already applied the requested revision.
 
 use std::sync::Arc;
 
@@ -33,11 +33,11 @@ enum Place {
 }
 
 impl Hub {
-    /// Places a cursor as asked.
+    /// Creates a cursor at the requested start.
     ///
     /// # Errors
-    /// The status to answer with: no contact, a wrong token, a revision that is compacted or does
-    /// not exist yet.
+    /// Fails if there is no contact with a quorum, the token is from another cluster or restore
+    /// epoch, or the revision is compacted or does not exist yet.
     pub(super) async fn place(
         &self,
         spec: WatchSpec,
@@ -71,7 +71,7 @@ impl Hub {
         })
     }
 
-    /// Lets in who may see what is needed.
+    /// Authorizes `identity` to watch `filter`.
     pub(super) async fn permit(
         &self,
         identity: Identity,
@@ -81,7 +81,7 @@ impl Hub {
         let here = Watcher::new(identity.clone(), filter.clone(), &self.coordinator.view().state);
         match here {
             Ok(watcher) => Ok(watcher),
-            // The state here may be old: only the newest one counts.
+            // The local state may be stale, so deny only after a linearizable read.
             Err(_) => Watcher::new(identity, filter.clone(), &self.newest(deadline).await?.state),
         }
     }

@@ -1,5 +1,5 @@
-//! One subscriber's stream: steps its cursor whenever there is a newer view, and says how far it
-//! is when nothing else was said for a while.
+//! One subscriber's stream: advances its cursor whenever there is a newer view, and sends progress
+//! notices while idle.
 
 use std::{pin::Pin, time::Duration};
 
@@ -33,8 +33,8 @@ pub(super) struct Subscription {
 /// When to send a progress notice.
 struct Progress {
     interval: Duration,
-    /// When something was sent last; None: nothing yet, and a notice is due as soon as there is
-    /// nothing else to send, so that the subscriber has a place to resume from.
+    /// When the last message was sent. `None`: none yet, so a notice is due as soon as the stream
+    /// is idle, to give the subscriber a resume token.
     sent: Option<Instant>,
     timer: Pin<Box<Sleep>>,
 }
@@ -54,7 +54,7 @@ impl Subscription {
         Self { permit, cursor, ticks, progress, watcher, share }
     }
 
-    /// The next message. The stream ends only with an error.
+    /// Waits for the next message. The stream ends only with an error.
     pub(super) async fn next(&mut self) -> Result<Bytes, Status> {
         loop {
             let tick = *self.ticks.borrow_and_update();
@@ -89,9 +89,8 @@ impl Subscription {
         }
     }
 
-    /// Looks at the newest view, but only when there is something that this stream was told of:
-    /// who has sent everything up to the last tick waits for the next. An error has the size of
-    /// a message that must wait for memory.
+    /// Steps the cursor against the newest view, unless it has caught up with `told`, the revision
+    /// of the last tick. An error holds the size of a message that must wait for memory.
     fn step(&mut self, told: Revision) -> Result<Step, usize> {
         if self.cursor.waits_beyond(told) {
             return Ok(Step::Idle);
@@ -136,8 +135,8 @@ impl Subscription {
 }
 
 impl Progress {
-    /// Waits until nothing was sent for an interval. The timer is set once an interval, not once a
-    /// message.
+    /// Waits until nothing has been sent for an interval. The timer is reset once per interval, not
+    /// once per message.
     async fn due(&mut self) {
         loop {
             self.timer.as_mut().await;
@@ -152,7 +151,7 @@ impl Progress {
     }
 }
 
-/// What a subscriber is told whose place in history is gone.
+/// Returns the status for a subscriber whose position was compacted.
 pub(super) fn compacted(oldest: Revision) -> Status {
     let message = format!(
         "the requested changes are no longer in the history, which begins at revision {oldest}"

@@ -1,7 +1,7 @@
 //! A walk over the records of one state, in chunks: the snapshot at the start of a stream. Pure.
 //!
-//! Invariant: it reads one state from beginning to end, whatever is applied meanwhile. It looks
-//! only at the ranges that the filter can match.
+//! Invariant: a walk reads a single state from start to end, whatever is applied meanwhile. It
+//! scans only the ranges that the filter can match.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -12,10 +12,10 @@ use quorate_storage::View;
 
 use super::{frame::Frame, pins::Pin, scan::Lens};
 
-/// The size of a chunk, about, bytes of keys and values. A larger record goes alone.
+/// Approximate size of a chunk, in bytes of keys and values. A larger record is sent alone.
 const CHUNK_BYTES: u64 = 128 << 10;
 
-/// At most so many records are looked at for one chunk.
+/// Maximum number of records scanned for one chunk.
 const SCANNED_MAX: usize = 4_096;
 
 /// A walk over a view's records.
@@ -26,21 +26,21 @@ pub(super) struct Walk {
     resync: bool,
 }
 
-/// What a walk gives next.
+/// The result of one step of a walk.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Chunk {
     /// A message; more follow.
     Part(Frame),
-    /// Nothing of what was looked at matched; more follow.
+    /// None of the scanned records matched; more follow.
     Nothing,
     /// The last message: it carries the end marker. Changes after this revision follow.
     Last(Frame, Revision),
-    /// Its state was released before the walk had ended.
+    /// The pinned state was released before the walk ended.
     Released,
 }
 
 impl Walk {
-    /// Starts a walk. `resync`: the subscriber is told first that it lost history.
+    /// Starts a walk. With `resync`, the first message reports that the subscriber lost history.
     pub(super) fn new(pin: Pin, filter: &Filter, resync: bool) -> Self {
         Self { pin: Arc::new(pin), ranges: filter.ranges().collect(), resync }
     }
@@ -68,7 +68,7 @@ impl Walk {
         Chunk::Part(Frame::new(member, &view, events, None))
     }
 
-    /// Takes records up to the bounds of a chunk, and shortens the ranges by what was looked at.
+    /// Collects records up to the limits of a chunk, and removes the scanned part from the ranges.
     fn take(&mut self, view: &View, lens: &Lens) -> Vec<KeyedRecord> {
         let (mut records, mut bytes, mut scanned) = (Vec::new(), 0, 0);
         while let Some(range) = self.ranges.pop_front() {
@@ -94,7 +94,7 @@ impl Walk {
     }
 }
 
-/// What is left of a range after a key of it; None: nothing.
+/// Returns the rest of `range` after `key`. `None` if it is a single key.
 fn after(range: &KeyRange, key: &Key) -> Option<KeyRange> {
     if matches!(range, KeyRange::Single(_)) {
         return None;
@@ -105,7 +105,7 @@ fn after(range: &KeyRange, key: &Key) -> Option<KeyRange> {
     Some(from(range, start.freeze()))
 }
 
-/// What is left of a range from this place in it on.
+/// Returns the rest of `range`, beginning at `start`.
 fn from(range: &KeyRange, start: Bytes) -> KeyRange {
     let end = match range {
         KeyRange::Single(_) => return range.clone(),
@@ -115,7 +115,7 @@ fn from(range: &KeyRange, start: Bytes) -> KeyRange {
     KeyRange::Bounds { kind: range.kind(), start, end }
 }
 
-/// The first key after all that begin with these bytes; empty: there is none.
+/// Returns the first key after all keys with `prefix`. Empty if there is none.
 fn successor(prefix: &Bytes) -> Bytes {
     let kept = prefix.iter().rposition(|&byte| byte != u8::MAX).map_or(0, |last| last + 1);
     let mut end = prefix[..kept].to_vec();

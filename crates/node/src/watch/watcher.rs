@@ -1,4 +1,4 @@
-//! Who reads a stream, and whether it still may.
+//! Authorizes a stream's subscriber, and rechecks while the stream runs.
 
 use std::time::Duration;
 
@@ -11,24 +11,24 @@ use crate::{
     identity::Identity,
 };
 
-/// See the module.
+/// The identity of a stream's subscriber, and when its authorization must be rechecked.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Watcher {
     pub(super) identity: Identity,
     filter: Filter,
     /// The account whose roles narrow a watch by worker, since a worker can own partitions of any network.
     pub(super) viewer: Option<AccountName>,
-    /// When roles and accounts had changed last, when they were looked at.
+    /// The revision of the last change to roles or accounts, as of the last check.
     looked_at: Revision,
-    /// When its token ends.
+    /// When the subscriber's token expires.
     ends_at: Option<Instant>,
 }
 
 impl Watcher {
-    /// Who may see this.
+    /// Authorizes `identity` to watch `filter`.
     ///
     /// # Errors
-    /// When it may not: the state may be older than what allows it.
+    /// Fails if access is denied. `state` may be older than the change that grants it.
     pub(super) fn new(identity: Identity, filter: Filter, state: &State) -> Result<Self, Status> {
         identity.check(state, &filter.needs())?;
         let viewer = identity.limited_account(state)?.filter(|_| filter.worker.is_some());
@@ -37,10 +37,10 @@ impl Watcher {
         Ok(Self { identity, filter, viewer, looked_at: state.access_changed(), ends_at })
     }
 
-    /// Looks again when roles or accounts have changed, or its token has ended.
+    /// Rechecks the authorization if roles or accounts have changed, or the token has expired.
     ///
     /// # Errors
-    /// When it may not see that any more.
+    /// Fails if access is now denied, or the account that narrows the watch has changed.
     pub(super) fn look(&mut self, changed: Revision, state: &State) -> Result<(), Status> {
         let has_ended = self.ends_at.is_some_and(|at| at <= Instant::now());
         if changed == self.looked_at && !has_ended {
@@ -54,7 +54,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Waits until its token ends.
+    /// Waits until the subscriber's token expires.
     pub(super) async fn ended(&self) {
         match self.ends_at {
             Some(at) => tokio::time::sleep_until(at).await,

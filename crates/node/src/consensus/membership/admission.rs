@@ -1,4 +1,4 @@
-//! Lets coordinators in that were added: see [`crate::bootstrap`] for their part.
+//! Admits coordinators that an operator has added. See [`crate::bootstrap`] for the joining side.
 
 use quorate_core::{ClusterId, Level, MemberId};
 use quorate_proto::v1::{self, JoinRefusalReason, join_response::Result as Answer};
@@ -7,7 +7,7 @@ use super::Members;
 use crate::{consensus::leader_of, members::Standing, outcome::Unanswered, transport::Lane};
 
 impl Members {
-    /// Answers a coordinator that asks to be let in, or has the leader answer.
+    /// Handles a coordinator's join request, forwarding it to the leader if necessary.
     pub(crate) async fn join(&self, request: v1::JoinRequest) -> v1::JoinResponse {
         let result = match self.other_cluster(&request) {
             Some(message) => refuse(JoinRefusalReason::OtherCluster, message),
@@ -69,7 +69,7 @@ impl Members {
                 return Ok(refuse(JoinRefusalReason::NotAdded, message));
             };
             if let Some(message) = too_old(request, now.view.state.level()) {
-                // The reason ends a member of the first release, too, and it shows the message.
+                // This reason also makes a member of the first release exit and print the message.
                 return Ok(refuse(JoinRefusalReason::OtherCluster, message));
             }
             let is_member = match member.standing {
@@ -95,7 +95,7 @@ impl Members {
     }
 }
 
-/// Why a coordinator cannot take part at the level in force.
+/// Returns the refusal message if the coordinator does not support the cluster's feature level.
 fn too_old(request: &v1::JoinRequest, in_force: Level) -> Option<String> {
     let known = Level::told(request.level);
     (known < in_force).then(|| {

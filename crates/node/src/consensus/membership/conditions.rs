@@ -1,5 +1,5 @@
-//! When members may be changed, by what the leader knows of them: who answers, who lags, who would be
-//! left.
+//! Preconditions of membership changes, checked against the leader's replication metrics:
+//! reachability, lag and the remaining quorum.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -7,13 +7,13 @@ use openraft::Instant as _;
 use quorate_core::{MemberId, Reason, Rejection};
 use quorate_storage::{Membership, TypeConfig};
 
-/// Entries that a learner may be behind when it becomes a voter. A leader has a few under way at
-/// any time; with these missing it is a follower like the others.
+/// Maximum lag, in entries, at which a learner may be promoted. A leader always has a few entries
+/// in flight, so voters lag this much too.
 const LAG_ENTRIES_MAX: u64 = 50;
 
 type Metrics = openraft::RaftMetrics<TypeConfig>;
 
-/// Whether a member has answered this leader within the limit.
+/// Whether a member has responded to this leader within `limit`.
 pub(crate) fn in_contact(metrics: &Metrics, id: u64, limit: Duration) -> bool {
     if metrics.id == id {
         return true;
@@ -22,7 +22,7 @@ pub(crate) fn in_contact(metrics: &Metrics, id: u64, limit: Duration) -> bool {
     heard.is_some_and(|at| at.elapsed() <= limit)
 }
 
-/// Whether a leader has never heard a member: it may lead since a moment ago.
+/// Whether this leader has never heard from a member, perhaps because it was only just elected.
 pub(crate) fn never_heard(metrics: &Metrics, id: u64) -> bool {
     metrics.id != id
         && metrics.heartbeat.as_ref().is_none_or(|heard| heard.get(&id).is_none_or(Option::is_none))
@@ -38,11 +38,12 @@ pub(super) fn has_membership_entry(metrics: &Metrics, id: MemberId) -> bool {
 /// Why a change must not be made.
 pub(super) struct Objection {
     pub(super) rejection: Rejection,
-    /// It rests on somebody whom this leader has never heard: a new leader should wait.
+    /// Whether the objection involves a member that this leader has never heard from. A new leader
+    /// should wait and retry.
     pub(super) hasty: bool,
 }
 
-/// Why a learner cannot become a voter yet.
+/// Checks that a learner is reachable and has caught up enough to become a voter.
 pub(super) fn promotable(
     metrics: &Metrics,
     id: MemberId,
@@ -71,7 +72,7 @@ pub(super) fn promotable(
     Ok(())
 }
 
-/// Why a voter cannot be removed without the others losing their quorum.
+/// Checks that the reachable voters still form a quorum without voter `id`.
 pub(super) fn removable(
     metrics: &Metrics,
     membership: &Membership,

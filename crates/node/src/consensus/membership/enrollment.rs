@@ -54,7 +54,8 @@ impl Members {
     }
 }
 
-/// Why a coordinator must not join.
+/// Checks that a coordinator may join: it supports the feature level, was not excluded, and has
+/// enough memory.
 fn check(state: &State, request: &v1::EnrollRequest) -> Result<(), String> {
     let (known, in_force) = (Level::told(Some(request.level)), state.level());
     if known < in_force {

@@ -1,13 +1,15 @@
-//! Raises the level of the cluster (see [`quorate_core::level`]) once every member knows a higher one.
+//! Raises the cluster's feature level (see [`quorate_core::level`]) once every member supports a
+//! higher one.
 //!
 //! ```text
 //! leader: asks every voter and learner what it knows --> all answered, the least is higher --> turn
 //!         --> the members are still those that were asked --> Command::RaiseLevel
 //! ```
 //!
-//! Invariants: a member that does not answer holds the level back; nobody becomes a member between the look
-//! and the command, since both need the turn, and afterwards nobody who does not know the level (door.rs).
-//! So until all members run a newer release, each can go back to the old one.
+//! Invariants: an unreachable member holds the level back. No member is added between the
+//! membership check and the command, since both need the membership lock (`turn`), and afterwards
+//! only coordinators that support the level are admitted (`admission.rs`). So until all members run
+//! a newer release, each can be rolled back.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,21 +25,21 @@ use crate::{
     transport::{Lane, Peer},
 };
 
-/// How often the leader asks.
+/// How often the leader polls the members.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// The same with seeds, where members are not ready while the level is about to rise.
+/// Poll interval with seeds, where members are not ready while a raise is pending.
 const ASK_SEEDED_EVERY: Duration = Duration::from_millis(100);
 
-/// Members with the level that each knows; None: it did not answer.
+/// The highest feature level that each member supports. `None`: it did not respond.
 type Known = BTreeMap<MemberId, Option<Level>>;
 
-/// Raises the level.
+/// The background task that raises the feature level while this member leads.
 pub(crate) struct LevelKeeper {
     members: Members,
     interval: Duration,
     /// Handles to members, by id and address.
     peers: BTreeMap<(MemberId, String), Arc<dyn Peer>>,
-    /// Who held it back when that was logged last.
+    /// The members that held the level back, as last logged.
     held_back: String,
 }
 
@@ -47,7 +49,8 @@ impl LevelKeeper {
         Self { members, interval, peers: BTreeMap::new(), held_back: String::new() }
     }
 
-    /// Runs until everything that this coordinator knows is in force, or `stop`.
+    /// Runs until the cluster reaches the highest level that this coordinator supports, or until
+    /// `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let raised = async {
             while self.members.published.load().state.level() < self.members.level_known {
@@ -64,7 +67,7 @@ impl LevelKeeper {
         }
     }
 
-    /// Asks the members and raises the level, or says who holds it back.
+    /// Polls the members and raises the level, or logs which of them hold it back.
     async fn look(&mut self) {
         let known = self.ask().await;
         let in_force = self.members.published.load().state.level();
@@ -78,7 +81,7 @@ impl LevelKeeper {
         self.held_back = held_back;
     }
 
-    /// What each voter and learner knows.
+    /// Queries the feature level that each voter and learner supports.
     async fn ask(&mut self) -> Known {
         let metrics = self.members.raft.metrics();
         let members = addresses(metrics.borrow_watched().membership_config.membership());
@@ -108,7 +111,8 @@ impl Members {
         (answer.cluster_id == cluster_id).then(|| Level::told(answer.level))
     }
 
-    /// Raises the level, unless the members are others by now. What fails is done at the next look.
+    /// Raises the level, unless the membership has changed since the poll. A failure is retried at
+    /// the next poll.
     async fn raise(&self, known: &Known, to: Level) {
         let Ok(_turn) = self.turn.acquire().await else { return };
         let Ok(Some(now)) = self.look().await else { return };
@@ -131,7 +135,8 @@ fn addresses(members: &Membership) -> BTreeMap<MemberId, String> {
     members.nodes().map(|(id, node)| (MemberId(*id), node.peer.clone())).collect()
 }
 
-/// Who knows nothing higher than what is in force, or does not answer. Empty: nobody.
+/// Describes the members that support nothing above `in_force` or are unreachable. Empty if there
+/// are none.
 fn held_back(known: &Known, in_force: Level) -> String {
     let said = known.iter().filter_map(|(id, level)| match level {
         Some(level) if *level > in_force => None,

@@ -1,17 +1,17 @@
-//! Changes of who the members are, from any coordinator.
+//! Membership changes, requested on any coordinator and carried out by the leader.
 //!
 //! ```text
 //! any coordinator --(ForwardService.ChangeMembers)--> leader: look, do the next step, look again
 //! a new one       --(RaftService.Join)------------->          (steps.rs, admission.rs)
 //! ```
 //!
-//! What the members know decides what the cluster may use: the leader raises its level (level.rs). Members
-//! whose machines got other addresses are found, and the addresses are recorded (addresses). With
-//! seeds, the leader assigns ids (enrollment.rs), and promotes and removes members (autopilot).
+//! The leader also raises the feature level to what all members support (level.rs). Members whose
+//! addresses changed are found, and the new addresses recorded (addresses). With seeds, the leader
+//! assigns ids (enrollment.rs), and promotes and removes members (autopilot).
 //!
-//! Invariants: one change at a time on a leader, and Raft itself refuses a second one that is not
-//! committed; every step is one committed change, and what is left to do is read from what is
-//! committed, so that a change that was cut short is finished by asking again, of any leader.
+//! Invariants: a leader makes one change at a time, and Raft itself rejects a change while another
+//! is uncommitted. Each step is one committed change, and the remaining steps are derived from
+//! committed state, so an interrupted change is completed by retrying it on any leader.
 
 mod addresses;
 mod admission;
@@ -52,14 +52,14 @@ use crate::{
     transport::{Lane, PeerError, PeerErrorKind, Transport},
 };
 
-/// What came of a change: the member as it is now, or why it is refused.
+/// The result of a membership change: the member's current record, or the reason for the rejection.
 pub(crate) type Changed = Result<Result<MemberInfo, Rejection>, Unanswered>;
 
-/// Changes members. A clone is another handle.
+/// A cloneable handle for changing the membership.
 #[derive(Clone)]
 pub(crate) struct Members(Arc<MembersParts>);
 
-/// What [`Members`] is made of.
+/// The shared state behind [`Members`].
 pub(crate) struct MembersParts {
     pub(crate) me: MemberId,
     pub(crate) cluster: ClusterId,
@@ -69,14 +69,14 @@ pub(crate) struct MembersParts {
     pub(crate) reads: Reads,
     pub(crate) contact: Contact,
     pub(crate) published: Arc<Published>,
-    /// The level that this coordinator knows.
+    /// The highest feature level that this coordinator supports.
     pub(crate) level_known: Level,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) tasks: Tasks,
-    /// A member that was not heard for longer is not counted on.
+    /// A member that has not responded for longer than this counts as unreachable.
     pub(crate) contact_max: Duration,
     pub(crate) ticker: super::ticker::Ticker,
-    /// Held by the one change that is under way here.
+    /// The membership lock, held by the one change in progress on this coordinator.
     pub(crate) turn: Semaphore,
 }
 
@@ -93,7 +93,7 @@ impl Members {
         Self(Arc::new(parts))
     }
 
-    /// Makes a change here or has the leader make it.
+    /// Makes a change, forwarding it if another coordinator leads.
     pub(crate) async fn change(
         &self,
         change: &MemberChange,
@@ -108,8 +108,8 @@ impl Members {
         }
     }
 
-    /// Makes a change as the leader. It goes on when the caller gives up: a change of voters is
-    /// two entries, and the second is to follow the first.
+    /// Makes a change as the leader. It continues if the caller gives up, because a change of
+    /// voters takes two entries (joint consensus) and the second must follow the first.
     async fn change_here(
         &self,
         change: MemberChange,
@@ -119,7 +119,7 @@ impl Members {
         let (answer, waiting) = oneshot::channel();
         let this = self.clone();
         self.tasks.spawn(async move {
-            // Nobody may be waiting any more.
+            // The caller may have given up.
             drop(answer.send(this.make(&change, &origin, deadline).await));
         });
         let unknown = |message: &str| {
@@ -178,7 +178,7 @@ impl Members {
         }
     }
 
-    /// Makes a change on behalf of another coordinator. It is not asked further.
+    /// Makes a change that another coordinator forwarded. It is never forwarded again.
     pub(crate) async fn serve(
         &self,
         request: v1::ChangeMembersRequest,
@@ -233,7 +233,7 @@ fn from_wire(change: WireChange) -> (MemberChange, Result<Origin, ConvertError>)
     (change, write::origin(context))
 }
 
-/// A member as clients and peers are told of it.
+/// Converts a member to its wire form, for clients and peers.
 pub(crate) fn to_member(member: &MemberInfo) -> v1::Member {
     let state = match member.standing {
         Standing::Voter => v1::MemberState::Voter,

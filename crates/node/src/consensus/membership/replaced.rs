@@ -1,8 +1,9 @@
-//! Notices that this member's cluster was recovered or restored without it.
+//! Detects that this member's cluster was recovered or restored without it.
 //!
-//! Former members that come back could form a quorum, and serve clients and wiped coordinators next to the new cluster. So a
-//! member asks those that it misses whether they now belong to a successor. Only the addresses of its own membership count:
-//! restoring a backup elsewhere, as a drill, stops nobody.
+//! Former members that return could form a quorum, and serve clients and wiped coordinators
+//! alongside the new cluster (split brain). So a member asks its missing peers whether they now
+//! belong to a successor cluster. Only addresses in its own membership count, so a restore drill
+//! elsewhere stops no member.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,13 +17,14 @@ use crate::transport::{Lane, Peer};
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Members {
-    /// Returns when a successor of this cluster responds at a member's address: its id, and that address.
+    /// Waits until a successor of this cluster responds at a member's address. Returns its id and
+    /// that address.
     pub(crate) async fn successor(&self) -> (ClusterId, String) {
         let mut peers = BTreeMap::new();
         loop {
             self.ticker.every(ASK_INTERVAL).await;
             let membership = self.raft.metrics().borrow_watched().membership_config.clone();
-            // Connections stay: new TLS handshakes at each election would prolong an overload.
+            // Keep the connections: new TLS handshakes at each election would prolong an overload.
             peers.retain(|(id, _): &(MemberId, _), _| membership.get_node(&id.get()).is_some());
             let asked = self.missed().into_iter().map(|(id, address)| {
                 let connect = || self.transport.peer(id, &address, Lane::Control);
@@ -37,7 +39,8 @@ impl Members {
         }
     }
 
-    /// For a leader those that do not respond, and without a leader all. A follower leaves it to its leader.
+    /// Returns the members to query: on the leader, the unreachable ones; without a leader, all
+    /// others; on a follower, none.
     fn missed(&self) -> Vec<(MemberId, String)> {
         if self.contact.leader().is_some_and(|leader| leader != self.me) {
             return Vec::new();

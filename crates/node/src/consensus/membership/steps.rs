@@ -1,4 +1,5 @@
-//! The leader's part of a change: look at what is committed, do the next step, look again.
+//! The leader's side of a membership change: a reconcile loop that reads the committed state and
+//! takes one step at a time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,30 +27,30 @@ use crate::{
     outcome::{Fate, Unanswered},
 };
 
-/// How long to wait before looking again at what is under way.
+/// Delay before rechecking a change that is in progress.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// What came of looking.
+/// The outcome of one step of a change.
 pub(super) enum Step {
-    /// There is nothing left to do.
+    /// The change is complete.
     Done(MemberInfo),
-    /// It must not be done.
+    /// The change is rejected.
     Refused(Rejection),
-    /// The records of members must be changed next.
+    /// This command must update the member records next.
     Note(Command),
-    /// Something was done, or is under way.
+    /// A step was taken or is in progress; read the state again.
     Again,
 }
 
 /// What becomes of members that lose their vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FormerVoters {
-    /// As learners.
+    /// They remain in the cluster as learners.
     Stay,
     Leave,
 }
 
-/// What a step is decided on: committed, and no change under way.
+/// The committed state and membership on which a step is decided, with no change in progress.
 pub(super) struct Now {
     pub(super) view: Arc<View>,
     pub(super) members: Arc<StoredMembership>,
@@ -72,7 +73,7 @@ impl Members {
         let in_the_way = || self.unavailable("another membership change is in progress");
         let turn = tokio::time::timeout_at(deadline, self.turn.acquire()).await;
         let Ok(Ok(_turn)) = turn else { return Err(in_the_way()) };
-        // By then a leader has heard everybody who can be heard.
+        // By this time even a new leader has heard from every reachable member.
         let heard_by = Instant::now() + self.contact_max;
         while Instant::now() < deadline {
             let Some(now) = self.look().await? else { continue };
@@ -96,8 +97,8 @@ impl Members {
         Err(in_the_way())
     }
 
-    /// What is committed as of now, by a quorum. None: a change is under way, which was waited for
-    /// a little or finished.
+    /// Reads the committed state and membership linearizably. Returns `None` if a change was in
+    /// progress, after waiting briefly for it or completing it; the caller then retries.
     pub(super) async fn look(&self) -> Result<Option<Now>, Unanswered> {
         let index = self.reads.index_as_leader().await?;
         let mut applied = self.published.subscribe();
@@ -115,7 +116,8 @@ impl Members {
         }
         let view = self.published.load();
         if let [old, new] = members.membership().get_joint_config().as_slice() {
-            // A former leader did not get to the second half. A removal begins by retiring the id.
+            // A former leader left a joint configuration. A removal is recognized by its first
+            // step, retiring the id.
             let is_removal = old.difference(new).all(|id| retired(&view.state, MemberId(*id)));
             let former = if is_removal { FormerVoters::Leave } else { FormerVoters::Stay };
             self.try_submit(ChangeMembers::AddVoterIds(BTreeSet::new()), former, &members).await?;
@@ -188,11 +190,12 @@ impl Members {
             }
         }
         if id == self.me {
-            // Whoever leads next does it.
+            // A leader does not remove itself: the caller retries on the next leader.
             let target = transfer::hand_over(&self.raft, None, deadline).await?;
             return Err(proposer::not_leader(Some(target)));
         }
-        // First of all, so that the id of an initial member is known as used however this ends.
+        // Retire the id first, so that even an initial member's id is recorded as used if the
+        // removal is interrupted.
         if !retired(&now.view.state, id) {
             return Ok(Step::Note(Command::RetireMember { id }));
         }
@@ -204,7 +207,7 @@ impl Members {
         Ok(Step::Again)
     }
 
-    /// Makes a member of a coordinator that has recorded the cluster.
+    /// Adds a joining coordinator as a learner, once it has persisted the cluster's id.
     pub(super) async fn admit(&self, now: &Now, member: &MemberInfo) -> Result<(), Unanswered> {
         tracing::info!(member = %member.id, peer = member.peer, "a learner joins");
         let (peer, client) = (member.peer.clone(), member.client.clone());
@@ -212,7 +215,7 @@ impl Members {
         self.submit(ChangeMembers::AddNodes(nodes), &now.members).await
     }
 
-    /// Commits a change of the records of members.
+    /// Commits a command that changes the member records.
     pub(super) async fn note(&self, command: Command, origin: &Origin) -> Result<Step, Unanswered> {
         let origin = origin.clone();
         let request = EncodedRequest::new(&Request { command, call: None, origin });
@@ -222,7 +225,8 @@ impl Members {
         Ok(committed.outcome.result.map_or_else(Step::Refused, |_| Step::Again))
     }
 
-    /// Commits a change of Raft's membership, unless it is another one by now: look again.
+    /// Commits a change of Raft's membership, unless the membership is no longer `at`. The caller
+    /// must read it again in either case.
     pub(super) async fn submit(
         &self,
         change: ChangeMembers<u64, MemberAddress>,
@@ -298,7 +302,7 @@ fn add(now: &Now, wanted: Option<MemberId>, peer: &str, client: &str) -> Step {
     Step::Note(Command::AddMember { id, peer, client })
 }
 
-/// Refuses, unless it is too early to tell.
+/// Rejects the change, or retries if a new leader has not had time to hear from the members.
 async fn refuse(objection: conditions::Objection, heard_by: Instant) -> Step {
     if objection.hasty && Instant::now() < heard_by {
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -307,7 +311,7 @@ async fn refuse(objection: conditions::Objection, heard_by: Instant) -> Step {
     Step::Refused(objection.rejection)
 }
 
-/// Whether a member's removal was begun, even if Raft still has it.
+/// Whether a member's removal has begun, even if it is still in Raft's membership.
 pub(super) fn retired(state: &State, id: MemberId) -> bool {
     state.get(&Key::member(id)).is_some_and(|record| {
         matches!(&record.value, Record::Member(member) if member.state == MemberState::Removed)

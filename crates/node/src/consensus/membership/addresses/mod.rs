@@ -1,4 +1,5 @@
-//! Follows members whose machines get other addresses, and keeps the recorded ones right.
+//! Finds members whose addresses have changed, and updates the addresses recorded in the
+//! membership.
 //!
 //! ```text
 //! every member: its own address is not the recorded one --> tells the others until it is
@@ -7,11 +8,12 @@
 //! the leader:   a member answers where it says it is --> the membership gets that address
 //! ```
 //!
-//! So a cluster whose machines all got other addresses finds together by what the configuration files say,
-//! elects a leader, and records the new addresses.
+//! So even if all addresses change, the members find each other through their configuration files,
+//! elect a leader, and record the new addresses.
 //!
-//! Invariants: an address is used only when whoever answers there is that member of this cluster; a
-//! recorded address is replaced only when no second process answers under the member's id.
+//! Invariants: an address is used only if the process there identifies as that member of this
+//! cluster. A recorded address is replaced only if no second process responds under the member's
+//! id.
 
 mod search;
 
@@ -33,24 +35,26 @@ use crate::{
     transport::{Transport, directory::Directory},
 };
 
-/// How often a member looks at all of this.
+/// Interval between reconcile passes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long there is no leader until a member says whom it misses, and how long until it says so again.
+/// Time without a leader before unreachable members are logged, and the interval between such
+/// warnings.
 const SAY_AFTER: Duration = Duration::from_secs(10);
 const SAY_AGAIN: Duration = Duration::from_secs(60);
 
 /// The recorded addresses, by member.
 type Recorded = BTreeMap<MemberId, MemberAddress>;
 
-/// Where members say that they are, when that is not what is recorded.
+/// Addresses that members have announced and that differ from the recorded ones.
 #[derive(Debug, Default)]
 pub(crate) struct Announced(Mutex<Recorded>);
 
 impl Announced {
-    /// Members at most: what a member is no more, or has been recorded, is forgotten at the next look.
+    /// Maximum number of entries. Each pass drops those of former members and those that are now
+    /// recorded.
     const MAX: usize = 100;
 
-    /// Takes what a peer says of itself.
+    /// Stores the address that a peer announces for itself.
     pub(crate) fn take(&self, sender: v1::PeerMember) {
         let address = MemberAddress { peer: sender.peer_address, client: sender.client_address };
         self.put(MemberId(sender.id), address);
@@ -72,30 +76,31 @@ impl Announced {
     }
 }
 
-/// What the keeper needs beside the members.
+/// Dependencies of the address keeper other than `Members`.
 pub(crate) struct AddressParts {
-    /// Goes to the addresses that it is given.
+    /// A transport that dials exactly the given address, bypassing the directory.
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) announced: Arc<Announced>,
-    /// What the configuration says of this member. With seeds, it changes when a name starts to resolve.
+    /// This member's configured address. With seeds, it changes when a name starts to resolve.
     pub(crate) own: watch::Receiver<OwnAddress>,
-    /// The peer addresses in the configuration, with the member's id where it is there.
+    /// The peer addresses in the configuration, each with its member id if one is given.
     pub(crate) configured: Vec<(Option<MemberId>, String)>,
-    /// What this process says of itself in [`v1::IdentifyResponse`].
+    /// The process id that this member reports in [`v1::IdentifyResponse`].
     pub(crate) process: u64,
 }
 
-/// Keeps the addresses. See the module.
+/// The background task that announces this member's address, searches for moved members and, on the
+/// leader, records new addresses.
 pub(crate) struct AddressKeeper {
     members: Members,
     parts: AddressParts,
     search: Search,
-    /// The own address that was logged as not recorded.
+    /// This member's address, as last logged to differ from the recorded one.
     told: Option<MemberAddress>,
-    /// Whether this member was seen to answer at its recorded address.
+    /// Whether this process was verified to respond at its recorded address.
     reached: bool,
-    /// When it is time to say who is missing. None: there is a leader.
+    /// When to log the unreachable members next. `None`: there is a leader.
     say_at: Option<Instant>,
 }
 
@@ -148,7 +153,8 @@ impl AddressKeeper {
         nodes.map(|(id, address)| (MemberId(*id), address.clone())).collect()
     }
 
-    /// The members that may be elsewhere: for a leader those that do not answer it, without a leader all.
+    /// Returns the members that may have moved: on the leader, those that do not respond; without a
+    /// leader, all others; on a follower, none.
     fn silent(&self, recorded: &Recorded) -> Vec<MemberId> {
         let (me, limit) = (self.members.me, self.members.contact_max);
         let others = recorded.keys().copied().filter(|id| *id != me);
@@ -163,12 +169,12 @@ impl AddressKeeper {
         }
     }
 
-    /// Looks for a member that does not answer where it was.
+    /// Searches for a member that does not respond at its last known address.
     async fn find(&self, id: MemberId, recorded: &Recorded) {
         let Some(now) = self.parts.directory.address(id) else { return };
         let announced = self.parts.announced.all().remove(&id).map(|address| address.peer);
         let mut places = search::places(id, &now, announced, recorded, &self.parts.configured);
-        // With a leader, members that have moved reach it and say so.
+        // If there is a leader, members that have moved reach it and announce their address.
         if self.members.contact.leader().is_none() {
             places.extend(search::places_of_others(id, recorded));
         }
@@ -184,7 +190,7 @@ impl AddressKeeper {
     /// Sends the membership to members that may have restarted with an older one, for their readmission.
     async fn notify(&self, silent: &[MemberId]) {
         let logged = self.members.raft.metrics().borrow_watched().membership_config.clone();
-        // None is older than the first.
+        // No member can hold an older membership than the initial one.
         if logged.log_id().is_none_or(|it| it.index == 0) {
             return;
         }
@@ -193,7 +199,8 @@ impl AddressKeeper {
         futures::future::join_all(told).await;
     }
 
-    /// Without a leader for long, says which members do not answer, and what to do if they moved.
+    /// After a long time without a leader, logs the unreachable members and what to do if they
+    /// moved.
     async fn say_who_is_missing(&mut self, recorded: &Recorded) {
         if self.members.contact.leader().is_some() {
             self.say_at = None;
@@ -234,7 +241,7 @@ impl AddressKeeper {
         }
     }
 
-    /// Tells the others where this member is, when that is not what is recorded.
+    /// Announces this member's address to the others, if it differs from the recorded one.
     async fn announce(&mut self, recorded: &Recorded) {
         let me = self.members.me;
         let Some(known) = recorded.get(&me) else { return };
@@ -263,7 +270,7 @@ impl AddressKeeper {
         futures::future::join_all(told).await;
     }
 
-    /// The address of this member, when it is not the recorded one.
+    /// Returns this member's address, if it differs from the recorded one.
     async fn own(&mut self, recorded: &MemberAddress) -> Option<MemberAddress> {
         let OwnAddress { peer, client, listens } = self.parts.own.borrow().clone();
         let named = MemberAddress {
@@ -273,8 +280,8 @@ impl AddressKeeper {
         if named != *recorded {
             return Some(named);
         }
-        // Where it listens need not be where others reach it: that counts only when the recorded address
-        // leads elsewhere.
+        // The listen address need not be the one that peers dial, so use it only if the recorded
+        // address does not reach this process.
         let (peer, client) = listens.filter(|_| peer.is_none() && !self.reached)?;
         let listens = Some(MemberAddress { peer, client }).filter(|listens| listens != recorded)?;
         let answers = self.search.process(self.members.me, &recorded.peer).await;
@@ -282,7 +289,7 @@ impl AddressKeeper {
         (!self.reached).then_some(listens)
     }
 
-    /// As the leader, records the addresses of members that answer where they say they are.
+    /// On the leader, records the announced addresses at which their members respond.
     async fn correct(&self, recorded: &Recorded) {
         let mut proven = BTreeMap::new();
         for (id, address) in self.parts.announced.all() {
@@ -305,7 +312,7 @@ impl AddressKeeper {
         for (member, address) in &proven {
             tracing::info!(member, %address, "recording the new address of a member");
         }
-        // What fails is done at the next look.
+        // A failure is retried in the next pass.
         drop(self.members.submit(ChangeMembers::SetNodes(proven), &now.members).await);
     }
 }

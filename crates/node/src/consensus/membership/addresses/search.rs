@@ -1,4 +1,4 @@
-//! Asks who answers at an address.
+//! Probes addresses to find out which member responds there.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,28 +12,29 @@ use crate::{
     transport::{Lane, Transport},
 };
 
-/// Asks for members of one cluster.
+/// A client that probes for the members of one cluster.
 pub(super) struct Search {
-    /// Goes to the addresses that it is given.
+    /// A transport that dials exactly the given address, bypassing the directory.
     pub(super) transport: Arc<dyn Transport>,
     pub(super) me: MemberId,
     pub(super) cluster: ClusterId,
-    /// How long one has for its answer.
+    /// Timeout of each probe.
     pub(super) patience: Duration,
 }
 
 impl Search {
-    /// The process that answers at an address as this member of this cluster. None: nobody does.
+    /// Returns the id of the process that responds at `address` as member `id` of this cluster, if
+    /// any.
     pub(super) async fn process(&self, id: MemberId, address: &str) -> Option<u64> {
         self.reach(id, address).await.ok()
     }
 
-    /// The same, with the cause if nobody does.
+    /// Like `process`, but returns the cause of a failure.
     pub(super) async fn reach(&self, id: MemberId, address: &str) -> Result<u64, String> {
         self.ask(id, address, None).await
     }
 
-    /// The first of some addresses at which this member answers.
+    /// Returns the first of `addresses` at which member `id` responds.
     pub(super) async fn first(&self, id: MemberId, addresses: &[String]) -> Option<String> {
         let asked = addresses.iter().map(|address| self.process(id, address));
         let answers = futures::future::join_all(asked).await;
@@ -41,18 +42,19 @@ impl Search {
         addresses.get(found).cloned()
     }
 
-    /// Tells another member where this one is. Id 0: whichever member is at that address.
+    /// Announces this member's address to another member. Id 0 addresses whichever member is at
+    /// `address`.
     pub(super) async fn announce(&self, id: MemberId, address: String, own: &MemberAddress) {
         let sender = v1::PeerMember {
             id: self.me.get(),
             peer_address: own.peer.clone(),
             client_address: own.client.clone(),
         };
-        // Told again until the record is right.
+        // Repeated until the recorded address is correct.
         drop(self.ask(id, &address, Some(sender)).await);
     }
 
-    /// Tells another member who the members are.
+    /// Sends the membership to another member.
     pub(super) async fn notify(&self, id: MemberId, address: String, logged: &StoredMembership) {
         let (from, to, cluster_id) = (self.me.get(), id.get(), self.cluster.get());
         let mut notice = v1::MembershipNotice::default();
@@ -64,7 +66,8 @@ impl Search {
         drop(tokio::time::timeout(self.patience, peer.notify(notice)).await);
     }
 
-    /// Whether a member is where it says, and no second process has its data.
+    /// Whether a member responds at its announced address, and no second process runs with its data
+    /// at the recorded one.
     pub(super) async fn is_there(
         &self,
         id: MemberId,
@@ -105,8 +108,8 @@ impl Search {
     }
 }
 
-/// Where a member may be that does not answer where it was: where it said, where the configuration has it,
-/// where it is recorded, and then wherever the configuration has somebody who is no member.
+/// Returns the candidate addresses of an unreachable member, in order: announced, configured,
+/// recorded, then every configured address that belongs to no member. Excludes `now`.
 pub(super) fn places(
     id: MemberId,
     now: &str,
@@ -132,7 +135,8 @@ pub(super) fn places(
     places
 }
 
-/// The recorded addresses of all other members, for one that may have exchanged its address with theirs.
+/// Returns the recorded addresses of all other members, in case `id` has swapped addresses with
+/// one.
 pub(super) fn places_of_others(id: MemberId, recorded: &Recorded) -> impl Iterator<Item = String> {
     recorded.iter().filter(move |(other, _)| **other != id).map(|(_, it)| it.peer.clone())
 }

@@ -1,7 +1,9 @@
-//! The leader of a cluster with seeds moves votes to members that run, and removes dead learners.
+//! Autopilot: the leader of a cluster with seeds moves votes to running members, and removes dead
+//! learners.
 //!
-//! Invariants: no change lowers the number of failures that the voters tolerate; members that an operator added are
-//! never changed; silence counts only from the start of this leader's term.
+//! Invariants: no change lowers the number of failures that the voters tolerate; members that an
+//! operator added are never changed; missed heartbeats count only from the start of this leader's
+//! term.
 
 pub(crate) mod policy;
 pub(crate) mod spares;
@@ -33,7 +35,8 @@ use crate::{
 
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// The background task that observes the members and carries out the policy's changes while this
+/// member leads.
 pub(crate) struct Autopilot {
     members: Members,
     client: Arc<SeedClient>,
@@ -78,7 +81,7 @@ impl Autopilot {
         let membership = self.members.raft.metrics().borrow_watched().membership_config.clone();
         let is_joint = membership.membership().get_joint_config().len() > 1;
         if !is_joint && !membership.voter_ids().any(|voter| voter == self.members.me.get()) {
-            // openraft lets a leader that has given up its vote go on leading.
+            // openraft lets a leader that is no longer a voter continue to lead.
             let deadline = Instant::now() + self.members.contact_max;
             return transfer::hand_over(&self.members.raft, None, deadline).await.map(drop);
         }
@@ -99,7 +102,8 @@ impl Autopilot {
         if now.members.log_id() != membership.log_id() {
             return Ok(());
         }
-        // Probes and the turn take time, in which a member may have failed or returned.
+        // Probing and acquiring the membership lock take time, in which a member may have failed or
+        // returned.
         let mut observed = self.observe(&now.members);
         for (member, occupant) in observed.iter_mut().zip(occupants) {
             member.occupant =
@@ -127,7 +131,8 @@ impl Autopilot {
         })
     }
 
-    /// The other member of this cluster that responds at a silent member's address.
+    /// Returns the other member of this cluster, if any, that responds at an unreachable member's
+    /// address.
     async fn occupant(&self, member: &Observed, membership: &StoredMembership) -> Option<MemberId> {
         if !member.is_managed || !member.is_silent_for(SILENCE_MIN) {
             return None;

@@ -15,15 +15,16 @@ use crate::consensus::membership::steps::retired;
 /// How long a learner may be unreachable before it is removed. Until then it holds back the
 /// feature level.
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(600);
-/// A shorter silence means nothing: a new leader has heard nobody yet.
+/// Minimum time without a response that counts as unreachable: a new leader has not heard from
+/// anyone yet.
 pub(crate) const SILENCE_MIN: Duration = Duration::from_millis(500);
 
 /// What is known of a member apart from the replicated state.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Liveness {
-    /// It responds, and its log is nearly complete.
+    /// Whether the member responds and its log is nearly complete.
     pub(crate) is_caught_up: bool,
-    /// For how long it has not responded. None: it responds.
+    /// How long the member has not responded. `None`: it responds.
     pub(crate) silence: Option<Duration>,
 }
 
@@ -34,9 +35,9 @@ pub(crate) struct Observed {
     pub(crate) is_voter: bool,
     /// False for a member that an operator added.
     pub(crate) is_managed: bool,
-    /// Its removal was begun.
+    /// Whether the member's removal has begun.
     pub(crate) is_retired: bool,
-    /// The cluster takes reports, and it has made none yet.
+    /// Whether the cluster records presence, but this member has not reported any yet.
     pub(crate) is_unannounced: bool,
     pub(crate) presence: Option<Presence>,
     pub(crate) liveness: Liveness,
@@ -68,7 +69,7 @@ pub(crate) struct Policy {
     pub(crate) replace_voters_after: Option<Duration>,
 }
 
-/// Every voter and learner, by id.
+/// Returns an observation of every voter and learner, ordered by id.
 pub(crate) fn observe(
     state: &State,
     membership: &StoredMembership,
@@ -111,7 +112,7 @@ impl Observed {
         self.presence == Some(Presence::Stopped)
     }
 
-    /// None: it is stopped, or has not said.
+    /// Whether the member is a seed. `None`: it is stopped, or has not reported.
     fn is_seed(&self) -> Option<bool> {
         match self.presence? {
             Presence::Running { is_seed, .. } => Some(is_seed),
@@ -124,7 +125,7 @@ impl Observed {
         matches!(self.presence, Some(Presence::Running { is_seed, is_new, .. }) if is_seed || is_new)
     }
 
-    /// The length of its list, if it is a seed.
+    /// Returns the length of the member's seed list, if it is a seed.
     fn seed_count(&self) -> Option<usize> {
         match self.presence? {
             Presence::Running { seeds, is_seed: true, .. } => Some(seeds.into()),
@@ -184,7 +185,7 @@ fn promote(count: usize, wanted: usize, ready: &[&Observed]) -> Option<Action> {
     (total > count).then(|| Action::Promote(promoted.collect()))
 }
 
-/// Moves a vote to a member that makes better use of it.
+/// Moves a vote from a stopped, unreachable or non-seed voter to a better suited learner.
 fn demote(count: usize, voters: &[&Observed], ready: &[&Observed]) -> Option<Action> {
     let pair = |gives: fn(&Observed) -> bool, takes: fn(&Observed) -> bool| {
         let voter = voters.iter().find(|voter| gives(voter))?.id;

@@ -1,4 +1,5 @@
-//! Keeps votes from spare learners whose memory would lower the store's default quota.
+//! Prevents the promotion of spare learners whose small memory would lower the store's default
+//! quota.
 
 use futures::future::join_all;
 use quorate_core::internal::{reported_memory, store_quota};
@@ -8,7 +9,8 @@ use quorate_storage::View;
 use super::policy::{Action, Observed, Policy};
 use crate::transport::seed::SeedClient;
 
-/// The policy's next action, without such learners as successors. A seed or a new member was meant to vote.
+/// Returns the policy's next action, excluding such spares as successors. Seeds and new members are
+/// exempt, since they were meant to vote.
 pub(crate) async fn next_action(
     policy: Policy,
     mut members: Vec<Observed>,
