@@ -1,4 +1,4 @@
-//! Roles and accounts: who may do what.
+//! Role-based access control (RBAC): roles, accounts and tokens.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl Client {
-    /// Creates a role or replaces what it allows.
+    /// Creates a role or replaces its permissions.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -34,12 +34,12 @@ impl Client {
         Call::new(self, PutRole { name: name.clone(), role: Arc::new(role) })
     }
 
-    /// Deletes a role. An error with reason `PRECONDITION_FAILED` while an account has it.
+    /// Deletes a role. Fails with reason `PRECONDITION_FAILED` while an account has the role.
     pub fn delete_role(&self, name: &Name) -> Call<DeleteRole> {
         Call::new(self, DeleteRole { name: name.clone() })
     }
 
-    /// Creates an account or gives it other roles. Its tokens stay.
+    /// Creates an account or replaces its roles. Existing tokens are kept.
     pub fn put_account(
         &self,
         name: &AccountName,
@@ -49,28 +49,28 @@ impl Client {
         Call::new(self, PutAccount { name: name.clone(), roles })
     }
 
-    /// Deletes an account with its tokens. Its open streams end.
+    /// Deletes an account and its tokens, and closes its open streams.
     pub fn delete_account(&self, name: &AccountName) -> Call<DeleteAccount> {
         Call::new(self, DeleteAccount { name: name.clone() })
     }
 
-    /// Adds a token to an account, by its hash: nobody but its holder learns the token itself. `id` is what it is
-    /// called from then on.
+    /// Adds a token to an account. Only the hash is sent, so only the holder knows the token
+    /// itself. `id` identifies the token in later calls.
     pub fn add_token(&self, account: &AccountName, id: &Name, token: Token) -> Call<AddToken> {
         Call::new(self, AddToken { account: account.clone(), id: id.clone(), token })
     }
 
-    /// Takes a token from an account. Streams that were opened with it end.
+    /// Revokes a token and closes the streams that were opened with it.
     pub fn revoke_token(&self, account: &AccountName, id: &Name) -> Call<RevokeToken> {
         Call::new(self, RevokeToken { account: account.clone(), id: id.clone() })
     }
 
-    /// All roles and accounts, by name.
+    /// Lists all roles and accounts, sorted by name.
     pub fn list_access(&self) -> Call<ListAccess> {
         Call::new(self, ListAccess)
     }
 
-    /// Who the cluster takes this client for, and what it may do.
+    /// Returns this client's authenticated account and its permissions.
     pub fn who_am_i(&self) -> Call<WhoAmI> {
         Call::new(self, WhoAmI)
     }
@@ -180,10 +180,10 @@ impl Operation for ListAccess {
     }
 }
 
-/// A record of one kind, with its id.
+/// A typed record with its id.
 type Found<T> = (<T as RecordValue>::Id, Versioned<T>);
 
-/// Records of one kind.
+/// Decodes records that must all be of kind `T`.
 fn values<T: RecordValue + Clone>(
     records: Vec<v1::Record>,
     field: &str,
@@ -198,21 +198,21 @@ fn values<T: RecordValue + Clone>(
     found.ok_or_else(|| ConvertError::new(field, "unexpected record kind"))
 }
 
-/// Asks who the caller is.
+/// Reads the caller's account and permissions.
 #[derive(Debug, Clone)]
 pub struct WhoAmI;
 
-/// Who the cluster takes a client for.
+/// A client's identity and permissions, as the cluster sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Caller {
-    /// Its account. None: it showed neither a certificate nor a token.
+    /// The account. `None` if the client presented neither a certificate nor a token.
     pub account: Option<AccountName>,
-    /// Whether it may do everything.
+    /// Whether the caller has all permissions.
     pub is_unlimited: bool,
-    /// The roles of its account.
+    /// The account's roles.
     pub roles: Vec<Name>,
-    /// What they allow.
+    /// The permissions that the roles grant.
     pub permissions: Vec<Permission>,
 }
 

@@ -1,4 +1,4 @@
-//! Alerts: what is not as it should be, in the whole cluster.
+//! Cluster-wide health alerts.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Client {
-    /// The alerts that are raised, by check and subject.
+    /// Lists the active alerts, sorted by check and subject.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -30,12 +30,12 @@ impl Client {
 #[derive(Debug, Clone)]
 pub struct ListAlerts;
 
-/// An alert that is raised.
+/// An active alert.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundAlert {
-    /// The check, and what it is about.
+    /// The health check and its subject.
     pub id: AlertId,
-    /// As it is stored.
+    /// The stored alert record.
     pub alert: Arc<Alert>,
 }
 
@@ -64,7 +64,8 @@ impl Operation for ListAlerts {
     }
 }
 
-/// An alert of a range's or a watch's records; None when the record is of another kind.
+/// Extracts the alert from a record returned by a range read or a watch. Returns `None` for other
+/// record kinds.
 #[must_use]
 pub fn alert_of(key: &Key, record: &Versioned<Record>) -> Option<FoundAlert> {
     let id = key.id::<Alert>()?;

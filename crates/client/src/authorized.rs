@@ -1,4 +1,4 @@
-//! A connection whose requests show the client's token, if it has one.
+//! A channel that attaches the client's token, if any, to each request.
 
 use std::{
     fmt,
@@ -25,7 +25,7 @@ pub(crate) type ResponseFuture = Either<
     BoxFuture<'static, Result<http::Response<Body>, transport::Error>>,
 >;
 
-/// What carries requests to a coordinator.
+/// The transport to a coordinator: a network channel or an in-process service.
 #[derive(Clone)]
 pub(crate) enum Carrier {
     Network(Channel),
@@ -41,7 +41,7 @@ impl fmt::Debug for Carrier {
     }
 }
 
-/// See the module.
+/// A transport that sets the `Authorization` header of each request.
 #[derive(Debug, Clone)]
 pub(crate) struct AuthorizedChannel {
     carrier: Carrier,
@@ -53,7 +53,7 @@ impl AuthorizedChannel {
         Self { carrier, token }
     }
 
-    /// The token that requests show now.
+    /// Returns the current `Authorization` header value.
     pub(crate) fn token(&self) -> Option<Arc<HeaderValue>> {
         self.token.as_ref().map(|token| token.header())
     }

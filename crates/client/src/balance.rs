@@ -1,4 +1,4 @@
-//! Balancing: what should be elsewhere, and asking for it.
+//! Rebalancing: planning and triggering partition moves between workers.
 
 use quorate_core::plan::Plan;
 use quorate_proto::{ConvertError, v1};
@@ -13,20 +13,21 @@ use crate::{
 pub use crate::compat::Balanced;
 
 impl Client {
-    /// What [`Client::balance`] would do now.
+    /// Returns the plan that [`Client::balance`] would execute now (a dry run).
     pub fn plan_balance(&self) -> Call<PlanBalance> {
         Call::new(self, PlanBalance)
     }
 
-    /// Asks the owners of partitions that should be elsewhere to release them, as the leader does by itself:
-    /// also while it is told not to, and of partitions that were granted lately. Gives what was planned,
-    /// and how many owners were asked. An error with reason `STALE_PLAN` when the cluster changed meanwhile.
+    /// Asks the owners of misplaced partitions to release them, as the leader's automatic balancing
+    /// does. Works even if automatic balancing is off, and also moves recently granted partitions.
+    /// Returns the plan and the number of release requests. Fails with reason `STALE_PLAN` if the
+    /// cluster changed in the meantime.
     pub fn balance(&self) -> Call<Balance> {
         Call::new(self, Balance)
     }
 }
 
-/// Asks what should be elsewhere.
+/// Plans a rebalance without executing it.
 #[derive(Debug, Clone)]
 pub struct PlanBalance;
 
@@ -50,16 +51,16 @@ impl Operation for PlanBalance {
     }
 }
 
-/// Moves partitions that should be elsewhere.
+/// Rebalances partitions across workers.
 #[derive(Debug, Clone)]
 pub struct Balance;
 
-/// What balancing did.
+/// The result of a rebalance.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BalanceOutcome {
-    /// What was planned. The owners of its first wave were asked.
+    /// The plan. The owners in its first wave were asked to release their partitions.
     pub plan: Plan,
-    /// How many partitions were changed by it.
+    /// The number of partitions changed.
     pub changed: u32,
 }
 

@@ -1,4 +1,4 @@
-//! One call: which endpoint to ask, how long, and whether to ask again.
+//! A single call: endpoint selection, timeouts and retries.
 //!
 //! ```text
 //!            +--------------------- another endpoint, or a pause ---------------------+
@@ -8,12 +8,14 @@
 //!                                                                     \-no--> Err
 //! ```
 //!
-//! An attempt that has all the time there is, because it cannot be repeated or is long by nature, goes
-//! to a coordinator that answers (`answering`): one that is frozen would take that time for nothing.
+//! An attempt that cannot be retried, or is long-running, gets the call's whole timeout. It is sent
+//! only to a coordinator known to be responsive (`answering`), because a frozen one would use up
+//! that timeout.
 //!
-//! Invariants: nothing outlasts the deadline. A write is sent again only if no earlier attempt
-//! can have been applied, or with the serial that it had. Once an attempt may have been applied,
-//! no error says that it was not, unless the cluster answered that very serial.
+//! Invariants: no call outlasts its deadline. A write is retried only if no earlier attempt can
+//! have been applied, or with the same sequence number (serial). Once an attempt may have been
+//! applied, no error reports the write as not applied, unless the cluster returned the outcome of
+//! that sequence number.
 
 mod answering;
 mod attempts;
@@ -38,102 +40,103 @@ use crate::{
     sent_mark::MarkingChannel,
 };
 
-/// An answer, with who gave it and as of when.
+/// A call's result, with its response header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response<T> {
-    /// Who answered, and the revision at which the answer was read or that the write made.
+    /// The responding coordinator, and the revision that was read or that the write created.
     pub header: Header,
-    /// The answer.
+    /// The result.
     pub value: T,
 }
 
 impl<T> Response<T> {
-    /// The revision at which the answer was read or that the write made.
+    /// Returns the revision that was read or that the write created.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.header.revision
     }
 
-    /// The answer alone.
+    /// Returns the result without the header.
     #[must_use]
     pub fn into_value(self) -> T {
         self.value
     }
 }
 
-/// Whether an operation may be repeated, and what its answer is held to.
+/// Whether an operation may be retried, and which checks apply to its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Safety {
-    /// Changes nothing; its answer must be as fresh as was asked for.
+    /// Read-only. The response must meet the requested consistency.
     Read,
-    /// Changes nothing; asks a coordinator about itself.
+    /// Read-only query of a coordinator's own status.
     Probe,
-    /// Changes something, at most once when it has a serial.
+    /// A write. Applied at most once if it has a sequence number.
     Write,
-    /// Changes something that no serial counts: sent again only when it was certainly not done.
+    /// A change without a sequence number. Retried only if it was certainly not applied.
     Control,
-    /// Changes something that no serial counts, and harms nobody when it is done twice.
+    /// An idempotent change without a sequence number. Safe to retry.
     Repeatable,
 }
 
-/// What a request carries beside what it asks for.
+/// Request metadata that is sent along with an operation's arguments.
 #[derive(Debug, Clone, Default)]
 pub struct Carried {
-    /// How fresh the answer of a read must be.
+    /// The consistency level of a read.
     pub read: Consistency,
-    /// How a write is applied at most once, and who asks for a change.
+    /// The deduplication and audit data of a write.
     pub context: Option<v1::WriteContext>,
 }
 
-/// One remote procedure: how its request is made, sent and its answer read.
+/// An RPC: how to build and send its request, and how to decode its response.
 ///
 /// Implemented by this library's operations; there is no need to implement it elsewhere.
 pub trait Operation: Clone + Send + Sync + 'static {
-    /// Whether it may be repeated.
+    /// The retry policy.
     const SAFETY: Safety;
-    /// Whether it takes long by nature, as plans do: an attempt may take as long as the call.
+    /// Whether the operation is long-running, like planning. If so, one attempt may use the call's
+    /// whole timeout.
     const IS_LONG: bool = false;
-    /// The request's message.
+    /// The request message.
     type Request: Send + 'static;
-    /// The answer's message.
+    /// The response message.
     type Answer: Send + 'static;
-    /// What the caller gets.
+    /// The decoded result.
     type Output: Send + 'static;
 
-    /// Makes the request.
+    /// Builds the request.
     fn request(&self, carried: Carried) -> Self::Request;
 
-    /// Sends it.
+    /// Sends the request.
     fn send(
         channel: MarkingChannel,
         message_bytes_max: usize,
         request: tonic::Request<Self::Request>,
     ) -> impl Future<Output = Result<tonic::Response<Self::Answer>, Status>> + Send;
 
-    /// The answer's header.
+    /// Returns the response header.
     fn header(answer: &Self::Answer) -> Option<v1::ResponseHeader>;
 
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`ConvertError`] when it is not what it must be.
+    /// Returns [`ConvertError`] if the response is malformed.
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError>;
 }
 
-/// An operation that changes nothing.
+/// A read-only operation.
 pub trait Read: Operation {}
 
-/// An operation that changes what is stored.
+/// An operation that changes the stored state.
 pub trait Write: Operation {}
 
-/// An operation of which it is kept who asked for it, and why.
+/// An operation whose caller and reason are recorded for auditing.
 pub trait Audited: Operation {}
 
 impl<O: Write> Audited for O {}
 
-/// Implements the parts of [`Operation`] that say which procedure it is, and whether it may go on the
-/// stream for small calls.
+/// Implements the parts of [`Operation`] that identify the RPC. `with others` allows the request on
+/// the pipelining stream.
 macro_rules! rpc {
     ($safety:ident, with others, $($procedure:tt)+) => {
         crate::call::rpc!(@procedure $safety, pipelined, $($procedure)+);
@@ -172,7 +175,7 @@ macro_rules! rpc {
 }
 pub(crate) use rpc;
 
-/// A call that is not made yet: set its options, then await it.
+/// A call that has not been sent yet. Set its options, then await it.
 #[derive(Debug, Clone)]
 #[must_use = "a call does nothing unless it is awaited"]
 pub struct Call<O> {
@@ -194,18 +197,18 @@ impl<O: Operation> Call<O> {
         Self { client: client.clone(), operation, options: Options::default() }
     }
 
-    /// Gives another call this one's timeout, endpoint, consistency and reason.
+    /// Copies this call's timeout, endpoint, consistency and reason to `step`.
     pub(crate) fn step<S>(&self, step: Call<S>) -> Call<S> {
         Call { options: self.options.clone(), ..step }
     }
 
-    /// How long it may take with all its retries; the coordinator is told too.
+    /// Sets the timeout for the whole call, including retries. It is propagated to the coordinator.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = Some(timeout);
         self
     }
 
-    /// Asks this coordinator alone, which is one of the client's endpoints.
+    /// Sends the call only to `endpoint`, which must be one of the client's endpoints.
     pub fn via(mut self, endpoint: &Endpoint) -> Self {
         self.options.via = Some(endpoint.clone());
         self
@@ -213,18 +216,19 @@ impl<O: Operation> Call<O> {
 }
 
 impl<O: Read> Call<O> {
-    /// Answered from what the coordinator that is asked has now: no round to the others. Never
-    /// from before what this client has seen, for which the coordinator may have to wait.
+    /// Reads the coordinator's local state, without a quorum round trip. Reads stay monotonic: the
+    /// coordinator may have to wait until it reaches the highest revision that this client has
+    /// seen.
     pub fn local(self) -> Self {
         self.consistency(Consistency::Local)
     }
 
-    /// Answered from this revision or a later one, as soon as the coordinator has it.
+    /// Reads at `revision` or later, as soon as the coordinator has reached it.
     pub fn at_least(self, revision: Revision) -> Self {
         self.consistency(Consistency::AtLeast(revision))
     }
 
-    /// How fresh the answer must be; linearizable unless this is called.
+    /// Sets the read consistency. The default is linearizable.
     pub fn consistency(mut self, consistency: Consistency) -> Self {
         self.options.consistency = consistency;
         self
@@ -232,8 +236,8 @@ impl<O: Read> Call<O> {
 }
 
 impl<O: Audited> Call<O> {
-    /// Why it is done, in a person's words, at most 1,024 bytes: kept with the revision, and shown
-    /// to those who watch.
+    /// Sets a human-readable audit reason of at most 1,024 bytes. It is stored with the revision
+    /// and delivered to watchers.
     pub fn reason(mut self, reason: impl Into<Arc<str>>) -> Self {
         self.options.reason = Some(reason.into());
         self

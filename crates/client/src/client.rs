@@ -1,4 +1,4 @@
-//! The handle through which everything is called.
+//! The client handle, which is the entry point for all calls.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{
     watermark::Watermark,
 };
 
-/// A client of one cluster. Cheap to clone; clones share connections and what was seen.
+/// A client of one cluster. Cheap to clone; clones share connections and the highest revision seen.
 ///
 /// ```no_run
 /// use quorate_client::{Client, ClientConfig};
@@ -47,18 +47,19 @@ impl Drop for Shared {
 }
 
 impl Client {
-    /// Makes a client; connects when first used. Call within a tokio runtime.
+    /// Creates a client that connects on first use. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// When the configuration is wrong.
+    /// Fails if the configuration is invalid.
     pub fn new(config: ClientConfig) -> Result<Self, Error> {
         Self::secured(config, Security::default())
     }
 
-    /// Makes a client whose connections are secured; connects when first used. Call within a tokio runtime.
+    /// Creates a client that uses the given TLS settings and credentials, and connects on first
+    /// use. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// When the configuration is wrong.
+    /// Fails if the configuration is invalid.
     pub fn secured(config: ClientConfig, security: Security) -> Result<Self, Error> {
         Self::embedded(config, security, Embedding::default(), Watermark::default())
     }
@@ -76,25 +77,25 @@ impl Client {
         Ok(Self(Arc::new(Shared { link, endpoints, security, keeper, writes })))
     }
 
-    /// The coordinators' addresses, as configured.
+    /// Returns the configured coordinator addresses.
     #[must_use]
     pub fn endpoints(&self) -> &[Endpoint] {
         &self.0.endpoints
     }
 
-    /// How it was configured.
+    /// Returns the client's configuration.
     #[must_use]
     pub fn config(&self) -> &ClientConfig {
         &self.0.link.config
     }
 
-    /// How its connections are secured.
+    /// Returns the client's TLS settings and credentials.
     #[must_use]
     pub fn security(&self) -> &Security {
         &self.0.security
     }
 
-    /// The highest revision seen: no later read or stream answers from before it.
+    /// Returns the highest revision seen. No later read or stream returns older state.
     #[must_use]
     pub fn seen_revision(&self) -> Revision {
         self.0.link.watermark.revision()
@@ -120,10 +121,9 @@ impl Client {
         &self.0.writes
     }
 
-    /// Ends the session under which this client's writes are applied at most once, if it has one.
-    /// Without this it is ended in the background when the last clone is dropped, as far as the
-    /// runtime lives long enough, else the cluster ends it after its time to live. A later write
-    /// opens another one.
+    /// Closes the session that deduplicates this client's writes, if there is one. A later write
+    /// opens a new session. Without this call, the session is closed in the background when the
+    /// last clone is dropped; if the runtime stops first, it expires after its TTL.
     pub async fn close(&self) {
         self.0.writes.close(self).await;
     }

@@ -1,4 +1,4 @@
-//! The coordinators themselves: what each knows of itself, who they are, who leads.
+//! Coordinator status, membership and leadership.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl Client {
-    /// What one coordinator knows of itself; answered without a quorum too.
+    /// Returns the status of one coordinator. Works without a quorum.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) {
@@ -28,18 +28,19 @@ impl Client {
         Call::new(self, GetStatus).via(endpoint)
     }
 
-    /// The cluster's members.
+    /// Lists the cluster's members.
     pub fn members(&self) -> Call<GetMembers> {
         Call::new(self, GetMembers)
     }
 
-    /// Hands leadership to a voter (None: the most up-to-date one) and waits until it leads.
+    /// Transfers leadership to a voter (`None`: the most up-to-date one) and waits until it is the
+    /// leader.
     pub fn transfer_leader(&self, target: Option<MemberId>) -> Call<TransferLeader> {
         Call::new(self, TransferLeader { target })
     }
 
-    /// Notes that a coordinator joins; it becomes a learner when it is started. Without an id, it
-    /// gets the one after the highest that ever was, or what it has if it was added before.
+    /// Registers a new member, which becomes a learner once it starts. If `id` is `None`, the
+    /// member gets the highest id ever used plus one, or keeps its id if it was already added.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -58,34 +59,34 @@ impl Client {
         Call::new(self, AddMember { id, peer_address, client_address })
     }
 
-    /// Makes a learner a voter. `PRECONDITION_FAILED` while it lags.
+    /// Promotes a learner to voter. Fails with `PRECONDITION_FAILED` while the learner lags.
     pub fn promote_member(&self, id: MemberId) -> Call<PromoteMember> {
         Call::new(self, PromoteMember { id })
     }
 
-    /// Takes a member out for good: its id is never used again. Refused when the voters in contact
-    /// that remain are no majority, unless it is forced.
+    /// Removes a member permanently; its id is never reused. Unless forced, fails if the remaining
+    /// reachable voters would not form a quorum.
     pub fn remove_member(&self, id: MemberId, removal: Removal) -> Call<RemoveMember> {
         Call::new(self, RemoveMember { id, removal })
     }
 }
 
-/// What a coordinator does in the cluster.
+/// A coordinator's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
-    /// Leads.
+    /// The current leader.
     Leader,
-    /// Votes and follows.
+    /// A voting follower.
     Follower,
-    /// Asks for votes.
+    /// A voter that is requesting votes.
     Candidate,
-    /// Follows without a vote.
+    /// A non-voting follower.
     Learner,
 }
 
 impl Role {
-    /// Its name in text and JSON.
+    /// Returns the name used in text and JSON output.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -97,50 +98,51 @@ impl Role {
     }
 }
 
-/// What a coordinator knows of itself. Its id, term and revision are in the answer's header.
+/// A coordinator's own status. Its id, term and revision are in the response header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
     /// The cluster's name.
     pub cluster_name: String,
     /// The address at which it serves clients.
     pub endpoint: String,
-    /// Its role.
+    /// The coordinator's Raft role.
     pub role: Role,
-    /// The leader it knows of.
+    /// The leader known to this coordinator.
     pub leader: Option<MemberId>,
-    /// The last log entry applied.
+    /// The index of the last applied log entry.
     pub applied_index: LogIndex,
-    /// The last log entry in its log.
+    /// The index of the last entry in the log.
     pub last_log_index: LogIndex,
-    /// The last log entry covered by its newest checkpoint; 0: none.
+    /// The last log index covered by the newest checkpoint (Raft snapshot), or 0 if there is none.
     pub checkpoint_index: LogIndex,
     /// The oldest revision from which a watch can start.
     pub oldest_revision: Revision,
     /// Hash of the whole state as of `applied_index`: equal on all coordinators at equal index.
     pub state_hash: StateHash,
-    /// How many records there are.
+    /// The number of records.
     pub records: u64,
     /// The version of the software.
     pub version: String,
-    /// The level that the cluster is at: what all members know and may use.
+    /// The cluster's feature level (cluster version), which all members support and may use.
     pub level: Level,
-    /// The level that this coordinator knows.
+    /// The highest feature level that this coordinator supports.
     pub level_known: Level,
-    /// What it waits for before it is part of a cluster, for people. Empty: it is part of one.
+    /// A human-readable description of what the coordinator is waiting for before it can join a
+    /// cluster. Empty once it has joined.
     pub waits_for: String,
-    /// Of the leader: when it heard each of the other members last.
+    /// On the leader only: the last contact with each other member.
     pub contacts: Vec<MemberContact>,
 }
 
-/// When the leader heard a member last.
+/// The leader's last contact with a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberContact {
     /// The member.
     pub id: MemberId,
-    /// For how long the leader has not heard it. None: it never has.
+    /// The time since the last contact. `None` if there has been none.
     pub silent: Option<Duration>,
-    /// Whether that is longer than the largest election timeout.
+    /// Whether that time exceeds the maximum election timeout.
     pub lost: bool,
 }
 
@@ -154,7 +156,7 @@ impl From<v1::MemberContact> for MemberContact {
     }
 }
 
-/// Asks a coordinator about itself.
+/// Reads a coordinator's own status.
 #[derive(Debug, Clone)]
 pub struct GetStatus;
 
@@ -205,41 +207,41 @@ pub struct GetMembers;
 pub struct Members {
     /// The members, by id.
     pub members: Vec<Member>,
-    /// The leader that the answering coordinator knows of.
+    /// The leader known to the responding coordinator.
     pub leader: Option<MemberId>,
 }
 
 /// A coordinator in the membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its id.
+    /// The member id.
     pub id: MemberId,
-    /// Where clients reach it, `host:port`.
+    /// The address for clients, as `host:port`.
     pub client_address: String,
-    /// Where its peers reach it, `host:port`.
+    /// The address for peers, as `host:port`.
     pub peer_address: String,
-    /// False for a learner, and for one that has not joined yet.
+    /// False for a learner and for a member that has not joined yet.
     pub voter: bool,
-    /// What it is in the cluster.
+    /// The membership state.
     pub state: MemberState,
 }
 
-/// What a member is in the cluster.
+/// A member's state in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberState {
-    /// Votes.
+    /// A voting member.
     Voter,
-    /// Follows without a vote.
+    /// A non-voting member that replicates the log.
     Learner,
-    /// Was added and has not contacted the cluster yet.
+    /// Added, but has not contacted the cluster yet.
     Joining,
-    /// Was removed for good.
+    /// Permanently removed.
     Removed,
 }
 
 impl MemberState {
-    /// Its name in text and JSON.
+    /// Returns the name used in text and JSON output.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -251,12 +253,12 @@ impl MemberState {
     }
 }
 
-/// Whether a member may be removed that the quorum cannot do without.
+/// Whether a removal may cost the cluster its quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Removal {
-    /// No.
+    /// Reject a removal that would lose the quorum.
     KeepingQuorum,
-    /// Yes: nothing can be written until enough of the others are back.
+    /// Remove the member anyway. Writes fail until enough of the other voters are back.
     Forced,
 }
 
@@ -267,7 +269,7 @@ impl Member {
             v1::MemberState::Learner => MemberState::Learner,
             v1::MemberState::Joining => MemberState::Joining,
             v1::MemberState::Removed => MemberState::Removed,
-            // Of a coordinator that does not know states yet.
+            // Sent by an older coordinator that has no member states.
             v1::MemberState::Unspecified if member.voter => MemberState::Voter,
             v1::MemberState::Unspecified => MemberState::Learner,
         };
@@ -304,7 +306,7 @@ impl Operation for GetMembers {
     }
 }
 
-/// Hands leadership over. The answer is who leads now.
+/// Transfers leadership. Returns the new leader.
 #[derive(Debug, Clone)]
 pub struct TransferLeader {
     target: Option<MemberId>,
@@ -327,7 +329,7 @@ impl Operation for TransferLeader {
     }
 }
 
-/// Adds a member. The answer is the member.
+/// Adds a member and returns it.
 #[derive(Debug, Clone)]
 pub struct AddMember {
     id: Option<MemberId>,
@@ -359,7 +361,7 @@ impl Operation for AddMember {
     }
 }
 
-/// Makes a learner a voter. The answer is the member.
+/// Promotes a learner to voter and returns the member.
 #[derive(Debug, Clone)]
 pub struct PromoteMember {
     id: MemberId,
@@ -384,7 +386,7 @@ impl Operation for PromoteMember {
     }
 }
 
-/// Removes a member. The answer is the member that was.
+/// Removes a member and returns it.
 #[derive(Debug, Clone)]
 pub struct RemoveMember {
     id: MemberId,
@@ -411,7 +413,7 @@ impl Operation for RemoveMember {
     }
 }
 
-/// On the wire, 0 is nobody.
+/// Decodes a member id. On the wire, 0 means none.
 fn member_id(id: u64) -> Option<MemberId> {
     (id != 0).then_some(MemberId(id))
 }

@@ -1,4 +1,4 @@
-//! How a client reaches its cluster and how long it waits.
+//! Client configuration: endpoints, timeouts and retries.
 
 use std::{fmt, num::NonZeroUsize, sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use crate::{
     session::{BootClock, Clock},
 };
 
-/// Whether writes are applied at most once unless the configuration says otherwise.
+/// The default of `ClientConfig::exactly_once`.
 const EXACTLY_ONCE_DEFAULT: bool = true;
 
 /// The longest label that a coordinator accepts.
@@ -20,10 +20,10 @@ const LABEL_BYTES_MAX: usize = 128;
 pub struct Endpoint(Arc<str>);
 
 impl Endpoint {
-    /// Reads `host:port` or `http://host:port`.
+    /// Parses `host:port` or `http://host:port`.
     ///
     /// # Errors
-    /// When the text is no such address.
+    /// Fails if `text` is not a valid address.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let address = text.trim().trim_start_matches("http://").trim_end_matches('/');
         let invalid = || Error::invalid("endpoints", format!("{text:?} is not host:port"));
@@ -34,7 +34,7 @@ impl Endpoint {
         if valid { Ok(Self(address.into())) } else { Err(invalid()) }
     }
 
-    /// `host:port`.
+    /// Returns the address as `host:port`.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -47,7 +47,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Which endpoint a client tries first. It stays with one that answers.
+/// The endpoint that a client tries first. The client then sticks to a responsive one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FirstEndpoint {
     /// The first in the list.
@@ -57,8 +57,8 @@ pub enum FirstEndpoint {
     Random,
 }
 
-/// How long to wait before trying again: doubles from `min` to `max`, each time a random part of
-/// it.
+/// Exponential backoff with jitter. The bound doubles from `min` to `max`, and each delay is a
+/// random fraction of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backoff {
     /// The first delay's upper bound.
@@ -67,7 +67,7 @@ pub struct Backoff {
     pub max: Duration,
 }
 
-/// How a client reaches its cluster and how long it waits.
+/// Client configuration: endpoints, timeouts and retries.
 ///
 /// ```
 /// use quorate_client::ClientConfig;
@@ -77,43 +77,44 @@ pub struct Backoff {
 /// ```
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
-    /// The coordinators' client addresses, `host:port`. Not empty.
+    /// The coordinators' client addresses, as `host:port`. Must not be empty.
     pub endpoints: Vec<String>,
     /// Which endpoint to try first.
     pub first: FirstEndpoint,
-    /// How long a call may take with all its retries, unless it says otherwise.
+    /// The default timeout of a call, including all retries.
     pub timeout: Duration,
-    /// How long the first attempt of a call may take before another endpoint is tried; the next ones
-    /// may take longer. An endpoint that is silent for an eighth of it is left as soon as another one
-    /// answers. An attempt that cannot be repeated, because the outcome of a write would be
-    /// unknown, or that is long by nature, such as a plan, has all the time there is, and goes to an
-    /// endpoint that answers.
+    /// The timeout of a call's first attempt, after which another endpoint is tried. Later attempts
+    /// may get longer. An endpoint that is unresponsive for an eighth of this time is abandoned as
+    /// soon as another one responds. An attempt that cannot be retried (a write whose outcome would
+    /// be unknown) or is long-running (such as a plan) gets the call's whole timeout and goes to an
+    /// endpoint known to be responsive.
     pub attempt_timeout: Duration,
-    /// How long connecting may take.
+    /// The timeout for establishing a connection.
     pub connect_timeout: Duration,
-    /// How often a connection is tested by an HTTP/2 ping, idle ones too.
+    /// The interval between HTTP/2 pings, which are also sent on idle connections.
     pub keep_alive_interval: Duration,
-    /// How long the answer to a ping, or to sent data (`TCP_USER_TIMEOUT`, on Linux), may take
-    /// before the connection is given up.
+    /// How long a ping, or sent data (`TCP_USER_TIMEOUT`, on Linux), may go unacknowledged before
+    /// the connection is closed.
     pub keep_alive_timeout: Duration,
-    /// How many connections there are to each endpoint; calls take turns.
+    /// The number of connections to each endpoint. Calls use them round-robin.
     pub connections_per_endpoint: NonZeroUsize,
-    /// How long to wait between attempts when every endpoint was tried.
+    /// The backoff between attempts once every endpoint has been tried.
     pub backoff: Backoff,
     /// The largest message accepted from a coordinator.
     pub message_bytes_max: usize,
-    /// What the client calls itself, at most 128 bytes: kept with every revision that it makes.
-    /// The program's name unless it is set.
+    /// The client's audit label, at most 128 bytes. It is stored with every revision that the
+    /// client creates. Defaults to the program's name.
     pub label: String,
-    /// Why, of writes that do not say it themselves ([`Call::reason`](crate::Call::reason)). May be
-    /// empty.
+    /// The audit reason for writes that do not set their own
+    /// ([`Call::reason`](crate::Call::reason)). May be empty.
     pub reason: String,
-    /// Whether writes are applied at most once however often they must be sent: the first one
-    /// opens a session. Otherwise a write whose outcome is unknown is not sent again.
+    /// Whether writes are deduplicated, so that each is applied at most once despite retries. The
+    /// first write opens a session for this. If false, a write with an unknown outcome is not
+    /// retried.
     pub exactly_once: bool,
-    /// How long the cluster keeps the outcomes of writes after it last heard of this client.
+    /// How long the cluster keeps the outcomes of writes after its last contact with this client.
     pub exactly_once_ttl: Duration,
-    /// What sessions are counted by. Another one is for tests.
+    /// The clock that times session leases. Replace it only in tests.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -141,50 +142,51 @@ impl Default for ClientConfig {
 }
 
 impl ClientConfig {
-    /// The defaults, with these endpoints.
+    /// Returns the default configuration with the given endpoints.
     #[must_use]
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let endpoints = endpoints.into_iter().map(Into::into).collect();
         Self { endpoints, ..Self::default() }
     }
 
-    /// With another limit on how long calls may take.
+    /// Sets the default timeout of a call.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// With this many connections to each endpoint.
+    /// Sets the number of connections to each endpoint.
     #[must_use]
     pub fn with_connections_per_endpoint(self, connections: NonZeroUsize) -> Self {
         Self { connections_per_endpoint: connections, ..self }
     }
 
-    /// With another choice of the first endpoint.
+    /// Sets how the first endpoint is chosen.
     #[must_use]
     pub fn with_first(self, first: FirstEndpoint) -> Self {
         Self { first, ..self }
     }
 
-    /// With another name for itself.
+    /// Sets the client's audit label.
     #[must_use]
     pub fn with_label(self, label: impl Into<String>) -> Self {
         Self { label: label.into(), ..self }
     }
 
-    /// With a reason for writes that do not say one themselves.
+    /// Sets the audit reason for writes that do not set their own.
     #[must_use]
     pub fn with_reason(self, reason: impl Into<String>) -> Self {
         Self { reason: reason.into(), ..self }
     }
 
-    /// With writes that are applied at most once.
+    /// Enables deduplication, so that writes are applied at most once.
     #[must_use]
     pub fn with_exactly_once(self) -> Self {
         Self { exactly_once: true, ..self }
     }
 
-    /// Without sessions of its own: a write whose outcome is unknown is not sent again.
+    /// Disables deduplication. The client opens no session for writes, and does not retry a write
+    /// with an unknown outcome.
     #[must_use]
     pub fn without_exactly_once(self) -> Self {
         Self { exactly_once: false, ..self }
@@ -192,7 +194,7 @@ impl ClientConfig {
 }
 
 impl ClientConfig {
-    /// Who asks for a change, and why, if there is anything to say.
+    /// Returns the audit label and reason for a change, or `None` if both are empty.
     pub(crate) fn audit(&self, reason: Option<&str>) -> Option<v1::WriteContext> {
         let (label, reason) = (self.label.clone(), reason.unwrap_or(&self.reason).to_owned());
         (!label.is_empty() || !reason.is_empty()).then(|| v1::WriteContext {
@@ -203,7 +205,7 @@ impl ClientConfig {
     }
 }
 
-/// The file name of the program, as far as it fits.
+/// Returns the program's file name, truncated to the label limit.
 fn program_name() -> String {
     let path = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
     let mut name = path.file_name().map(|name| name.to_string_lossy().into_owned());

@@ -1,4 +1,4 @@
-//! Connections between partitions: what there is, how each is doing, and what is seen of it.
+//! Connections between partitions: listing them, reading their status and reporting observations.
 
 use std::sync::Arc;
 
@@ -14,20 +14,21 @@ use crate::{
 };
 
 impl Client {
-    /// The connections of one network, or of all, by network, sender and receiver, each with its
-    /// status. [`Call::of_partition`] and [`Call::in_states`] leave others out.
+    /// Lists the connections of one network, or of all networks, with their status. Sorted by
+    /// network, sender and receiver. Filter the result with [`Call::of_partition`] and
+    /// `Call::in_states`.
     pub fn list_connections(&self, network: Option<&Name>) -> Call<ListConnections> {
         let network = network.cloned();
         Call::new(self, ListConnections { network, partition: None, states: Vec::new() })
     }
 
-    /// One connection with its status. An error of kind `NotFound` when it does not exist.
+    /// Returns one connection with its status. Fails with kind `NotFound` if it does not exist.
     pub fn get_connection(&self, id: &ConnectionId) -> Call<GetConnection> {
         Call::new(self, GetConnection { id: id.clone() })
     }
 
-    /// Reports what was seen of connections, by the session that owns an end of each. What is of
-    /// other epochs than the connection's now is left out and counted.
+    /// Reports the observed state of connections. `session` must own one end of each. Reports whose
+    /// epochs differ from the connection's current ones are ignored and counted as stale.
     ///
     /// ```no_run
     /// # async fn example(
@@ -55,21 +56,21 @@ impl Client {
         Call::new(self, ReportConnections { session: session.into(), reports: reports.into() })
     }
 
-    /// Lets a connection that is broken or has failed connect again, as if for the first time. Gives
-    /// whether that changed anything.
+    /// Resets a broken or failed connection so that it connects again from scratch. Returns whether
+    /// anything changed.
     pub fn retry_connection(&self, id: &ConnectionId) -> Call<RetryConnection> {
         Call::new(self, RetryConnection { id: id.clone() })
     }
 }
 
-/// A connection as it is stored, and how it is doing.
+/// A stored connection with its status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundConnection {
-    /// Which.
+    /// The connection's id.
     pub id: ConnectionId,
-    /// As it is stored.
+    /// The stored record.
     pub connection: Versioned<Arc<Connection>>,
-    /// How it is doing. None: it is pending, since an end has no owner.
+    /// The status. `None` while the connection is pending because one end has no owner.
     pub status: Option<ConnectionStatus>,
 }
 
@@ -82,13 +83,13 @@ pub struct ListConnections {
 }
 
 impl Call<ListConnections> {
-    /// Only those that begin or end at this partition.
+    /// Keeps only connections that begin or end at `partition`.
     pub fn of_partition(mut self, partition: &PartitionId) -> Self {
         self.operation.partition = Some(partition.clone());
         self
     }
 
-    /// Only those in one of these states; None: pending.
+    /// Keeps only connections in one of `states`, where `None` means pending.
     pub fn in_states(mut self, states: Vec<Option<ConnectionState>>) -> Self {
         self.operation.states = states;
         self
@@ -163,19 +164,19 @@ fn found(record: v1::Record, field: &str) -> Result<FoundConnection, ConvertErro
     }
 }
 
-/// Reports connections.
+/// Reports the observed state of connections.
 #[derive(Debug, Clone)]
 pub struct ReportConnections {
     session: SessionId,
     reports: Arc<[ConnectionReport]>,
 }
 
-/// What reports came to.
+/// The result of reporting connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReportedConnections {
-    /// How many were news.
+    /// The number of reports that changed a status.
     pub changed: u32,
-    /// How many were of other epochs, or of a connection that is not there.
+    /// The number of reports with non-current epochs or for a nonexistent connection.
     pub stale: u32,
 }
 
@@ -203,7 +204,7 @@ impl Operation for ReportConnections {
     }
 }
 
-/// Asks for another try.
+/// Retries a broken or failed connection.
 #[derive(Debug, Clone)]
 pub struct RetryConnection {
     id: ConnectionId,

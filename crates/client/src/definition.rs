@@ -44,7 +44,8 @@ impl Client {
         Call::new(self, ApplyDefinition { name, definition, force: false, no_wait: false })
     }
 
-    /// A network's spec and options as of one revision. Fails with `NotFound` if it does not exist.
+    /// Returns a network's spec and options as of one revision. Fails with `NotFound` if it does
+    /// not exist.
     pub fn get_definition(&self, name: &Name) -> Call<GetDefinition> {
         Call::new(self, GetDefinition { name: name.clone() })
     }
@@ -90,7 +91,8 @@ pub struct AppliedDefinition {
     pub options_changed: bool,
     /// False if `or_in_steps` had to write the options separately.
     pub atomic: bool,
-    /// The change is accepted, and waits for the network to drain. The other fields describe the planned result.
+    /// Whether the change is accepted but waits for the network to drain. If so, the other fields
+    /// describe the planned result.
     pub is_pending: bool,
     /// Why the network was not drained although the change affects messages in flight.
     pub warning: Option<String>,
@@ -156,14 +158,14 @@ impl Operation for GetDefinition {
     }
 }
 
-/// Asks what applying a definition would do.
+/// Plans a definition without applying it.
 #[derive(Debug, Clone)]
 pub struct PlanDefinition {
     pub(crate) network: PlanNetwork,
     pub(crate) options: Arc<NetworkOptions>,
 }
 
-/// What applying a definition would do.
+/// The result of a dry run of a definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PlannedDefinition {

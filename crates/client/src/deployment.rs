@@ -18,15 +18,16 @@ pub const STALLED_AFTER: Duration = Duration::from_secs(20);
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 const POLL_MIN: Duration = Duration::from_millis(50);
 
-/// How a wait for a drain has ended.
+/// The outcome of waiting for a drain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Waited {
-    /// What was waited for has happened.
+    /// The awaited switch or pause has completed.
     Done,
-    /// Nothing has moved for [`STALLED_AFTER`]. The text completes "waiting for". The cluster goes on waiting.
+    /// There was no progress for [`STALLED_AFTER`]. The text completes the phrase "waiting for".
+    /// The cluster keeps waiting.
     Stalled(String),
-    /// It will not happen, for this reason.
+    /// The switch or pause will not complete, for the given reason.
     Failed(String),
 }
 
@@ -58,10 +59,11 @@ fn get(client: &Client, name: &Name) -> Call<GetStatus> {
     Call::new(client, GetStatus(GetDefinition { name: name.clone() }))
 }
 
-/// What is being done to a network. None: it does not exist, or the coordinator is too old to say.
+/// Returns a network's deployment status, or `None` if the network does not exist or the
+/// coordinator is too old to report it.
 ///
 /// # Errors
-/// The cluster is unavailable, or denies the read.
+/// Fails if the cluster is unavailable or denies the read.
 pub async fn status(client: &Client, name: &Name) -> Result<Option<v1::DeploymentStatus>, Error> {
     match get(client, name).await {
         Err(error)
@@ -74,10 +76,10 @@ pub async fn status(client: &Client, name: &Name) -> Result<Option<v1::Deploymen
     }
 }
 
-/// Applies a definition, and returns as soon as it is in force or pending.
+/// Applies a definition, and returns as soon as it is in effect or pending.
 ///
 /// # Errors
-/// The cluster is unavailable, or rejects the definition.
+/// Fails if the cluster is unavailable or rejects the definition.
 pub async fn submit(
     client: &Client,
     name: &Name,
@@ -89,10 +91,11 @@ pub async fn submit(
     call.or_in_steps().await
 }
 
-/// Waits until a submitted definition is in force, and updates `applied`. `report` gets what it waits for.
+/// Waits until a submitted definition is in effect, and updates `applied`. `report` receives
+/// descriptions of what the drain is waiting for.
 ///
 /// # Errors
-/// The cluster stays unavailable, or the network is deleted.
+/// Fails if the cluster stays unavailable or the network is deleted.
 pub async fn await_switch(
     client: &Client,
     definition: &NetworkDefinition,
@@ -120,7 +123,7 @@ pub async fn await_switch(
 /// Waits until a paused network has no message in flight.
 ///
 /// # Errors
-/// The cluster stays unavailable, or the network is deleted.
+/// Fails if the cluster stays unavailable or the network is deleted.
 pub async fn await_pause(
     client: &Client,
     name: &Name,
@@ -170,7 +173,7 @@ async fn follow(
     }
 }
 
-/// Compares all but the policy, which coordinators complete.
+/// Compares everything except the policy, whose defaults the coordinators fill in.
 fn has_same_processes(stored: &NetworkDefinition, sent: &NetworkDefinition) -> bool {
     let mut spec = quorate_core::internal::logical_spec(&sent.spec);
     spec.canonicalize();
@@ -178,11 +181,12 @@ fn has_same_processes(stored: &NetworkDefinition, sent: &NetworkDefinition) -> b
         == (&spec.processes, &spec.connections, sent.options.encode())
 }
 
-/// Submits the definition that a program carries, unless it has done so before: a worker that restarts with old code must
-/// not undo a later change. None: the network has been changed since, and stays as it is.
+/// Submits a program's built-in definition unless it was submitted before: a worker that restarts
+/// with old code must not undo a later change. Returns `None` if the submission was skipped, which
+/// leaves the network unchanged.
 ///
 /// # Errors
-/// The cluster is unavailable, or rejects the definition.
+/// Fails if the cluster is unavailable or rejects the definition.
 pub async fn submit_once(
     client: &Client,
     name: &Name,
@@ -203,14 +207,14 @@ pub async fn submit_once(
         return Ok(None);
     }
     let applied = submit(client, name, definition, false).await?;
-    // Without it the worker still runs, which may be what frees a full quota.
+    // Not fatal: running the worker may be what frees a full quota.
     if let Err(error) = client.put(key, "").await {
         tracing::warn!(%error, "cannot record the definition: a restart will apply it again");
     }
     Ok(Some(applied))
 }
 
-/// Whether applying a definition would change a network that has no pending change.
+/// Returns whether the network has no pending change and applying `definition` would change it.
 pub async fn is_outdated(client: &Client, name: &Name, definition: &NetworkDefinition) -> bool {
     let planned = client.plan_definition(name, definition.clone(), Vec::new()).or_in_steps().await;
     planned.is_ok_and(|it| {

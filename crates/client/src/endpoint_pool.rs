@@ -1,9 +1,9 @@
 //! The coordinators' addresses and the connections to them.
 //!
-//! Connections are made when first used and again when lost. An endpoint that failed is left
-//! alone for a while, longer each time; the one that answered last is asked first.
+//! Connections are opened lazily and reopened when lost. A failed endpoint is avoided with
+//! exponential backoff. The endpoint that responded last is tried first.
 //!
-//! Invariant: an endpoint counts as one that answers for [`ANSWERED_LATELY`] after an answer.
+//! Invariant: an endpoint counts as responsive for [`ANSWERED_LATELY`] after a response.
 
 use std::{
     sync::{
@@ -28,42 +28,41 @@ use crate::{
     security::Security,
 };
 
-/// How much of one stream, and of all streams of a connection, a coordinator may send before the
-/// client takes it. Bounds what a slow consumer keeps in memory.
+/// HTTP/2 flow-control windows per stream and per connection. They bound the memory that a slow
+/// consumer holds.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
-/// After so long without an answer it is not known whether an endpoint still answers.
+/// How long a response counts as evidence that an endpoint is alive.
 const ANSWERED_LATELY: Duration = Duration::from_secs(1);
 
-/// An endpoint's number in its pool.
+/// An endpoint's index in its pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EndpointIndex(usize);
 
-/// Which endpoints a call has tried since it last waited.
+/// The endpoints that a call has tried in the current round.
 #[derive(Debug, Default)]
 pub(crate) struct TriedEndpoints(Vec<EndpointIndex>);
 
 impl TriedEndpoints {
-    /// One that needs no trying, because it just failed.
+    /// Marks an endpoint as tried, for example because it just failed.
     pub(crate) fn add(&mut self, index: EndpointIndex) {
         if !self.0.contains(&index) {
             self.0.push(index);
         }
     }
 
-    /// One that may be tried again.
+    /// Allows an endpoint to be tried again.
     pub(crate) fn remove(&mut self, index: EndpointIndex) {
         self.0.retain(|tried| *tried != index);
     }
 
-    /// How many.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 }
 
-/// See the module.
+/// The configured endpoints with their connections and health.
 #[derive(Debug)]
 pub(crate) struct EndpointPool {
     members: Vec<Member>,
@@ -77,7 +76,7 @@ struct Member {
     channels: Vec<(AuthorizedChannel, Arc<Pipeline>)>,
     turn: AtomicUsize,
     health: Mutex<Health>,
-    /// Held by who asks whether it answers.
+    /// Held while probing this endpoint.
     asking: tokio::sync::Mutex<()>,
 }
 
@@ -114,7 +113,7 @@ impl EndpointPool {
         self.members.iter().map(|member| &member.endpoint)
     }
 
-    /// How many endpoints there are; never 0.
+    /// Returns the number of endpoints, which is never 0.
     pub(crate) fn len(&self) -> usize {
         self.members.len()
     }
@@ -127,20 +126,20 @@ impl EndpointPool {
         &self.members[index.0].endpoint
     }
 
-    /// A connection to an endpoint; they take turns.
+    /// Returns one of the endpoint's connections, round-robin.
     pub(crate) fn channel(&self, index: EndpointIndex) -> AuthorizedChannel {
         self.connection(index).0
     }
 
-    /// The same, with its stream for small calls.
+    /// Like `channel`, but also returns the connection's pipelining stream.
     pub(crate) fn connection(&self, index: EndpointIndex) -> (AuthorizedChannel, Arc<Pipeline>) {
         let member = &self.members[index.0];
         let turn = member.turn.fetch_add(1, Ordering::Relaxed);
         member.channels[turn % member.channels.len()].clone()
     }
 
-    /// The next endpoint to try: from the preferred one on, the first that has not failed lately;
-    /// if all have, the one that may be tried soonest. None when all were tried.
+    /// Picks the next untried endpoint: the first that is not in backoff, starting from the
+    /// preferred one, or else the one whose backoff ends soonest. Returns `None` if all were tried.
     pub(crate) fn pick(&self, tried: &mut TriedEndpoints) -> Option<EndpointIndex> {
         let (count, now) = (self.members.len(), Instant::now());
         let preferred = self.preferred.load(Ordering::Relaxed);
@@ -150,13 +149,14 @@ impl EndpointPool {
             let retry_at = self.members[index.0].health.lock().retry_at;
             retry_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now))
         };
-        // The first of the least: in turn among those that need no waiting.
+        // `min_by_key` returns the first minimum, which keeps the order among endpoints that are
+        // not in backoff.
         let picked = untried.into_iter().min_by_key(wait)?;
         tried.0.push(picked);
         Some(picked)
     }
 
-    /// The endpoint answered.
+    /// Records a response, and makes the endpoint the preferred one.
     pub(crate) fn succeeded(&self, index: EndpointIndex) {
         let answered_at = Some(Instant::now());
         *self.members[index.0].health.lock() = Health { answered_at, ..Health::default() };
@@ -165,28 +165,30 @@ impl EndpointPool {
         }
     }
 
-    /// Whether the endpoint answered so lately that it need not be asked whether it does.
+    /// Returns whether the endpoint responded recently enough to need no probe.
     pub(crate) fn answered_lately(&self, index: EndpointIndex) -> bool {
         self.answered_within(index, ANSWERED_LATELY)
     }
 
-    /// Whether the last thing heard of the endpoint is an answer, and is no older than this.
+    /// Returns whether the endpoint responded within `age_max` and has not failed since.
     pub(crate) fn answered_within(&self, index: EndpointIndex, age_max: Duration) -> bool {
         let answered_at = self.members[index.0].health.lock().answered_at;
         answered_at.is_some_and(|at| at.elapsed() < age_max)
     }
 
-    /// Whether the endpoint failed since then, and has not answered after that.
+    /// Returns whether the endpoint failed at or after `since` and has not responded since that
+    /// failure.
     pub(crate) fn failed_since(&self, index: EndpointIndex, since: Instant) -> bool {
         self.members[index.0].health.lock().failed_at.is_some_and(|at| at >= since)
     }
 
-    /// Waits until nobody else asks whether the endpoint answers. Held while one does.
+    /// Acquires the endpoint's probe lock, so that only one call probes it at a time.
     pub(crate) async fn asking(&self, index: EndpointIndex) -> tokio::sync::MutexGuard<'_, ()> {
         self.members[index.0].asking.lock().await
     }
 
-    /// The endpoint did not answer, or cannot serve. How long to leave it alone.
+    /// Records that the endpoint is unreachable or cannot serve requests. Returns its backoff
+    /// delay.
     pub(crate) fn failed(&self, index: EndpointIndex) -> Duration {
         let mut health = self.members[index.0].health.lock();
         let (delay, now) = (delay(self.backoff, health.failures), Instant::now());
@@ -200,7 +202,8 @@ impl EndpointPool {
     }
 }
 
-/// How long to wait after `failures` earlier failures: a random half to whole of the bound.
+/// Returns the backoff after `failures` earlier failures, jittered to between 50% and 100% of the
+/// bound.
 pub(crate) fn delay(backoff: Backoff, failures: u32) -> Duration {
     let doubled = backoff.min.saturating_mul(1_u32.checked_shl(failures).unwrap_or(u32::MAX));
     doubled.min(backoff.max).mul_f64(rand::rng().random_range(0.5..=1.0))
@@ -221,8 +224,8 @@ impl Member {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            // Answers to calls that were cancelled meanwhile count here. A limit would end the
-            // connection with its streams after so many in all its life.
+            // Responses to cancelled calls count toward this limit. It covers the connection's
+            // whole lifetime, so any limit would eventually close the connection and its streams.
             .http2_max_local_error_reset_streams(None::<usize>);
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);

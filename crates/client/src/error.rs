@@ -1,6 +1,6 @@
-//! What a call can fail with, and whether a write that failed was applied.
+//! Call errors, and whether a failed write was applied.
 //!
-//! Invariant: an error of a write says `NOT_APPLIED` only if no attempt can have been applied.
+//! Invariant: a write's error reports `NOT_APPLIED` only if no attempt can have been applied.
 
 use std::{error::Error as _, fmt, time::Duration};
 
@@ -10,17 +10,17 @@ use tonic::{Code, ConnectError, Status};
 
 use crate::config::Endpoint;
 
-/// The kinds of errors: what a caller can do about them.
+/// The category of an error, which determines how a caller can react.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// What was asked for is wrong, or a rule forbids it. Asking again gives the same answer.
+    /// The request is invalid or violates a rule. A retry gives the same result.
     Rejected,
-    /// What was asked for does not exist.
+    /// The requested item does not exist.
     NotFound,
-    /// There was no answer, and nothing was applied. Asking again is safe.
+    /// The cluster did not serve the request, and nothing was applied. Safe to retry.
     Unavailable,
-    /// There was no answer, and the write may have been applied, or may yet be.
+    /// No result was received. The write may have been applied, or may still be.
     OutcomeUnknown,
 }
 
@@ -36,98 +36,98 @@ struct Inner {
     connected: bool,
 }
 
-/// Whether a call changes something.
+/// Whether a call has side effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
     None,
     Write,
 }
 
-/// What can be wrong with the session or the serial of a write, rather than with what it does.
+/// A problem with a write's session or sequence number, as opposed to its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CallTrouble {
-    /// The session that the serial belongs to has ended.
+    /// The sequence number's session has ended.
     SessionEnded,
-    /// Too many serials of the session are in flight.
+    /// The session has too many writes in flight.
     WindowFull,
-    /// The serial cannot be used (any more).
+    /// The sequence number is invalid or too old.
     WrongSerial,
 }
 
 impl Error {
-    /// What a caller can do about it.
+    /// Returns the category of the error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.0.kind
     }
 
-    /// Whether the write was applied. Reads are never applied.
+    /// Returns whether the write was applied. Reads always count as not applied.
     #[must_use]
     pub fn outcome(&self) -> WriteOutcome {
         self.0.details.outcome
     }
 
-    /// Why, in the words of the interface. None when there was no answer that says so.
+    /// Returns the API's machine-readable reason, or `None` if no response carried one.
     #[must_use]
     pub fn reason(&self) -> Option<Reason> {
         self.0.details.reason
     }
 
-    /// The gRPC code.
+    /// Returns the gRPC status code.
     #[must_use]
     pub fn code(&self) -> Code {
         self.0.details.code
     }
 
-    /// Whether the same call may succeed later, without being applied twice.
+    /// Returns whether the same call may succeed later, without risk of being applied twice.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.0.kind == ErrorKind::Unavailable
     }
 
-    /// The field that broke a rule, as a path. May be empty.
+    /// Returns the path of the field that violated a rule. May be empty.
     #[must_use]
     pub fn field(&self) -> &str {
         &self.0.details.field
     }
 
-    /// The rule that it broke. May be empty.
+    /// Returns the violated rule. May be empty.
     #[must_use]
     pub fn rule(&self) -> &str {
         &self.0.details.rule
     }
 
-    /// The leader that the coordinator knew of.
+    /// Returns the leader known to the coordinator.
     #[must_use]
     pub fn leader(&self) -> Option<MemberId> {
         self.0.details.leader
     }
 
-    /// The oldest revision from which a stream can start (reason `COMPACTED`).
+    /// Returns the oldest revision from which a stream can start (with reason `COMPACTED`).
     #[must_use]
     pub fn oldest(&self) -> Option<Revision> {
         self.0.details.oldest
     }
 
-    /// When the coordinator wants to be asked again.
+    /// Returns the retry delay that the coordinator requested.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         self.0.details.retry_after
     }
 
-    /// What happened, for a person.
+    /// Returns the human-readable message.
     #[must_use]
     pub fn message(&self) -> &str {
         &self.0.details.message
     }
 
-    /// The coordinator that was asked last.
+    /// Returns the endpoint of the last attempt.
     #[must_use]
     pub fn endpoint(&self) -> Option<&Endpoint> {
         self.0.endpoint.as_ref()
     }
 
-    /// What is wrong with the session or the serial of the write, if that is what is wrong.
+    /// Returns the problem with the write's session or sequence number, if that caused the error.
     pub(crate) fn call_trouble(&self) -> Option<CallTrouble> {
         let of_call = self.field().starts_with("call.") || self.field().starts_with("context.");
         match self.reason()? {
@@ -139,7 +139,8 @@ impl Error {
         }
     }
 
-    /// Whether it is a rejection that apply makes, and so the first outcome of its serial.
+    /// Returns whether the state machine's apply step rejected the write, which makes this the
+    /// recorded outcome of its sequence number.
     pub(crate) fn is_of_apply(&self) -> bool {
         let rejected = matches!(self.kind(), ErrorKind::Rejected | ErrorKind::NotFound);
         rejected
@@ -154,12 +155,12 @@ impl Error {
             })
     }
 
-    /// Something that the caller gave is wrong; found before anything was sent.
+    /// An invalid argument, detected before anything was sent.
     pub(crate) fn invalid(field: impl Into<String>, rule: impl Into<String>) -> Self {
         Self::of(ErrorKind::Rejected, ConvertError::new(field, rule).into())
     }
 
-    /// What was to be changed is not held any more.
+    /// The lock or leadership that the change requires is no longer held.
     pub(crate) fn not_held() -> Self {
         Self::of(ErrorKind::Rejected, ErrorDetails::new(Reason::PreconditionFailed, "not held"))
     }
@@ -170,15 +171,15 @@ impl Error {
         Self::of(ErrorKind::Unavailable, details.with_code(Code::DeadlineExceeded))
     }
 
-    /// The deadline passed while an attempt was under way.
+    /// The deadline passed while an attempt was in flight.
     pub(crate) fn timed_out(effect: Effect, after: Duration) -> Self {
         let message = format!("no response within {after:.1?}");
         let error = Self::no_time(message);
         if effect == Effect::Write { error.into_unknown() } else { error }
     }
 
-    /// Whether another failed attempt of the same call says more about why there is no answer: what a
-    /// coordinator answered says more than that one cannot be reached, and that more than that time ran out.
+    /// Returns whether `other`, from another attempt of the same call, is more informative. A
+    /// coordinator's error response ranks above a connection failure, which ranks above a timeout.
     pub(crate) fn tells_less_than(&self, other: &Self) -> bool {
         let telling = |error: &Self| match error {
             _ if error.is_cut_short() => 0,
@@ -189,16 +190,16 @@ impl Error {
         telling(self) < telling(other)
     }
 
-    /// Whether this only says that time ran out, of something that was certainly not applied.
+    /// Returns whether this is a bare timeout of a request that was certainly not applied.
     fn is_cut_short(&self) -> bool {
         let Inner { kind, details, .. } = &*self.0;
         *kind == ErrorKind::Unavailable
             && details.reason.is_none()
-            // The transport ends an attempt at its deadline as cancelled.
+            // The transport reports an attempt's deadline as a cancellation.
             && matches!(details.code, Code::DeadlineExceeded | Code::Cancelled)
     }
 
-    /// An answer that this library does not understand.
+    /// A response that cannot be decoded.
     pub(crate) fn unreadable(effect: Effect, error: &ConvertError) -> Self {
         let message = format!("invalid response: {error}");
         let details = ErrorDetails { reason: None, ..ErrorDetails::new(Reason::NoQuorum, message) };
@@ -206,7 +207,7 @@ impl Error {
         if effect == Effect::Write { error.into_unknown() } else { error }
     }
 
-    /// An answer from before what this client has seen.
+    /// A response older than the highest revision that this client has seen.
     pub(crate) fn stale(answered: Revision, seen: Revision) -> Self {
         let message = format!(
             "the coordinator is behind: it responded at revision {answered}, but this client has \
@@ -215,14 +216,14 @@ impl Error {
         Self::of(ErrorKind::Unavailable, ErrorDetails::new(Reason::NoQuorum, message))
     }
 
-    /// An answer from another cluster than the one talked to before.
+    /// A response from a different cluster than earlier responses.
     pub(crate) fn wrong_cluster(effect: Effect, message: String) -> Self {
         let details = ErrorDetails::new(Reason::WrongCluster, message);
         let error = Self::of(ErrorKind::Rejected, details);
         if effect == Effect::Write { error.into_unknown() } else { error }
     }
 
-    /// Makes sense of a status.
+    /// Classifies a gRPC status.
     pub(crate) fn from_status(status: &Status, effect: Effect) -> Self {
         let Some(mut details) = ErrorDetails::from_status(status) else {
             return Self::from_bare_status(status, effect);
@@ -234,11 +235,11 @@ impl Error {
             (WriteOutcome::Unknown, _) => ErrorKind::OutcomeUnknown,
             (_, Some(Reason::NotFound)) => ErrorKind::NotFound,
             (_, Some(Reason::NoQuorum | Reason::Overloaded)) => ErrorKind::Unavailable,
-            // Waiting for a revision took too long.
+            // The wait for a revision timed out.
             (_, Some(Reason::FutureRevision)) if details.code == Code::DeadlineExceeded => {
                 ErrorKind::Unavailable
             }
-            // A limit of that coordinator alone: another one may have room.
+            // A per-coordinator limit: another coordinator may have capacity.
             (_, Some(Reason::LimitExceeded)) if details.code == Code::ResourceExhausted => {
                 ErrorKind::Unavailable
             }
@@ -248,7 +249,7 @@ impl Error {
         Self::of(kind, details)
     }
 
-    /// A status without details: made by this side, or by something in between.
+    /// Classifies a status without details, which comes from the local transport or a proxy.
     fn from_bare_status(status: &Status, effect: Effect) -> Self {
         let connected = !never_connected(status);
         let message = match status.source().and_then(innermost) {
@@ -278,14 +279,14 @@ impl Error {
         self
     }
 
-    /// An earlier attempt may have been applied, whatever the last one said.
+    /// Marks the outcome as unknown, because an attempt may have been applied.
     pub(crate) fn into_unknown(mut self) -> Self {
         self.0.kind = ErrorKind::OutcomeUnknown;
         self.0.details.outcome = WriteOutcome::Unknown;
         self
     }
 
-    /// What failed was a step before the write, which was never sent.
+    /// Marks the error as coming from a preparatory step: the write itself was never sent.
     pub(crate) fn before_write(mut self) -> Self {
         if self.0.kind == ErrorKind::OutcomeUnknown {
             self.0.kind = ErrorKind::Unavailable;
@@ -299,7 +300,7 @@ impl Error {
     }
 }
 
-/// Codes of conditions that pass.
+/// Returns whether `code` indicates a transient condition.
 fn passes(code: Code) -> bool {
     matches!(
         code,
@@ -313,7 +314,7 @@ fn passes(code: Code) -> bool {
     )
 }
 
-/// Whether the request was never sent, because there was no connection.
+/// Returns whether connecting failed, so that the request was never sent.
 fn never_connected(status: &Status) -> bool {
     let mut source = status.source();
     while let Some(error) = source {

@@ -1,4 +1,4 @@
-//! Evictions: administrators end the sessions of others. They need feature level 8.
+//! Evictions, by which administrators end other clients' sessions. They require feature level 8.
 //!
 //! An evicted session is no longer renewed. It keeps what it holds until its TTL has run out, because its
 //! holder may act until then.
@@ -29,9 +29,9 @@ impl Client {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EvictedSession {
-    /// Its id.
+    /// The session's id.
     pub id: SessionId,
-    /// It expires about this long after its last renewal, or after a leader change.
+    /// The session expires about this long after its last renewal, or after a leader change.
     pub ttl: Duration,
 }
 

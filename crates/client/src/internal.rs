@@ -1,4 +1,4 @@
-//! What our other crates need of a client. Not part of the released API.
+//! Client internals shared with the other Quorate crates. Not part of the released API.
 
 use std::{any::Any, fmt, sync::Arc};
 
@@ -29,25 +29,27 @@ pub type InProcess =
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Embedding {
-    /// Runs connections and keep-alives.
+    /// The runtime for connections and keep-alives.
     pub runtime: Option<Handle>,
-    /// Dropped with the last user of the client, such as the owner of that runtime.
+    /// A value kept alive until the client's last user is dropped, such as the owner of that
+    /// runtime.
     pub owner: Option<Arc<dyn Any + Send + Sync>>,
     /// Replaces the connections to all endpoints.
     pub in_process: Option<InProcess>,
 }
 
 impl Embedding {
-    /// Makes a client that runs here.
+    /// Creates a client with this embedding.
     ///
     /// # Errors
-    /// When the configuration is invalid.
+    /// Fails if the configuration is invalid.
     pub fn client(&self, config: ClientConfig, security: Security) -> Result<Client, Error> {
         let _entered = self.runtime.as_ref().map(Handle::enter);
         Client::embedded(config, security, self.clone(), Watermark::default())
     }
 
-    /// The runtime for background tasks. None: there is none, as in a destructor on a plain thread.
+    /// Returns the runtime for background tasks, or `None` if there is none, as in a destructor on
+    /// a plain thread.
     pub(crate) fn runtime(&self) -> Option<Handle> {
         self.runtime.clone().or_else(|| Handle::try_current().ok())
     }
@@ -55,19 +57,19 @@ impl Embedding {
 
 /// A cluster that was restored or recovered, and responds at a client's endpoints in place of the client's own.
 ///
-/// A client stays with its cluster, so that its user never sees time go back. Code that can start over from nothing, such as a
-/// worker, continues with a new client.
+/// A client stays bound to its cluster, so that its user never sees revisions go backward. Code
+/// that can restart from scratch, such as a worker, continues with a new client.
 #[derive(Debug, Clone, Copy)]
 pub struct Successor(Identity);
 
 impl Successor {
-    /// The one that has responded to this client, if any.
+    /// Returns the successor that has responded to `client`, if any.
     #[must_use]
     pub fn seen_by(client: &Client) -> Option<Self> {
         client.watermark().successor().map(Self)
     }
 
-    /// A client of this cluster that is configured like `former`.
+    /// Creates a client of this cluster with the configuration of `former`.
     #[must_use]
     pub fn client(self, former: &Client) -> Client {
         let embedding = former.link().embedding.clone();

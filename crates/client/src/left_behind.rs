@@ -18,11 +18,12 @@ const LOOKUPS_MAX: usize = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Change {
     Removed,
-    /// It is a keyed target, and the set of targets has changed.
+    /// The process is a keyed target, and the set of targets has changed.
     Rekeyed,
 }
 
-/// The warnings about a network that is applied already. So a failed lookup is only a warning too.
+/// Returns warnings about state that a change has left behind. The change is already applied, so a
+/// failed lookup is also only a warning.
 pub async fn state_warnings(
     client: &Client,
     network: &Name,
@@ -93,7 +94,7 @@ fn changes<'a>(
     changes
 }
 
-/// The targets that share a port by key, by sender and port.
+/// Returns the key-partitioned targets of each sender and port.
 fn keyed_targets(
     definition: &NetworkDefinition,
 ) -> BTreeMap<(&Name, Option<Name>), BTreeSet<&Name>> {

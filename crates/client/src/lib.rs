@@ -1,20 +1,20 @@
 //! The client library of Quorate.
 //!
-//! [`Client`] calls a cluster through several coordinators, one at a time: it moves on when one
-//! does not answer, waits when it is told to, and stops at the deadline.
+//! [`Client`] calls a cluster through several coordinators, one at a time. It fails over when one
+//! does not respond, backs off when asked to, and gives up at the deadline.
 //!
-//! What callers may rely on:
+//! Guarantees:
 //!
-//! - A read is linearizable unless [`Call::local`] or [`Call::at_least`] says otherwise, and never
-//!   from before what the client has seen, through whichever coordinator.
-//! - A write is applied at most once, however often it must be sent
-//!   ([`ClientConfig::exactly_once`]), and one that fails says whether it was applied
-//!   ([`Error::outcome`]).
-//! - A [`Session`] says that it is lost before anybody else can take what it holds.
-//! - A [`Watch`] goes on over lost connections and coordinators, without gap or repeat.
-//! - An answer from another cluster, or from before a restore, is an error.
+//! - A read is linearizable unless it uses [`Call::local`] or `Call::at_least`. Reads are monotonic
+//!   across coordinators: none returns state older than the client has seen.
+//! - A write is applied at most once, however often it is retried ([`ClientConfig::exactly_once`]).
+//!   A failed write reports whether it was applied (`Error::outcome`).
+//! - A [`Session`] reports its loss before anyone else can acquire what it holds.
+//! - A [`Watch`] resumes after a lost connection or coordinator, without gaps or duplicates.
+//! - A response from another cluster, or from before a restore, is an error.
 //!
-//! Owns endpoints, retries and what was seen. Must not know how coordinators work.
+//! This crate owns endpoints, retries and the highest revision seen. It must not know how
+//! coordinators work.
 
 pub mod access;
 pub mod alerts;

@@ -19,13 +19,13 @@ use crate::{
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::Apply;
 
-/// A partition as it is stored.
+/// A stored partition with its id.
 pub type FoundPartition = (PartitionId, Versioned<Arc<Partition>>);
 
 impl Client {
-    /// Creates or updates a network: it is validated, partitioned and committed with its
-    /// partitions and their connections at one revision. The same spec again changes nothing.
-    /// Its options stay as they are; [`Client::apply_definition`] replaces both.
+    /// Creates or updates a network. The spec is validated, partitioned, and committed with its
+    /// partitions and their connections at one revision. Reapplying the same spec is a no-op. The
+    /// network's options are kept; [`Client::apply_definition`] replaces both.
     ///
     /// ```no_run
     /// # async fn example(
@@ -42,12 +42,12 @@ impl Client {
         Call::new(self, ApplyNetwork { name: name.clone(), spec: Arc::new(spec) })
     }
 
-    /// One network. An error of kind `NotFound` when it does not exist.
+    /// Returns one network. Fails with kind `NotFound` if it does not exist.
     pub fn get_network(&self, name: &Name) -> Call<GetNetwork> {
         Call::new(self, GetNetwork { name: name.clone() })
     }
 
-    /// All networks in numbers, by name.
+    /// Lists the summaries of all networks, sorted by name.
     pub fn list_networks(&self) -> Call<ListNetworks> {
         Call::new(self, ListNetworks)
     }
@@ -58,7 +58,7 @@ impl Client {
         Call::new(self, DeleteNetwork { name: name.clone() })
     }
 
-    /// The partitions of one network, or of all, by network and number.
+    /// Lists the partitions of one network, or of all networks, sorted by network and number.
     pub fn list_partitions(&self, network: Option<&Name>) -> Call<ListPartitions> {
         Call::new(self, ListPartitions { network: network.cloned() })
     }
@@ -71,12 +71,12 @@ pub struct ApplyNetwork {
     spec: Arc<NetworkSpec>,
 }
 
-/// What applying a network did.
+/// The result of applying a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppliedNetwork {
-    /// What was done.
+    /// What happened to the network.
     pub outcome: ApplyOutcome,
-    /// The network in numbers.
+    /// The network's summary.
     pub network: NetworkNumbers,
 }
 
@@ -108,12 +108,12 @@ pub struct GetNetwork {
     name: Name,
 }
 
-/// A network as it is stored, and in numbers.
+/// A stored network with its summary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundNetwork {
-    /// In numbers.
+    /// The summary.
     pub numbers: NetworkNumbers,
-    /// As it is stored.
+    /// The stored record.
     pub network: Versioned<Arc<Network>>,
 }
 
@@ -177,12 +177,12 @@ pub struct DeleteNetwork {
     name: Name,
 }
 
-/// What went with a deleted network.
+/// Counts of the records deleted with a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeletedNetwork {
-    /// How many partitions.
+    /// The number of partitions deleted.
     pub partitions: u32,
-    /// How many connections.
+    /// The number of connections deleted.
     pub connections: u32,
 }
 
@@ -233,7 +233,8 @@ impl Operation for ListPartitions {
     }
 }
 
-/// A partition of a range's or a watch's records; None when the record is of another kind.
+/// Extracts the partition from a record returned by a range read or a watch. Returns `None` for
+/// other record kinds.
 #[must_use]
 pub fn partition(key: &Key, record: &Versioned<Record>) -> Option<FoundPartition> {
     let id = key.as_partition()?;

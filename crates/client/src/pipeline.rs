@@ -1,15 +1,16 @@
-//! Small calls of the store, many on one stream.
+//! Request pipelining: multiplexes small store calls over one stream.
 //!
 //! ```text
 //! callers --> queue --> what waits goes in one message --> coordinator
 //! callers <-- by id <------- what is done comes in one message <--+
 //! ```
 //!
-//! A connection has one such stream, opened when it is first needed. A coordinator of the first release has
-//! none, and large requests would hold up the others: those are sent alone.
+//! Each connection has one such stream, opened on first use. Unary RPCs are used instead for
+//! coordinators of the first release, which lack the stream, and for large requests, which would
+//! cause head-of-line blocking.
 //!
-//! Invariant: a call is marked as sent when it is handed to the stream. One that has no answer when the
-//! stream breaks fails as it would alone.
+//! Invariant: a call is marked as sent when it is handed to the stream. If the stream breaks, calls
+//! in flight fail as unary RPCs would.
 
 use std::{
     collections::BTreeMap,
@@ -39,25 +40,25 @@ use tonic::{Code, Status};
 
 use crate::{authorized::AuthorizedChannel, internal::Embedding, sent_mark::SentMark};
 
-/// The largest request that goes on the stream, bytes.
+/// The maximum size of a pipelined request, in bytes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
-/// Bytes of requests after which a message is sent.
+/// The batch size, in bytes, at which a message is sent.
 const MESSAGE_BYTES: usize = 256 << 10;
-/// Calls that wait for the stream, at most; further callers wait themselves.
+/// The maximum number of queued calls. Further callers block (backpressure).
 const QUEUE_MAX: usize = 1_024;
 
-/// A request that can go on the stream.
+/// A request that can be pipelined.
 pub(crate) trait Pipelined: Message + Sized + Send + 'static {
-    /// Its answer.
+    /// The response type.
     type Answer: Send + 'static;
 
-    /// As it goes there.
+    /// Wraps the request for the stream.
     fn ask(self) -> Asked;
 
-    /// Takes it back.
+    /// Unwraps a request. Returns `None` if it has another type.
     fn unasked(asked: Asked) -> Option<Self>;
 
-    /// The answer, if it is one to such a request.
+    /// Unwraps a response. Returns `None` if it has another type.
     fn answered(answer: Answer) -> Option<Self::Answer>;
 }
 
@@ -93,22 +94,22 @@ pipelined!(
     TransactionRequest -> TransactionResponse as Transaction
 );
 
-/// The stream of one connection.
+/// The pipelining stream of one connection.
 #[derive(Debug)]
 pub(crate) struct Pipeline {
     channel: AuthorizedChannel,
     message_bytes_max: usize,
-    /// The coordinator has no such streams.
+    /// Set once the coordinator is known not to support pipelining.
     is_unknown: AtomicBool,
-    /// Runs the stream. None: the runtime of the first caller.
+    /// The runtime for the stream's task. `None` uses the first caller's runtime.
     runtime: Option<Handle>,
-    /// The way to the stream, and the token that it was opened with.
+    /// The stream's input queue, and the token that the stream was opened with.
     queue: Mutex<Option<Queue>>,
 }
 
 type Queue = (mpsc::Sender<Waiting>, Option<Arc<HeaderValue>>);
 
-/// A call that has no answer yet.
+/// A queued call.
 #[derive(Debug)]
 struct Waiting {
     asked: Asked,
@@ -117,12 +118,12 @@ struct Waiting {
     answer: oneshot::Sender<Told>,
 }
 
-/// What a caller is told.
+/// The result delivered to a caller.
 #[derive(Debug)]
 enum Told {
     Answer(Box<Answer>),
     Failure(Status),
-    /// The coordinator has no such streams: the request goes alone.
+    /// The coordinator does not support pipelining: send the request as a unary RPC.
     Alone(Asked),
 }
 
@@ -137,10 +138,10 @@ impl Pipeline {
         Self { channel, message_bytes_max, is_unknown, queue, runtime }
     }
 
-    /// Asks on the stream.
+    /// Sends a request on the stream and waits for its response.
     ///
     /// # Errors
-    /// The request, when it has to go alone.
+    /// Returns the request if it must be sent as a unary RPC.
     pub(crate) async fn call<M: Pipelined>(
         &self,
         request: M,
@@ -154,7 +155,7 @@ impl Pipeline {
         let (answer, told) = oneshot::channel();
         let waiting = Waiting { asked: request.ask(), timeout_ms, mark, answer };
         if let Err(SendError(Waiting { asked, .. })) = self.queue().send(waiting).await {
-            // The stream has ended, or its runtime has. A call of its own finds out why.
+            // The stream or its runtime has ended. A unary RPC will surface the cause.
             return M::unasked(asked).map_or_else(|| Ok(Err(broken())), Err);
         }
         let wrong =
@@ -170,11 +171,12 @@ impl Pipeline {
         }
     }
 
-    /// The way to the stream, which is opened if it is not there.
+    /// Returns the stream's input queue, opening the stream if necessary.
     fn queue(&self) -> mpsc::Sender<Waiting> {
         let (mut queue, token) = (self.queue.lock(), self.channel.token());
         match &*queue {
-            // With another token the coordinator knows another caller.
+            // A stream is authenticated by the token it was opened with, so a new token needs a new
+            // stream.
             Some((open, with)) if !open.is_closed() && *with == token => open.clone(),
             _ => {
                 let (sender, waiting) = mpsc::channel(QUEUE_MAX);
@@ -191,7 +193,7 @@ fn broken() -> Status {
     Status::unavailable("the connection to the coordinator was lost")
 }
 
-/// Opens the stream and serves it until it ends or nobody can ask any more.
+/// Opens the stream and drives it until it ends or all senders are dropped.
 async fn run(
     mut client: StoreServiceClient<AuthorizedChannel>,
     mut waiting: mpsc::Receiver<Waiting>,
@@ -218,7 +220,7 @@ async fn run(
     }
 }
 
-/// Sends and receives until the stream ends: why it did.
+/// Sends and receives until the stream ends, and returns the cause.
 async fn pump(
     requests: mpsc::Sender<v1::PipelineRequest>,
     mut responses: tonic::Streaming<v1::PipelineResponse>,
@@ -235,7 +237,7 @@ async fn pump(
                     response.answers.into_iter().for_each(|answer| sent.tell(answer));
                     if response.ending {
                         requests = None;
-                        // Who comes from now on asks elsewhere, and does not wait for what is under way here.
+                        // New calls go elsewhere instead of waiting for the calls in flight here.
                         waiting.close();
                     }
                 }
@@ -268,7 +270,7 @@ async fn room(
     requests?.reserve_owned().await.ok()
 }
 
-/// Calls that were sent and have no answer yet.
+/// The calls in flight, by id.
 #[derive(Debug, Default)]
 struct Sent {
     answers: BTreeMap<u64, oneshot::Sender<Told>>,
@@ -276,7 +278,7 @@ struct Sent {
 }
 
 impl Sent {
-    /// The next message: this call, and what else waits.
+    /// Builds the next message from `first` and any other queued calls.
     fn message(
         &mut self,
         first: Waiting,
@@ -299,7 +301,7 @@ impl Sent {
     }
 
     fn tell(&mut self, answer: v1::PipelinedAnswer) {
-        // Who gave up is told nothing.
+        // A response that no caller waits for is dropped.
         let Some(caller) = self.answers.remove(&answer.id) else { return };
         let told = match answer.answer {
             Some(Answer::Failure(failure)) => {

@@ -1,4 +1,4 @@
-//! What would be done, and why things are as they are: nothing is changed.
+//! Dry runs and placement explanations. All are read-only.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,9 +18,9 @@ use crate::{
 };
 
 impl Client {
-    /// What [`Client::apply_network`] would do now, and where the partitions would go that then need a
-    /// worker. `workers`: those that there are supposed to be, with nothing but this network; none: those
-    /// of the cluster.
+    /// Returns what [`Client::apply_network`] would do now, and where the partitions that need a
+    /// worker would be placed. `workers` are hypothetical workers that run only this network. If it
+    /// is empty, the cluster's workers are used.
     pub fn plan_network(
         &self,
         name: &Name,
@@ -31,8 +31,8 @@ impl Client {
         Call::new(self, PlanNetwork { name, spec: Arc::new(spec), workers: workers.into() })
     }
 
-    /// Why a partition is where it is; `only`: and what speaks against this worker, instead of all
-    /// others. An error of kind `NotFound` when one of them does not exist.
+    /// Explains a partition's placement and what counts against the other workers, or against
+    /// `only` if given. Fails with kind `NotFound` if the partition or that worker does not exist.
     pub fn explain_partition(
         &self,
         partition: &PartitionId,
@@ -41,25 +41,25 @@ impl Client {
         Call::new(self, ExplainPartition { partition: partition.clone(), only: only.cloned() })
     }
 
-    /// Where a worker's partitions would go if it were lost now. An error of kind `NotFound` when it
-    /// does not exist.
+    /// Returns where a worker's partitions would move if it were lost now. Fails with kind
+    /// `NotFound` if the worker does not exist.
     pub fn what_if_lost(&self, worker: &Name) -> Call<WhatIfLost> {
         Call::new(self, WhatIfLost { worker: worker.clone() })
     }
 }
 
-/// A worker that there may be.
+/// A hypothetical worker for a dry run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SupposedWorker {
-    /// Its name.
+    /// The worker's name.
     pub name: Name,
-    /// What it gives. A resource that is not named is not limited.
+    /// The resources that the worker offers. An unlisted resource is unlimited.
     pub capacity: Resources,
-    /// What is said of it, such as zone=a.
+    /// The worker's labels, such as `zone=a`.
     pub labels: BTreeMap<String, String>,
 }
 
-/// Asks what applying a network would do.
+/// Plans a network without applying it.
 #[derive(Debug, Clone)]
 pub struct PlanNetwork {
     pub(crate) name: Name,
@@ -67,12 +67,12 @@ pub struct PlanNetwork {
     workers: Arc<[SupposedWorker]>,
 }
 
-/// What applying a network would do, and the network in numbers as it would be.
+/// The result of a dry run of a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedNetwork {
-    /// What it would do.
+    /// The changes that applying the network would make.
     pub plan: NetworkPlan,
-    /// The network as it would be.
+    /// The summary that the network would have.
     pub numbers: NetworkNumbers,
 }
 
@@ -119,7 +119,7 @@ impl Operation for PlanNetwork {
     }
 }
 
-/// Asks why a partition is where it is.
+/// Explains a partition's placement.
 #[derive(Debug, Clone)]
 pub struct ExplainPartition {
     partition: PartitionId,
@@ -150,7 +150,7 @@ impl Operation for ExplainPartition {
     }
 }
 
-/// Asks what would move if a worker were lost.
+/// Simulates the loss of a worker.
 #[derive(Debug, Clone)]
 pub struct WhatIfLost {
     worker: Name,
@@ -176,7 +176,7 @@ impl Operation for WhatIfLost {
     }
 }
 
-/// Reads a part of an answer that must be there.
+/// Decodes a required field of a response.
 pub(crate) fn part<M, T: TryFrom<M, Error = ConvertError>>(
     message: Option<M>,
     field: &str,

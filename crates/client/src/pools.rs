@@ -1,5 +1,4 @@
-//! Pools of resources: putting, deleting and listing them; asking for what they have, and giving it
-//! back.
+//! Resource pools: managing pools, and requesting and releasing allocations.
 
 use std::sync::Arc;
 
@@ -26,8 +25,8 @@ use crate::{
 pub use crate::compat::{ReleaseOne, RequestOne};
 
 impl Client {
-    /// Creates or replaces a pool. An error with reason `CAPACITY_EXCEEDED` when more is granted of it
-    /// than there would be.
+    /// Creates or replaces a pool. Fails with reason `CAPACITY_EXCEEDED` if the current grants
+    /// exceed the new capacity.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -58,24 +57,24 @@ impl Client {
         Call::new(self, PutPool { name: name.clone(), pool: Arc::new(pool) })
     }
 
-    /// Deletes a pool. An error with reason `PRECONDITION_FAILED` while it has allocations.
+    /// Deletes a pool. Fails with reason `PRECONDITION_FAILED` while the pool has allocations.
     pub fn delete_pool(&self, name: &Name) -> Call<DeletePool> {
         Call::new(self, DeletePool(name.clone()))
     }
 
-    /// All pools, by name, with what is granted of them.
+    /// Lists all pools with their usage, sorted by name.
     pub fn list_pools(&self) -> Call<ListPools> {
         Call::new(self, ListPools)
     }
 
-    /// Asks for an amount of a pool. It waits until it is granted: its record says when, so watch that or
-    /// list it. Gives which it is.
+    /// Requests resources from a pool and returns the allocation's id. The allocation stays pending
+    /// until it is granted; watch or list its record to find out when.
     pub fn request_allocation(&self, asked: RequestAllocation) -> Call<AllocationRequest> {
         Call::new(self, AllocationRequest(Arc::new(asked)))
     }
 
-    /// Gives an allocation back, or (without an epoch) withdraws one that waits. An error with reason
-    /// `STALE_EPOCH` when that is not its epoch now.
+    /// Releases an allocation, or withdraws a pending one if `epoch` is `None`. Fails with reason
+    /// `STALE_EPOCH` if `epoch` is not the allocation's current epoch.
     pub fn release_allocation(
         &self,
         id: &AllocationId,
@@ -84,8 +83,8 @@ impl Client {
         Call::new(self, ReleaseAllocation { id: id.clone(), epoch })
     }
 
-    /// Allocations of one pool, or of all, in the order of their keys: those after one of them, as many
-    /// as one answer holds.
+    /// Lists one page of the allocations of one pool, or of all pools, in key order. The page
+    /// starts after `after`.
     pub fn list_allocations(
         &self,
         pool: Option<&Name>,
@@ -149,31 +148,31 @@ impl Operation for DeletePool {
 #[derive(Debug, Clone)]
 pub struct ListPools;
 
-/// A pool as it is stored, and what is granted of it.
+/// A stored pool with its usage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundPool {
-    /// Its name.
+    /// The pool's name.
     pub name: Name,
-    /// As it is stored.
+    /// The stored record.
     pub pool: Versioned<Arc<Pool>>,
-    /// All grants together, those that are revoked too.
+    /// The sum of all grants, including revoked ones.
     pub granted: Resources,
-    /// How many allocations have a grant.
+    /// The number of granted allocations.
     pub grants: u64,
-    /// How many wait.
+    /// The number of pending allocations.
     pub waiting: u64,
-    /// What each tenant has, by name; only those that have allocations.
+    /// The usage of each tenant that has allocations, sorted by name.
     pub tenants: Vec<FoundTenant>,
 }
 
-/// What a tenant has of a pool.
+/// A tenant's usage of a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundTenant {
-    /// Its name.
+    /// The tenant's name.
     pub name: Name,
-    /// All its grants together.
+    /// The sum of the tenant's grants.
     pub granted: Resources,
-    /// How many allocations it has, those that wait too.
+    /// The number of the tenant's allocations, including pending ones.
     pub allocations: u64,
 }
 
@@ -217,7 +216,7 @@ fn found_pool(summary: v1::PoolSummary) -> Result<FoundPool, ConvertError> {
     Ok(FoundPool { name: pool_name, pool, granted, grants, waiting, tenants })
 }
 
-/// Asks for an allocation.
+/// Requests an allocation.
 #[derive(Debug, Clone)]
 pub struct AllocationRequest(Arc<RequestAllocation>);
 
@@ -249,7 +248,7 @@ impl Operation for AllocationRequest {
     }
 }
 
-/// Gives an allocation back.
+/// Releases an allocation.
 #[derive(Debug, Clone)]
 pub struct ReleaseAllocation {
     id: AllocationId,
@@ -286,26 +285,26 @@ pub struct ListAllocations {
     after: Option<AllocationId>,
 }
 
-/// Allocations, as many as one answer holds.
+/// One page of allocations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AllocationPage {
-    /// In the order of their keys.
+    /// The allocations, in key order.
     pub allocations: Vec<FoundAllocation>,
-    /// Whether there are more after these.
+    /// Whether more allocations follow this page.
     pub more: bool,
 }
 
-/// An allocation as it is stored.
+/// A stored allocation with its id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundAllocation {
-    /// Which.
+    /// The allocation's id.
     pub id: AllocationId,
-    /// As it is stored.
+    /// The stored record.
     pub allocation: Versioned<Arc<Allocation>>,
 }
 
 impl FoundAllocation {
-    /// Who holds it: a session's id, or a partition's.
+    /// Returns the id of the session or partition that holds the allocation.
     #[must_use]
     pub fn holder(&self) -> String {
         match &self.allocation.value.holder {
@@ -345,7 +344,8 @@ impl Operation for ListAllocations {
     }
 }
 
-/// A pool of a range's or a watch's records; None when the record is of another kind.
+/// Extracts the pool from a record returned by a range read or a watch. Returns `None` for other
+/// record kinds.
 #[must_use]
 pub fn pool_of(key: &Key, record: &Versioned<Record>) -> Option<(Name, Versioned<Arc<Pool>>)> {
     let name = key.id::<Pool>()?;
@@ -359,7 +359,8 @@ pub fn pool_of(key: &Key, record: &Versioned<Record>) -> Option<(Name, Versioned
     }
 }
 
-/// An allocation of a range's or a watch's records; None when the record is of another kind.
+/// Extracts the allocation from a record returned by a range read or a watch. Returns `None` for
+/// other record kinds.
 #[must_use]
 pub fn allocation_of(key: &Key, record: &Versioned<Record>) -> Option<FoundAllocation> {
     let id = key.as_allocation()?;

@@ -18,7 +18,7 @@ impl Client {
         Call::new(self, SetQuota { prefix: prefix.to_owned(), bytes_max })
     }
 
-    /// The quota of the store, then those of prefixes in key order.
+    /// Lists the store's quota, then the quotas of prefixes in key order.
     pub fn list_quotas(&self) -> Call<ListQuotas> {
         Call::new(self, ListQuotas)
     }
@@ -28,13 +28,14 @@ impl Client {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Quota {
-    /// Empty for the whole store.
+    /// The key prefix. Empty for the whole store.
     pub prefix: String,
     /// Bytes in use, including the overhead of each record.
     pub used_bytes: u64,
-    /// None: the store has no quota yet, because the cluster is below feature level 8.
+    /// The limit. `None` if the store has no quota yet, because the cluster is below feature level
+    /// 8.
     pub bytes_max: Option<u64>,
-    /// The member whose memory determines the quota. None: it was set explicitly.
+    /// The member whose memory determines the quota. `None` if the quota was set explicitly.
     pub derived_from: Option<MemberId>,
     /// The largest store that the members can hold, in bytes, and what limits it, such as `disk of member 2`.
     pub capacity: Option<(u64, String)>,

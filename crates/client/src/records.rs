@@ -1,4 +1,4 @@
-//! Reading and writing records: entries and settings, and reading of every other kind.
+//! Key-value operations: reads of all record kinds, and writes of entries and settings.
 
 use std::sync::Arc;
 
@@ -23,12 +23,12 @@ use crate::{
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::Deleted;
 
-/// A record that was found.
+/// A record with its revisions, as returned by a read.
 pub type FoundRecord = Arc<Versioned<Record>>;
 
-/// What names a record: a [`Key`], or an entry's bytes or text.
+/// A value that identifies a record: a [`Key`], or an entry's key as bytes or text.
 pub trait IntoKey {
-    /// The key.
+    /// Converts the value into a key.
     fn into_key(self) -> Key;
 }
 
@@ -73,9 +73,9 @@ impl IntoKey for &[u8] {
     }
 }
 
-/// What names a range of records: a [`KeyRange`], or whatever names a single one.
+/// A value that identifies a range of records: a [`KeyRange`], or any single key.
 pub trait IntoRange {
-    /// The range.
+    /// Converts the value into a key range.
     fn into_range(self) -> KeyRange;
 }
 
@@ -106,7 +106,7 @@ impl Client {
         Call::new(self, Put { key, value, return_previous: false, session: None })
     }
 
-    /// Reads one record of any kind; None when it does not exist.
+    /// Reads one record of any kind. Returns `None` if it does not exist.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -123,12 +123,12 @@ impl Client {
         Call::new(self, Get { key: key.into_key() })
     }
 
-    /// Reads records of one kind, in key order: one page of them. See [`Call<Range>`].
+    /// Reads one page of records of one kind, in key order. See [`Call<Range>`].
     pub fn range(&self, range: impl IntoRange) -> Call<Range> {
         Call::new(self, Range { range: range.into_range(), limit: 0, count: None })
     }
 
-    /// Reads the keys and revisions of records, without their values: one page of them.
+    /// Reads one page of keys and revisions, without values.
     pub fn keys(&self, range: impl IntoRange) -> Call<Keys> {
         Call::new(self, Keys { range: range.into_range(), limit: 0, count: None })
     }
@@ -138,7 +138,7 @@ impl Client {
         Call::new(self, Count { range: range.into_range() })
     }
 
-    /// Deletes entries (or settings, which are then back at their defaults).
+    /// Deletes entries, or resets settings to their defaults.
     pub fn delete(&self, range: impl IntoRange) -> Call<Delete> {
         Call::new(self, Delete { range: range.into_range(), return_previous: false })
     }
@@ -153,13 +153,13 @@ impl Client {
         self.delete(Key::setting(name))
     }
 
-    /// The settings that are not at their defaults, by name.
+    /// Lists the settings that are not at their defaults, sorted by name.
     pub fn settings(&self) -> Call<Range> {
         self.range(KeyRange::all(Kind::Setting))
     }
 }
 
-/// Writes one record. The answer is the record before, if that was asked for.
+/// Writes one record. Returns the previous record, if requested.
 #[derive(Debug, Clone)]
 pub struct Put {
     key: Key,
@@ -187,7 +187,7 @@ impl Operation for Put {
 }
 
 impl Call<Put> {
-    /// Asks for the record as it was before, if there was one.
+    /// Requests the previous record, if there was one.
     pub fn returning_previous(mut self) -> Self {
         self.operation.return_previous = true;
         self
@@ -227,18 +227,19 @@ impl Operation for Get {
 pub struct Range {
     range: KeyRange,
     limit: u32,
-    /// What to give as the count, where the coordinator is not to count.
+    /// The count to report. If set, the coordinator skips counting.
     count: Option<u64>,
 }
 
-/// Some of the records of a range.
+/// One page of the records in a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     /// The records, in key order.
     pub records: Vec<KeyedRecord>,
-    /// Whether the limit left records out, after the last one here.
+    /// Whether more records follow this page.
     pub more: bool,
-    /// How many records are in the range, whatever the limit. 0 after [`Call::without_count`].
+    /// The number of records in the range, regardless of the limit. 0 after
+    /// [`Call::without_count`].
     pub count: u64,
 }
 
@@ -260,23 +261,24 @@ impl Operation for Range {
 }
 
 impl Call<Range> {
-    /// At most so many records; 0: the cluster's limit (setting `range_records_max`).
+    /// Limits the number of records. 0 means the cluster's limit (setting `range_records_max`).
     pub fn limit(mut self, records: u32) -> Self {
         self.operation.limit = records;
         self
     }
 
-    /// Leaves [`Page::count`] out: counting takes the coordinator time for every record of the range.
+    /// Omits [`Page::count`], since counting takes the coordinator time linear in the size of the
+    /// range.
     pub fn without_count(mut self) -> Self {
         self.operation.count = Some(0);
         self
     }
 
-    /// All records of the range, page by page; [`Self::limit`] is the page's size.
+    /// Streams all records in the range, page by page. [`Self::limit`] sets the page size.
     ///
-    /// Not a snapshot: every page is as of a revision at or after that of the page before, so a
-    /// record that changes meanwhile shows as it is when its page is read. Use a watch that starts
-    /// with a snapshot when all must be as of one revision.
+    /// The pages are not a consistent snapshot. Each is read at or after the revision of the
+    /// previous page, so a record that changes in between appears as of its own page's read. To
+    /// read everything at one revision, use a watch that starts with a snapshot.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -300,7 +302,8 @@ impl Call<Range> {
         })
     }
 
-    /// The page after this one. Its records were counted with this one.
+    /// Returns the call for the page after `page`. The remaining count is derived from that of
+    /// `page`.
     fn after(mut self, page: &Response<Page>) -> Option<Self> {
         let Page { records, count, .. } = &page.value;
         let (last, _) = records.last()?;
@@ -310,7 +313,7 @@ impl Call<Range> {
     }
 }
 
-/// What is left of a range after a key in it.
+/// Returns the part of `range` after `last`.
 fn rest(range: &KeyRange, last: &Key) -> KeyRange {
     let kind = range.kind();
     let start = Bytes::from([&last.bytes[..], &[0]].concat());
@@ -322,7 +325,7 @@ fn rest(range: &KeyRange, last: &Key) -> KeyRange {
     KeyRange::Bounds { kind, start, end }
 }
 
-/// The first key after all that begin with a prefix; empty when there is none.
+/// Returns the first key after all keys with `prefix`, or empty bytes if there is none.
 fn prefix_end(prefix: &[u8]) -> Bytes {
     let kept = prefix.iter().rposition(|byte| *byte != u8::MAX).map_or(0, |at| at + 1);
     let mut end = prefix[..kept].to_vec();
@@ -337,18 +340,18 @@ fn prefix_end(prefix: &[u8]) -> Bytes {
 pub struct Keys {
     range: KeyRange,
     limit: u32,
-    /// As in [`Range`].
+    /// The count to report. If set, the coordinator skips counting.
     count: Option<u64>,
 }
 
-/// Some of the keys of a range.
+/// One page of the keys in a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyPage {
     /// The keys with the revisions of their records, in order.
     pub keys: Vec<(Key, Versioned<()>)>,
-    /// Whether the limit left keys out, after the last one here.
+    /// Whether more keys follow this page.
     pub more: bool,
-    /// How many keys are in the range, whatever the limit. 0 after [`Call::without_count`].
+    /// The number of keys in the range, regardless of the limit. 0 after [`Call::without_count`].
     pub count: u64,
 }
 
@@ -372,13 +375,14 @@ impl Operation for Keys {
 }
 
 impl Call<Keys> {
-    /// At most so many keys; 0: the cluster's limit (setting `range_records_max`).
+    /// Limits the number of keys. 0 means the cluster's limit (setting `range_records_max`).
     pub fn limit(mut self, keys: u32) -> Self {
         self.operation.limit = keys;
         self
     }
 
-    /// Leaves [`KeyPage::count`] out: counting takes the coordinator time for every key of the range.
+    /// Omits [`KeyPage::count`], since counting takes the coordinator time linear in the size of
+    /// the range.
     pub fn without_count(mut self) -> Self {
         self.operation.count = Some(0);
         self
@@ -392,7 +396,7 @@ pub struct Count {
 }
 
 impl Count {
-    /// Counts what cannot be there: asks only who answers, as of when.
+    /// Counts an empty range, as a probe whose only result is the response header.
     pub(crate) fn nothing() -> Self {
         let end = Bytes::from_static(b"\0");
         Self { range: KeyRange::Bounds { kind: Kind::Entry, start: end.clone(), end } }
@@ -429,12 +433,12 @@ pub struct Delete {
     return_previous: bool,
 }
 
-/// What was deleted.
+/// The result of a delete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeletedRecords {
-    /// How many records.
+    /// The number of records deleted.
     pub deleted: u64,
-    /// The records as they were before, if that was asked for.
+    /// The deleted records, if requested.
     pub previous: Vec<KeyedRecord>,
 }
 
@@ -457,7 +461,7 @@ impl Operation for Delete {
 }
 
 impl Call<Delete> {
-    /// Asks for the records as they were before.
+    /// Requests the deleted records.
     pub fn returning_previous(mut self) -> Self {
         self.operation.return_previous = true;
         self

@@ -12,24 +12,25 @@ use crate::{
 };
 
 impl Client {
-    /// Splits a partition: its processes are divided by the network's strategy into so many parts, at least
-    /// 2. One keeps the number, the others get the next free ones; all other partitions stay as they are.
+    /// Splits a partition into `into` parts (at least 2) with the network's strategy. One part
+    /// keeps the partition's number and the others get the next free ones. Other partitions are
+    /// unchanged.
     pub fn split_partition(&self, partition: &PartitionId, into: u32) -> Call<Split> {
         Call::new(self, Split { partition: partition.clone(), into })
     }
 
-    /// What [`Client::split_partition`] would do now.
+    /// Returns what [`Client::split_partition`] would do now (a dry run).
     pub fn plan_split(&self, partition: &PartitionId, into: u32) -> Call<PlanSplit> {
         Call::new(self, PlanSplit { partition: partition.clone(), into })
     }
 
-    /// Merges partitions of one network: all their processes go to the lowest number. The last partitions
-    /// take the numbers that become free.
+    /// Merges partitions of one network into the one with the lowest number. The highest-numbered
+    /// partitions are renumbered to fill the gaps.
     pub fn merge_partitions(&self, partitions: Vec<PartitionId>) -> Call<Merge> {
         Call::new(self, Merge { partitions: partitions.into() })
     }
 
-    /// What [`Client::merge_partitions`] would do now.
+    /// Returns what [`Client::merge_partitions`] would do now (a dry run).
     pub fn plan_merge(&self, partitions: Vec<PartitionId>) -> Call<PlanMerge> {
         Call::new(self, PlanMerge { partitions: partitions.into() })
     }
@@ -63,7 +64,7 @@ impl Operation for Split {
     }
 }
 
-/// Asks what splitting a partition would do.
+/// Plans a split without executing it.
 #[derive(Debug, Clone)]
 pub struct PlanSplit {
     partition: PartitionId,
@@ -117,7 +118,7 @@ impl Operation for Merge {
     }
 }
 
-/// Asks what merging partitions would do.
+/// Plans a merge without executing it.
 #[derive(Debug, Clone)]
 pub struct PlanMerge {
     partitions: Arc<[PartitionId]>,

@@ -1,4 +1,4 @@
-//! Scaling: how many instances of processes there should be, and asking for it.
+//! Autoscaling: planning and triggering changes to the instance counts of processes.
 
 use quorate_core::{Name, plan::ProcessScaling};
 use quorate_proto::{ConvertError, v1};
@@ -12,20 +12,20 @@ use crate::{
 pub use crate::compat::Scaled;
 
 impl Client {
-    /// What [`Client::scale_network`] would do now, for each process whose bounds leave a choice. An error of
-    /// kind `NotFound` when there is no such network.
+    /// Returns what [`Client::scale_network`] would do now for each process whose parallelism
+    /// bounds differ. Fails with kind `NotFound` if the network does not exist.
     pub fn plan_scale(&self, network: &Name) -> Call<PlanScale> {
         Call::new(self, PlanScale { network: network.clone() })
     }
 
-    /// Changes how many instances of a network's processes run, by observed load, as the leader does by itself:
-    /// at once, and also while it is told not to.
+    /// Scales the instance counts of a network's processes by observed load, as the leader's
+    /// autoscaler does. Acts immediately, even if autoscaling is off.
     pub fn scale_network(&self, network: &Name) -> Call<ScaleNetwork> {
         Call::new(self, ScaleNetwork { network: network.clone() })
     }
 }
 
-/// Asks how a network should be scaled.
+/// Plans the scaling of a network without executing it.
 #[derive(Debug, Clone)]
 pub struct PlanScale {
     network: Name,
@@ -57,12 +57,12 @@ pub struct ScaleNetwork {
     network: Name,
 }
 
-/// What scaling did.
+/// The result of scaling a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScaleOutcome {
-    /// What was decided.
+    /// The decision for each process.
     pub decisions: Vec<ProcessScaling>,
-    /// How many processes were changed by it.
+    /// The number of processes changed.
     pub changed: u32,
 }
 

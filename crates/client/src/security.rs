@@ -1,4 +1,4 @@
-//! How a client's connections are secured.
+//! A client's TLS settings and credentials.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -8,8 +8,8 @@ pub use quorate_tls::{Files, TlsError};
 
 use crate::token_file::TokenFile;
 
-/// Whom a client trusts, and what it shows of itself. Nothing, unless it is told otherwise: then it connects without
-/// TLS. Files are read again when they change. A clone shares what was read.
+/// A client's trusted certificate authority (CA) and its own credentials. The default has neither,
+/// and connects without TLS. Files are reloaded when they change. Clones share the loaded data.
 ///
 /// ```no_run
 /// use quorate_client::{Client, ClientConfig, security::{Files, Security}};
@@ -28,18 +28,18 @@ pub struct Security {
 }
 
 impl Security {
-    /// Reads certificates, and connects only with TLS. Blocks.
+    /// Loads certificates, and requires TLS for all connections. Does blocking IO.
     ///
     /// # Errors
-    /// What is wrong with which file.
+    /// Fails if a file is unreadable or invalid. The error names the file.
     pub fn read(files: Files) -> Result<Self, TlsError> {
         Ok(Self { certificates: Some(Certificates::open(files)?), token: None })
     }
 
-    /// The same, with the token in a file, which says whose account this client has. Blocks.
+    /// Adds a token, read from `file`, that authenticates the client's account. Does blocking IO.
     ///
     /// # Errors
-    /// When the file has no token, or connections are not made with TLS: others could read it.
+    /// Fails if the file has no token, or if TLS is off, which would expose the token.
     pub fn with_token_file(self, file: impl Into<PathBuf>) -> Result<Self, TlsError> {
         if !self.is_secured() {
             return Err(TlsError::Invalid("a token requires TLS: provide a CA file".into()));
@@ -47,24 +47,24 @@ impl Security {
         Ok(Self { token: Some(Arc::new(TokenFile::open(file.into())?)), ..self })
     }
 
-    /// Whether connections are made with TLS.
+    /// Returns whether connections use TLS.
     #[must_use]
     pub fn is_secured(&self) -> bool {
         self.certificates.is_some()
     }
 
-    /// Whom it trusts, and what it shows. None: connections are made without TLS.
+    /// Returns the trusted CA and the client's own certificate, or `None` without TLS.
     #[must_use]
     pub fn certificates(&self) -> Option<&Certificates> {
         self.certificates.as_ref()
     }
 
-    /// The token that requests show.
+    /// Returns the token that requests carry.
     pub(crate) fn token(&self) -> Option<Arc<TokenFile>> {
         self.token.clone()
     }
 
-    /// Connects through this connector of TCP.
+    /// Wraps a TCP connector, adding TLS if it is configured.
     pub(crate) fn connector(
         &self,
         tcp: HttpConnector,

@@ -16,7 +16,8 @@ pub fn authorize(client: &Client, network: &Name) -> Call<Authorize> {
     Call::new(client, Authorize(network.clone()))
 }
 
-/// Gets a ticket for links to the worker with this session. None: the client's certificate identifies it.
+/// Requests a ticket for links to the worker with this session. Returns `None` if the client's
+/// certificate already identifies it.
 #[must_use]
 pub fn issue_ticket(client: &Client, worker: SessionId) -> Option<Call<IssueTicket>> {
     let security = client.security();
@@ -24,7 +25,7 @@ pub fn issue_ticket(client: &Client, worker: SessionId) -> Option<Call<IssueTick
     (security.token().is_some() || !has_certificate).then(|| Call::new(client, IssueTicket(worker)))
 }
 
-/// Asks, for the worker with this session, whether at most 64 senders may send.
+/// Checks, on behalf of the worker with this session, whether up to 64 senders are authorized.
 pub fn check(client: &Client, worker: SessionId, senders: Vec<v1::LinkSender>) -> Call<Check> {
     Call::new(client, Check(worker, senders))
 }

@@ -1,14 +1,15 @@
-//! Which coordinator answers.
+//! Finds a responsive coordinator with staggered (hedged) probes.
 //!
 //! ```text
 //!   ask the first -- 250 ms, or it fails --> ask the second too -- ... --> who answers first
 //!        ^ again after a pause, if it failed
 //! ```
 //!
-//! A call that waits for an endpoint that may be gone asks too ([`gone`]).
+//! A call that is waiting on a possibly dead endpoint also probes ([`gone`]).
 //!
-//! What is asked is a read of nothing, as fresh as the call wants it: who answers that of a write has a
-//! leader and a majority behind it. Changes nothing, so that any number may be asked.
+//! The probe is an empty read at the call's consistency level. For a write, a response shows that
+//! the coordinator has a leader and a quorum. Probes have no side effects, so any number may be
+//! sent.
 
 use std::time::Duration;
 
@@ -25,11 +26,11 @@ use crate::{
     sent_mark::{MarkingChannel, SentMark},
 };
 
-/// Finds an endpoint that answers, `first` if it does. Each may take `stagger` before the next one is
-/// asked too.
+/// Finds a responsive endpoint, preferring `first`. Each endpoint gets `stagger` before the next
+/// one is probed as well.
 ///
 /// # Errors
-/// The last failure, when none answers by the deadline.
+/// Returns the last failure if no endpoint responds by the deadline.
 pub(super) async fn find(
     client: &Client,
     first: EndpointIndex,
@@ -71,7 +72,8 @@ pub(super) async fn find(
     }
 }
 
-/// Returns when an endpoint, which was sent a call at `sent_at`, is silent while another one answers.
+/// Waits until the endpoint that was sent a call at `sent_at` is unresponsive while another one
+/// responds.
 pub(super) async fn gone(
     client: &Client,
     index: EndpointIndex,
@@ -82,7 +84,7 @@ pub(super) async fn gone(
 ) {
     let pool = client.pool();
     loop {
-        // Of the calls that wait for it, one asks for all.
+        // One waiting call probes on behalf of all calls to this endpoint.
         let asking = pool.asking(index).await;
         if pool.failed_since(index, sent_at) {
             return;
@@ -102,7 +104,7 @@ pub(super) async fn gone(
     }
 }
 
-/// Asks an endpoint after a pause. One that refuses to say answers too.
+/// Probes an endpoint after `pause`. A non-retryable error counts as a response.
 async fn ask(
     client: &Client,
     index: EndpointIndex,

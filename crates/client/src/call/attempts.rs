@@ -1,4 +1,4 @@
-//! The attempts of one call, and what each that failed means for the next.
+//! The retry loop of a call, and how each kind of failure affects the next attempt.
 //!
 //! ```text
 //!   failed attempt            without serial     with serial
@@ -8,9 +8,10 @@
 //!   a rejection               Err                Err: the first outcome of the serial
 //! ```
 //!
-//! What few calls need is boxed, so that the future of every call stays small.
+//! Rarely used futures are boxed to keep the future of every call small.
 //!
-//! Invariant: a serial is finished, and with it never applied later, when its call has ended.
+//! Invariant: when a call ends, its sequence number (serial) is marked finished and so is never
+//! applied later.
 
 use std::{
     future::Future,
@@ -35,12 +36,13 @@ use crate::{
     sent_mark::{MarkingChannel, SentMark},
 };
 
-/// An endpoint may be silent for this part of an attempt: 250 ms unless the configuration says otherwise.
+/// `attempt_timeout` divided by this is the delay before other endpoints are probed: 250 ms by
+/// default.
 const STAGGERS_PER_ATTEMPT: u32 = 8;
-/// A retry needs this much time, or 2% of a shorter call's.
+/// The minimum time left for a retry, or 2% of the call's timeout if that is less.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// The retry state of one call.
 pub(super) struct Attempts<'a, O> {
     call: &'a Call<O>,
     effect: Effect,
@@ -49,24 +51,25 @@ pub(super) struct Attempts<'a, O> {
     only: Option<EndpointIndex>,
     tried: TriedEndpoints,
     rounds: u32,
-    /// An endpoint was asked again at once because what failed was behind it.
+    /// Whether the call has used its one immediate retry of an endpoint that reported an upstream
+    /// failure.
     has_returned: bool,
-    /// An attempt may have been applied.
+    /// Whether an attempt may have been applied.
     tainted: bool,
-    /// How long an attempt may take that can be repeated. Grows, so that repeats to a cluster that is
-    /// slow do not make it slower, and one of them has the time that it needs.
+    /// The timeout of a retryable attempt. It doubles when exceeded, so that retries do not add
+    /// load to a slow cluster and one of them eventually gets enough time.
     patience: Duration,
-    /// The serial of a write that is applied at most once.
+    /// The sequence number of an at-most-once write.
     ticket: Option<Ticket>,
 }
 
-/// What comes after a failed attempt.
+/// The action after a failed attempt.
 enum Next {
-    /// Another one.
+    /// Retry.
     Again,
-    /// Another one, with a serial of another session.
+    /// Retry with a sequence number from a new session.
     Renew,
-    /// Nothing.
+    /// Give up.
     End(Error),
 }
 
@@ -139,10 +142,11 @@ impl<'a, O: Operation> Attempts<'a, O> {
         }
     }
 
-    /// What a failure says of its endpoint.
+    /// Updates the endpoint's health and the attempt timeout after a failure.
     fn failed_at(&mut self, index: EndpointIndex, sent_at: Instant, error: &Error) {
         let (pool, took) = (self.call.client.pool(), sent_at.elapsed());
-        // It waited for another coordinator, such as a leader that is gone, and says so itself.
+        // The endpoint is alive: it reported a failure after waiting for another coordinator, such
+        // as a dead leader.
         if !self.has_returned && took >= self.stagger() && error.reason().is_some() {
             self.has_returned = true;
             self.tried.remove(index);
@@ -162,14 +166,14 @@ impl<'a, O: Operation> Attempts<'a, O> {
         O::SAFETY == Safety::Write && self.call.client.config().exactly_once
     }
 
-    /// Whether the next attempt has all the time there is. Given up, a write without a serial could
-    /// not be repeated, and a call that is long by nature would begin anew.
+    /// Returns whether the next attempt gets the whole remaining timeout. If abandoned, a write
+    /// without a sequence number could not be retried, and a long-running call would start over.
     fn has_all_the_time(&self) -> bool {
         O::IS_LONG || (self.effect == Effect::Write && self.ticket.is_none())
     }
 
-    /// The endpoint of the next attempt. One that has all the time there is goes to an endpoint that
-    /// answers.
+    /// Chooses the endpoint for the next attempt. An attempt that gets the whole remaining timeout
+    /// goes to an endpoint known to be responsive.
     async fn choose(&mut self) -> Result<EndpointIndex, Error> {
         if let Some(index) = self.only {
             return Ok(index);
@@ -182,7 +186,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         answering::find(client, index, read, self.stagger(), self.deadline).boxed().await
     }
 
-    /// How long an endpoint may be silent before others are asked whether they answer.
+    /// Returns how long an endpoint may be unresponsive before others are probed.
     fn stagger(&self) -> Duration {
         self.call.client.config().attempt_timeout / STAGGERS_PER_ATTEMPT
     }
@@ -212,21 +216,22 @@ impl<'a, O: Operation> Attempts<'a, O> {
                 }
             }
             (ErrorKind::Unavailable, _) | (_, Some(CallTrouble::WindowFull)) => Next::Again,
-            // It was refused whole, and every attempt before it was not applied either.
+            // This attempt was rejected outright, and no earlier one was applied.
             (_, Some(CallTrouble::SessionEnded)) if !self.tainted => Next::Renew,
-            // What came of this very serial.
+            // The definitive outcome of this sequence number.
             (_, None) if self.ticket.is_some() && error.is_of_apply() => Next::End(error.clone()),
             _ => Next::End(self.in_doubt(error.clone())),
         }
     }
 
-    /// An earlier attempt may have been applied, whatever the last one said.
+    /// Marks the outcome as unknown if an earlier attempt may have been applied, regardless of the
+    /// last error.
     fn in_doubt(&self, error: Error) -> Error {
         if self.tainted { error.into_unknown() } else { error }
     }
 
-    /// Waits before the next attempt: not at all while there are endpoints that were not tried,
-    /// unless the coordinator says how long. False when there is no time left for another one.
+    /// Backs off before the next attempt. There is no delay while untried endpoints remain, unless
+    /// the coordinator requests one. Returns false if no time is left for another attempt.
     async fn pause(&mut self, error: &Error) -> bool {
         let untried = self.only.is_none() && self.tried.len() < self.call.client.pool().len();
         let mut wait = Duration::ZERO;
@@ -264,7 +269,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         let channel = MarkingChannel::new(channel, mark.clone()).with_pipeline(pipeline, timeout);
         let sent = pin!(O::send(channel, client.config().message_bytes_max, request));
         let result = self.while_it_is_there(index, now, end, sent).await;
-        // What was not sent changed nothing.
+        // A request that was never sent had no effect.
         let effect = if mark.is_set() { self.effect } else { Effect::None };
         let answer = match result {
             None => return Err(Error::timed_out(effect, self.started.elapsed())),
@@ -274,7 +279,8 @@ impl<'a, O: Operation> Attempts<'a, O> {
         self.accept(answer, floor)
     }
 
-    /// Waits until the end of an attempt, or until its endpoint is silent while another one answers.
+    /// Waits for the response. Returns `None` at `end`, or once the endpoint is unresponsive while
+    /// another one responds.
     async fn while_it_is_there<T>(
         &self,
         index: EndpointIndex,
@@ -298,7 +304,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         }
     }
 
-    /// What a change carries, if there is anything to say.
+    /// Returns the deduplication and audit context of a write, if it has any.
     fn context(&self) -> Option<v1::WriteContext> {
         if self.effect != Effect::Write {
             return None;
@@ -309,7 +315,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         Some(v1::WriteContext { label, reason, ..ticket.context() })
     }
 
-    /// What to ask for, so that the answer is not from before `floor`.
+    /// Returns the consistency level that keeps the response at revision `floor` or later.
     fn read_as(&self, floor: Revision) -> Consistency {
         match self.call.options.consistency {
             Consistency::Linearizable => Consistency::Linearizable,

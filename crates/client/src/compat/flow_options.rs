@@ -22,59 +22,61 @@ use crate::{
     network::AppliedNetwork,
 };
 
-/// See the module. What is not named is left as it is by default.
+/// A network's options in the format of release 0.1. Omitted fields have their defaults.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FlowOptions {
-    /// The load to which its processes are scaled, in parts per million. None: as the cluster's settings say.
+    /// The autoscaling target load of the network's processes, in parts per million. `None` uses
+    /// the cluster setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scale_target_ppm: Option<u32>,
     /// Whether a partition starts only once the pool has granted what it needs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub wait_for_grant: bool,
-    /// Of processes.
+    /// Options by process.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub processes: BTreeMap<Name, ProcessOptions>,
-    /// Of edges, by the process that sends and the one that receives.
+    /// Edge options, by sending process and then receiving process.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub connections: BTreeMap<Name, BTreeMap<Name, EdgeOptions>>,
 }
 
-/// How a process is configured.
+/// The options of a process.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessOptions {
-    /// Handed to its component. Null: nothing is.
+    /// The configuration passed to the process's component. Null means none.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub config: Value,
-    /// How often a message is tried that makes it crash. None: as the worker has it.
+    /// The number of attempts for a message that crashes the process. `None` uses the worker's
+    /// default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempts: Option<u32>,
-    /// The load to which it is scaled, in parts per million. None: as its network.
+    /// The autoscaling target load, in parts per million. `None` uses the network's target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scale_target_ppm: Option<u32>,
 }
 
-/// Which messages go over an edge.
+/// The routing options of an edge.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EdgeOptions {
-    /// Those that the process sends from this port. None: from `out`.
+    /// The output port whose messages the edge carries. `None` means `out`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<Name>,
-    /// Who else gets them.
+    /// How messages are shared with the port's other edges.
     #[serde(skip_serializing_if = "EdgeShare::is_copy")]
     pub share: EdgeShare,
 }
 
-/// Which of the edges of a port get a message.
+/// How a port's messages are distributed among its edges.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EdgeShare {
-    /// Each gets a copy.
+    /// Every edge gets a copy (broadcast).
     #[default]
     Copy,
-    /// One of those that say so gets it, chosen by the message's key.
+    /// One of the edges with this mode gets the message, chosen by the message's key.
     Key,
 }
 
@@ -85,28 +87,28 @@ impl EdgeShare {
 }
 
 impl FlowOptions {
-    /// Reads the value of the entry.
+    /// Decodes the value of the options entry.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if `value` is not valid JSON for network options.
     pub fn decode(value: &[u8]) -> Result<Self, serde_json::Error> {
         NetworkOptions::decode(value).map(|options| Self::narrow(&options))
     }
 
-    /// Whether nothing is said.
+    /// Returns whether all options have their defaults.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Of one edge.
+    /// Returns the options of one edge, or the defaults if it has none.
     #[must_use]
     pub fn edge(&self, from: &Name, to: &Name) -> EdgeOptions {
         let found = self.connections.get(from).and_then(|edges| edges.get(to));
         found.cloned().unwrap_or_default()
     }
 
-    /// The part of the options that this type can hold.
+    /// Extracts the part of `options` that this type can hold.
     pub(super) fn narrow(options: &NetworkOptions) -> Self {
         let process = |it: &definition::ProcessOptions| ProcessOptions {
             config: it.config.to_value(),
@@ -160,15 +162,15 @@ fn map_values<A, B>(map: &BTreeMap<Name, A>, convert: impl Fn(&A) -> B) -> BTree
     map.iter().map(|(name, value)| (name.clone(), convert(value))).collect()
 }
 
-/// Why a network was not applied together with its options.
+/// A failure to apply a network together with its options.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{error}")]
 #[non_exhaustive]
 pub struct NotApplied {
-    /// What went wrong.
+    /// The cause.
     pub error: Error,
-    /// Why workers could not be told again what they were told before: they keep the options of the refused network. None: they
-    /// have the right ones.
+    /// The error from restoring the previous options, if that failed too. Workers then keep the
+    /// options of the rejected network. `None` if they have the correct options.
     pub options_stay: Option<Error>,
 }
 
@@ -179,10 +181,10 @@ impl From<Error> for NotApplied {
 }
 
 impl Client {
-    /// What workers are told of a network.
+    /// Returns the options that workers use for a network.
     ///
     /// # Errors
-    /// When the cluster does not answer, or somebody has written something else there.
+    /// Fails if the cluster is unavailable or the options entry is invalid.
     pub async fn flow_options(&self, network: &Name) -> Result<FlowOptions, Error> {
         Ok(FlowOptions::narrow(&decode(network, self.options_entry(network).await?)?))
     }
@@ -192,7 +194,7 @@ impl Client {
     /// restored if the network is rejected.
     ///
     /// # Errors
-    /// [`NotApplied`] when the cluster does not answer, or refuses the network.
+    /// Returns [`NotApplied`] if the cluster is unavailable or rejects the network.
     pub async fn apply_network_with(
         &self,
         name: &Name,
@@ -203,7 +205,7 @@ impl Client {
         let ids: BTreeSet<_> = spec.processes.iter().map(|it| logical_id(&it.id)).collect();
         stored.processes.retain(|id, _| ids.contains(id.as_str()));
         let options = options.overlay(stored);
-        // As released, this call accepts options that a definition may not have.
+        // For compatibility, this call accepts options that are invalid in a definition.
         let is_valid = validate_options(&options, &spec).is_ok();
         let call = self.apply_definition(name, NetworkDefinition::new(spec, options));
         let Response { header, value } =
@@ -212,10 +214,10 @@ impl Client {
         Ok((Response { header, value: applied }, value.options_changed))
     }
 
-    /// Tells workers these options of a network.
+    /// Stores the options that workers use for a network.
     ///
     /// # Errors
-    /// When the cluster does not answer, or refuses them.
+    /// Fails if the cluster is unavailable or rejects the options.
     pub async fn put_flow_options(
         &self,
         network: &Name,

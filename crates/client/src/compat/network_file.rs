@@ -13,7 +13,7 @@ use crate::{
 /// Like [`read_definition`], for the options of release 0.1.
 ///
 /// # Errors
-/// The file is invalid, or sets an option that [`FlowOptions`] cannot hold.
+/// Fails if the file is invalid or sets an option that [`FlowOptions`] cannot hold.
 pub fn read_with_options(file: &Path) -> Result<(NetworkSpec, FlowOptions), FileError> {
     split(read_definition(file)?, file)
 }
@@ -21,7 +21,7 @@ pub fn read_with_options(file: &Path) -> Result<(NetworkSpec, FlowOptions), File
 /// Like [`parse_definition`], for the options of release 0.1.
 ///
 /// # Errors
-/// The text is invalid, or sets an option that [`FlowOptions`] cannot hold.
+/// Fails if the text is invalid or sets an option that [`FlowOptions`] cannot hold.
 pub fn parse_with_options(
     text: &str,
     format: Format,

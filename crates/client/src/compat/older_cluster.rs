@@ -27,7 +27,7 @@ impl Call<ApplyDefinition> {
     /// the spec, each with the call's timeout. That is not atomic: see [`AppliedDefinition::atomic`].
     ///
     /// # Errors
-    /// The cluster is unavailable or rejects the definition.
+    /// Fails if the cluster is unavailable or rejects the definition.
     pub async fn or_in_steps(self) -> Result<Response<AppliedDefinition>, NotApplied> {
         match once_level_allows(&self.operation.definition.options, || self.clone()).await {
             Err(error) if is_too_old(&error) => {}
@@ -83,7 +83,8 @@ impl Call<GetDefinition> {
     /// Makes the call. If the coordinator is too old for it, reads the spec and the options separately.
     ///
     /// # Errors
-    /// The cluster is unavailable, the network does not exist, or its options entry is invalid.
+    /// Fails if the cluster is unavailable, the network does not exist, or its options entry is
+    /// invalid.
     pub async fn or_in_steps(self) -> Result<Response<NetworkDefinition>, Error> {
         match self.clone().await {
             Err(error) if is_too_old(&error) => {}
@@ -101,7 +102,7 @@ impl Call<PlanDefinition> {
     /// Makes the call. If the coordinator is too old for it, plans the spec and checks the options locally.
     ///
     /// # Errors
-    /// The cluster is unavailable or would reject the definition.
+    /// Fails if the cluster is unavailable or would reject the definition.
     pub async fn or_in_steps(self) -> Result<Response<PlannedDefinition>, Error> {
         match once_level_allows(&self.operation.options, || self.clone()).await {
             Err(error) if is_too_old(&error) => {}
@@ -131,7 +132,7 @@ pub(super) fn value_of(record: &Record) -> Option<Bytes> {
     }
 }
 
-/// The value of the options entry. Default options have none.
+/// Encodes the options entry. Returns `None` for default options, which are not stored.
 pub(super) fn entry(options: &NetworkOptions) -> Option<Bytes> {
     (*options != NetworkOptions::default()).then(|| options.encode().into())
 }

@@ -1,5 +1,4 @@
-//! Writes that are applied at most once: the session under which a client sends them, and their
-//! serials.
+//! At-most-once writes: the client's deduplication session and its sequence numbers (serials).
 //!
 //! ```text
 //!   write -> begin: the session (opened by the first) -> a serial -> attempts, all with it
@@ -7,9 +6,9 @@
 //!            acknowledged moves past it <- finished <- the call ends, however it ends
 //! ```
 //!
-//! Invariants: a serial is used for one call, and finished when that call has ended, so that what
-//! nobody waits for any more is not applied after a later write; a session that has ended gives no
-//! further serial.
+//! Invariants: a sequence number belongs to one call and is marked finished when that call ends, so
+//! an abandoned write is never applied after a later one. A session that has ended issues no more
+//! sequence numbers.
 
 mod serials;
 
@@ -32,15 +31,15 @@ use crate::{
     session::{Lease, Link, OpenSession, SessionLoss, close, close_in_background},
 };
 
-/// The writes of one client.
+/// The deduplication state of one client's writes.
 #[derive(Debug, Default)]
 pub(crate) struct Writes {
     line: Mutex<Option<Arc<Line>>>,
-    /// Held by who opens a session.
+    /// Held while opening a session.
     opening: tokio::sync::Mutex<()>,
 }
 
-/// The writes under one session.
+/// A deduplication session with its window of sequence numbers.
 #[derive(Debug)]
 struct Line {
     lease: Arc<Lease>,
@@ -48,7 +47,7 @@ struct Line {
     room: Notify,
 }
 
-/// A serial in use. Dropped, it is finished.
+/// A sequence number in use. Dropping the ticket marks it finished.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     line: Arc<Line>,
@@ -56,10 +55,12 @@ pub(crate) struct Ticket {
 }
 
 impl Writes {
-    /// A serial for a write that was never sent, under a session that lives as far as is known.
+    /// Allocates a sequence number for a write that has not been sent, in a session that is not
+    /// known to have ended.
     ///
     /// # Errors
-    /// When no session can be opened, or no serial is free, by the deadline. Nothing was applied.
+    /// Fails if no session can be opened, or no sequence number is free, by the deadline. Nothing
+    /// was applied.
     pub(crate) async fn begin(
         &self,
         client: &Client,
@@ -101,7 +102,7 @@ impl Writes {
             call = call.via(endpoint);
         }
         let opened = call.await.map_err(Error::before_write)?.value;
-        // What the holder counts does not matter here: the cluster says when it has ended.
+        // No local expiry is needed here: the cluster reports when the session has ended.
         let lease = Arc::new(Lease::new(opened.id, clock.now(), None, clock));
         client.keeper().keep(lease.clone(), opened.ttl);
         let line = Line { lease, serials: Mutex::default(), room: Notify::new() };
@@ -110,7 +111,7 @@ impl Writes {
         Ok(line)
     }
 
-    /// Ends the session, if there is one.
+    /// Closes the session, if there is one.
     pub(crate) async fn close(&self, client: &Client) {
         let Some(line) = self.line.lock().take() else { return };
         line.lease.end(SessionLoss::Closed);
@@ -120,7 +121,7 @@ impl Writes {
         }
     }
 
-    /// The client is gone.
+    /// Closes the session in the background. Called when the client is dropped.
     pub(crate) fn leave(&self, link: &Arc<Link>) {
         let Some(line) = self.line.lock().take() else { return };
         if line.lease.remaining().is_ok() {
@@ -130,7 +131,7 @@ impl Writes {
 }
 
 impl Line {
-    /// The next serial, as soon as one is free; None when the session has ended.
+    /// Waits for a free sequence number. Returns `None` if the session has ended.
     async fn begin(line: &Arc<Self>, deadline: Instant) -> Result<Option<Ticket>, Error> {
         loop {
             let mut room = std::pin::pin!(line.room.notified());
@@ -152,7 +153,7 @@ impl Line {
 }
 
 impl Ticket {
-    /// What an attempt carries.
+    /// Returns the deduplication context to send with an attempt.
     pub(crate) fn context(&self) -> v1::WriteContext {
         v1::WriteContext {
             session: Some(self.line.lease.id().into()),
@@ -162,7 +163,7 @@ impl Ticket {
         }
     }
 
-    /// The cluster says that the session has ended.
+    /// Records that the cluster reported the session as ended.
     pub(crate) fn session_ended(&self) {
         self.line.lease.end(SessionLoss::Ended);
     }

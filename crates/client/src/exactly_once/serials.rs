@@ -1,32 +1,32 @@
-//! Which serials of a session are in use, and up to which all are finished. Pure.
+//! Tracks a session's in-flight sequence numbers and its acknowledgement watermark. No IO.
 //!
 //! ```text
 //!   1 ... acknowledged | finished or in use | not given yet
 //!         all finished +------ at most WINDOW ------+
 //! ```
 //!
-//! Invariants: no serial is given twice; a serial in use is above `acknowledged`; `acknowledged`
-//! never goes back.
+//! Invariants: no sequence number is issued twice; one in use is above `acknowledged`;
+//! `acknowledged` is monotonic.
 
 use std::collections::VecDeque;
 
 use quorate_core::Serial;
 
-/// How far serials may be ahead of the first that is not finished: what the cluster allows unless
-/// its setting `session_window_max` says otherwise.
+/// How far sequence numbers may run ahead of the first unfinished one. Matches the default of the
+/// cluster setting `session_window_max`.
 pub(crate) const WINDOW: usize = 4_096;
 
-/// See the module.
+/// A sliding window of sequence numbers.
 #[derive(Debug, Default)]
 pub(crate) struct Serials {
     acknowledged: u64,
-    /// Of every serial given after `acknowledged`, in order: whether it is finished. The first
+    /// Whether each sequence number issued after `acknowledged` is finished, in order. The first
     /// one never is.
     given: VecDeque<bool>,
 }
 
 impl Serials {
-    /// The next serial; None while the window is full.
+    /// Issues the next sequence number, or `None` while the window is full.
     pub(crate) fn begin(&mut self) -> Option<Serial> {
         if self.given.len() >= WINDOW {
             return None;
@@ -35,7 +35,8 @@ impl Serials {
         Some(Serial(self.acknowledged + self.given.len() as u64))
     }
 
-    /// A serial's answer has arrived, or is not wanted any more. True when that makes room.
+    /// Marks a sequence number as finished: its response arrived, or its call was abandoned.
+    /// Returns true if the window advanced.
     pub(crate) fn finish(&mut self, serial: Serial) -> bool {
         let place = serial.0.checked_sub(self.acknowledged + 1);
         let place = place.and_then(|place| usize::try_from(place).ok());
@@ -49,7 +50,7 @@ impl Serials {
         self.given.len() < before
     }
 
-    /// The highest serial up to which all are finished.
+    /// Returns the highest sequence number up to which all are finished.
     pub(crate) fn acknowledged(&self) -> Serial {
         Serial(self.acknowledged)
     }

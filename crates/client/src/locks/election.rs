@@ -1,4 +1,4 @@
-//! An election: one candidate leads at a time, and everybody can see who.
+//! Leader election: one candidate leads at a time, and any client can observe the leader.
 
 use std::{future::Future, sync::Arc};
 
@@ -20,24 +20,24 @@ use crate::{
     watch::{Watch, WatchOptions},
 };
 
-/// A leadership that is held. Given up when it is dropped, as a [`Lock`](super::Lock).
+/// A held leadership. Dropping it resigns, as with a [`Lock`](super::Lock).
 #[derive(Debug)]
 pub struct Leadership(HeldPlace);
 
-/// Who leads.
+/// The current leader of an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
-    /// Grows with every leader: a fencing token.
+    /// The fencing token, which increases with every new leader.
     pub epoch: Epoch,
-    /// The leader's entry, which exists as long as it leads.
+    /// The key of the leader's entry, which exists as long as it leads.
     pub key: Key,
-    /// What the leader says of itself.
+    /// The value that the leader published.
     pub value: Bytes,
 }
 
 impl Session {
-    /// Becomes a candidate, and waits until it leads. The election is the prefix of its keys, such
-    /// as `elections/scheduler`.
+    /// Campaigns in an election and waits until elected. `election` is a key prefix, such as
+    /// `elections/scheduler`.
     ///
     /// The name is used as given. Python and the `quorate` crate use the prefix `elections/NAME`: pass
     /// that to share an election with them.
@@ -55,7 +55,7 @@ impl Session {
     /// ```
     ///
     /// # Errors
-    /// When the session is lost meanwhile, or a call fails.
+    /// Fails if the session is lost while waiting, or a call fails.
     pub async fn campaign(
         &self,
         election: &str,
@@ -68,33 +68,34 @@ impl Session {
 }
 
 impl Leadership {
-    /// Grows with every leader: a fencing token.
+    /// Returns the fencing token, which increases with every new leader.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.0.epoch()
     }
 
-    /// Its entry, which exists as long as it leads.
+    /// Returns the key of the leader's entry, which exists as long as it leads.
     #[must_use]
     pub fn key(&self) -> &Key {
         self.0.key()
     }
 
-    /// Whether it may still act as the leader. Once false, always false.
+    /// Returns whether the holder may still act as the leader. Once false, it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.0.is_held()
     }
 
-    /// Waits until it is lost: before anybody else can lead, unless its entry is deleted.
+    /// Waits until the leadership is lost. Resolves before another candidate can lead, unless the
+    /// leader's entry is deleted.
     pub fn lost(&self) -> impl Future<Output = LockLoss> + Send + '_ {
         self.0.lost()
     }
 
-    /// Says something else of itself.
+    /// Publishes a new value without giving up the leadership.
     ///
     /// # Errors
-    /// When it does not lead any more (`PRECONDITION_FAILED`), or the call fails.
+    /// Fails if the leadership is lost (`PRECONDITION_FAILED`) or the call fails.
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), Error> {
         let (session, key) = (self.0.session(), self.0.key());
         let transaction = session.client().transaction().when_exists(key);
@@ -102,32 +103,32 @@ impl Leadership {
         if done.value.succeeded { Ok(()) } else { Err(Error::not_held()) }
     }
 
-    /// Gives it up: the next candidate leads.
+    /// Resigns, so that the next candidate becomes the leader.
     ///
     /// # Errors
-    /// When the cluster does not answer. It ends with its session at the latest.
+    /// Fails if the cluster is unavailable. The leadership ends with its session at the latest.
     pub async fn resign(self) -> Result<(), Error> {
         self.0.release().await
     }
 }
 
 impl Client {
-    /// Who leads an election; None: nobody.
+    /// Returns the leader of an election, or `None` if there is none.
     ///
     /// # Errors
-    /// When the cluster does not answer.
+    /// Fails if the cluster is unavailable.
     pub async fn leader(&self, election: &str) -> Result<Option<Leader>, Error> {
         Ok(look(self, election).await?.1)
     }
 
-    /// Follows who leads an election.
+    /// Watches an election for leader changes.
     #[must_use]
     pub fn watch_leader(&self, election: &str) -> LeaderWatch {
         LeaderWatch { client: self.clone(), election: election.into(), told: None, watch: None }
     }
 }
 
-/// Who leads, as of when.
+/// Reads the current leader and the revision of the read.
 async fn look(client: &Client, election: &str) -> Result<(Revision, Option<Leader>), Error> {
     let QueueListing { revision, restore, places } = list(client, election).await?;
     let leader = places.into_iter().next().map(|(key, record)| Leader {
@@ -138,7 +139,7 @@ async fn look(client: &Client, election: &str) -> Result<(Revision, Option<Leade
     Ok((revision, leader))
 }
 
-/// Follows who leads. See [`Client::watch_leader`].
+/// A stream of leader changes. See [`Client::watch_leader`].
 #[derive(Debug)]
 pub struct LeaderWatch {
     client: Client,
@@ -148,11 +149,11 @@ pub struct LeaderWatch {
 }
 
 impl LeaderWatch {
-    /// Who leads: at once when it is asked first, then whenever that, or what the leader says of
-    /// itself, is different. What changes more often than it is asked may be left out.
+    /// Returns the current leader on the first call. Later calls wait until the leader or its value
+    /// changes. Intermediate changes between calls may be skipped.
     ///
     /// # Errors
-    /// When the cluster does not answer; the next call tries again.
+    /// Fails if the cluster is unavailable. The next call retries.
     pub async fn next(&mut self) -> Result<Option<Leader>, Error> {
         loop {
             if let Some(watch) = &mut self.watch {

@@ -1,4 +1,4 @@
-//! A lock: one session has it at a time, in the order in which they asked.
+//! A fair distributed lock: one session holds it at a time, in request order.
 
 use std::{future::Future, time::Duration};
 
@@ -12,17 +12,17 @@ use super::{
 };
 use crate::{error::Error, session::Session};
 
-/// A lock that is held. Released when it is dropped, in the background, as far as the runtime lives
-/// long enough; at the latest with its session.
+/// A held lock. Dropping it releases it in the background, if the runtime lives long enough. At the
+/// latest, it is released when its session ends.
 ///
-/// See [`crate::locks`] for what a lock protects, and what it takes to protect more.
+/// See [`crate::locks`] for what a lock protects, and when fencing is needed.
 #[derive(Debug)]
 pub struct Lock(HeldPlace);
 
 impl Session {
-    /// Takes a lock, as soon as those who asked before have released it. The lock is the prefix of
-    /// its keys, such as `locks/backup`. The same session may ask more than once, and waits for
-    /// itself.
+    /// Acquires a lock, waiting for earlier requesters to release it. `name` is a key prefix, such
+    /// as `locks/backup`. Not reentrant: a second request from the same session waits for the
+    /// first.
     ///
     /// The name is used as given. `quorate lock NAME`, Python and the `quorate` crate use the prefix
     /// `lock/NAME`: pass that to share a lock with them.
@@ -43,26 +43,26 @@ impl Session {
     /// ```
     ///
     /// # Errors
-    /// When the session is lost meanwhile, or a call fails.
+    /// Fails if the session is lost while waiting, or a call fails.
     pub async fn lock(&self, name: &str) -> Result<Lock, LockError> {
         let place = Place::take(self, name, Bytes::new()).await?;
         let revision = place.turn().await?;
         Ok(Lock(place.hold(revision)))
     }
 
-    /// Takes a lock if that succeeds within a time.
+    /// Acquires a lock, waiting at most `limit`.
     ///
     /// # Errors
-    /// [`LockError::Timeout`] when it does not; and as [`Session::lock`].
+    /// Fails with [`LockError::Timeout`] after `limit`, and otherwise like `Session::lock`.
     pub async fn lock_within(&self, name: &str, limit: Duration) -> Result<Lock, LockError> {
         let place = Place::take(self, name, Bytes::new()).await?;
         within(place, limit).await.map(Lock)
     }
 
-    /// Takes a lock if nobody has it; None when somebody does.
+    /// Acquires a lock if it is free. Returns `None` if it is held.
     ///
     /// # Errors
-    /// As [`Session::lock`].
+    /// Fails like [`Session::lock`].
     pub async fn try_lock(&self, name: &str) -> Result<Option<Lock>, LockError> {
         let place = Place::take(self, name, Bytes::new()).await?;
         match place.look().await? {
@@ -75,7 +75,7 @@ impl Session {
     }
 }
 
-/// Waits for the turn, for so long.
+/// Waits up to `limit` to reach the head of the queue, and leaves the queue on timeout.
 async fn within(place: Place, limit: Duration) -> Result<HeldPlace, LockError> {
     match timeout(limit, place.turn()).await {
         Ok(turn) => Ok(place.hold(turn?)),
@@ -87,41 +87,41 @@ async fn within(place: Place, limit: Duration) -> Result<HeldPlace, LockError> {
 }
 
 impl Lock {
-    /// Grows with every holder: a fencing token.
+    /// Returns the fencing token, which increases with every new holder.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.0.epoch()
     }
 
-    /// Its entry, which exists as long as it is held. A transaction with
-    /// [`when_exists`](crate::TransactionBuilder::when_exists) of it happens only while it is.
+    /// Returns the key of the lock's entry, which exists as long as the lock is held. Pass it to
+    /// [`when_exists`](crate::TransactionBuilder::when_exists) to fence a transaction.
     #[must_use]
     pub fn key(&self) -> &Key {
         self.0.key()
     }
 
-    /// Whether its holder may still act on it. Once false, always false.
+    /// Returns whether the holder may still act on the lock. Once false, it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.0.is_held()
     }
 
-    /// Waits until it is lost: before anybody else can have it, unless it was broken by deleting
-    /// its entry.
+    /// Waits until the lock is lost. Resolves before anyone else can acquire it, unless the lock
+    /// was broken by deleting its entry.
     pub fn lost(&self) -> impl Future<Output = LockLoss> + Send + '_ {
         self.0.lost()
     }
 
-    /// The session that holds it.
+    /// Returns the session that holds the lock.
     #[must_use]
     pub fn session(&self) -> &Session {
         self.0.session()
     }
 
-    /// Releases it.
+    /// Releases the lock.
     ///
     /// # Errors
-    /// When the cluster does not answer. It is released with its session at the latest.
+    /// Fails if the cluster is unavailable. The lock is released with its session at the latest.
     pub async fn release(self) -> Result<(), Error> {
         self.0.release().await
     }

@@ -1,15 +1,15 @@
-//! Locks and elections, made of sessions, transactions and watches.
+//! Locks and elections, built on sessions, transactions and watches.
 //!
-//! Both are queues: everybody puts an entry that is bound to their session; the one with the lowest
-//! created revision has the turn, and each of the others waits for the one before it to go. The
-//! created revision, with the cluster's restore epoch, is a fencing epoch: whoever has the turn
-//! later has a higher one.
+//! Both are queues. Each contender writes an entry bound to its session. The entry with the lowest
+//! created revision is the holder, and every other contender waits for its predecessor to be
+//! deleted. The created revision and the cluster's restore epoch form a fencing token, which is
+//! higher for every later holder.
 //!
-//! A lock alone protects nothing from a holder that is slow: it may act after it has lost the lock.
-//! Check [`Lock::is_held`] before every effect; give the epoch to whatever receives effects, and let
-//! it refuse lower ones; or write through a transaction that requires that [`Lock::key`] exists.
+//! A lock alone does not protect against a slow holder, which may act after losing the lock. Check
+//! [`Lock::is_held`] before every side effect; pass the epoch to the receiving system and have it
+//! reject lower ones; or write through a transaction that requires `Lock::key` to exist.
 //!
-//! Must not know more of the cluster than any other user of [`crate::Client`].
+//! This module must know no more about the cluster than any other user of [`crate::Client`].
 
 mod election;
 mod lock;
@@ -23,24 +23,24 @@ pub use self::{
 };
 use crate::{error::Error, session::SessionLoss};
 
-/// Why a lock or a leadership is not held any more.
+/// Why a lock or a leadership was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LockLoss {
-    /// The session is lost: its validity has passed, or it has ended.
+    /// The session was lost: its lease ran out, or it ended.
     Session(SessionLoss),
-    /// The entry was deleted: by its holder, or by somebody who broke the lock.
+    /// The entry was deleted, by its holder or by someone who broke the lock.
     Removed,
 }
 
-/// Why a lock or a leadership was not taken. Nothing of it stays in the queue.
+/// Why a lock or a leadership was not acquired. The request leaves no entry in the queue.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
-    /// Somebody else had it all the time.
+    /// Another holder kept it until the timeout.
     #[error("timed out: another client holds it")]
     Timeout,
-    /// The session was lost, or the place in the queue was removed.
+    /// The session was lost, or the queue entry was deleted.
     #[error("the place in the queue was lost: {0:?}")]
     Gone(LockLoss),
     /// A call failed.

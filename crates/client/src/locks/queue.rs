@@ -1,4 +1,4 @@
-//! A queue of sessions: who has the turn, and who waits for whom.
+//! The wait queue behind locks and elections.
 //!
 //! ```text
 //!   NAME/SESSION/NUMBER   created 7   has the turn
@@ -6,8 +6,8 @@
 //!   NAME/SESSION/NUMBER   created 12  waits until the one created at 9 is deleted
 //! ```
 //!
-//! Invariants: a place has a key of its own, so that taking it twice is taking it once; nobody has
-//! the turn while an entry with a lower created revision is there.
+//! Invariants: each queue entry has a unique key, so enqueueing is idempotent. An entry becomes the
+//! holder only when no entry with a lower created revision exists.
 
 use std::time::Duration;
 
@@ -31,10 +31,10 @@ use crate::{
     watch::WatchOptions,
 };
 
-/// How many places are listed at a time.
+/// The page size for listing queue entries.
 const PAGE: u32 = 1_000;
 
-/// A place in a queue. Given up when it is dropped.
+/// An entry in a wait queue. Dropping it leaves the queue.
 #[derive(Debug)]
 pub(super) struct Place {
     session: Session,
@@ -44,15 +44,15 @@ pub(super) struct Place {
     left: bool,
 }
 
-/// The places of a queue in the order of their turns.
+/// The entries of a queue, holder first.
 pub(super) struct QueueListing {
-    /// Everything in it is as of this revision or a later one.
+    /// All entries were read at this revision or later.
     pub(super) revision: Revision,
     pub(super) restore: RestoreEpoch,
     pub(super) places: Vec<KeyedRecord>,
 }
 
-/// Lists the places of a queue.
+/// Lists the entries of a queue.
 pub(super) async fn list(client: &Client, name: &str) -> Result<QueueListing, Error> {
     let prefix = format!("{name}/");
     let mut pages =
@@ -68,7 +68,7 @@ pub(super) async fn list(client: &Client, name: &str) -> Result<QueueListing, Er
     Ok(QueueListing { revision: header.revision, restore: header.restore_epoch, places })
 }
 
-/// Whether this is a place of this queue, and not of one whose name begins with this one's.
+/// Returns whether `key` belongs to this queue, and not to a queue nested under the same prefix.
 fn is_place(key: &Key, prefix: &str) -> bool {
     let rest = key.bytes.strip_prefix(prefix.as_bytes());
     let rest = rest.and_then(|rest| std::str::from_utf8(rest).ok());
@@ -77,7 +77,7 @@ fn is_place(key: &Key, prefix: &str) -> bool {
     })
 }
 
-/// An entry's bytes.
+/// Returns an entry's value, or empty bytes for other record kinds.
 pub(super) fn value(record: &Record) -> Bytes {
     match record {
         Record::Entry(entry) => entry.value.clone(),
@@ -86,11 +86,12 @@ pub(super) fn value(record: &Record) -> Bytes {
 }
 
 impl Place {
-    /// Takes a place at the end of the queue.
+    /// Appends an entry to the queue.
     pub(super) async fn take(session: &Session, name: &str, value: Bytes) -> Result<Self, Error> {
         let key = Key::entry(format!("{name}/{}/{}", session.id(), session.next_place()));
         let epoch = Epoch { restore: RestoreEpoch(0), revision: Revision(0) };
-        // Made before it is asked for: whatever becomes of the call, the place is given up.
+        // Constructed before the call, so that `Drop` removes the entry if the call fails or is
+        // cancelled.
         let (session, name) = (session.clone(), name.to_owned());
         let mut place = Self { session, name, key, epoch, left: false };
         let key = &place.key;
@@ -112,7 +113,7 @@ impl Place {
         self.session.client()
     }
 
-    /// Waits for the turn.
+    /// Waits until this entry is at the head of the queue.
     pub(super) async fn turn(&self) -> Result<Revision, LockError> {
         loop {
             match self.look().await? {
@@ -128,7 +129,7 @@ impl Place {
         }
     }
 
-    /// Who is before it, as of when.
+    /// Returns the revision of the read and this entry's predecessor, if any.
     pub(super) async fn look(&self) -> Result<(Revision, Option<Key>), LockError> {
         let QueueListing { revision, places, .. } = tokio::select! {
             biased;
@@ -141,14 +142,15 @@ impl Place {
         Ok((revision, before))
     }
 
-    /// Gives it up.
+    /// Deletes this entry from the queue.
     pub(super) async fn leave(mut self) -> Result<(), Error> {
         self.client().delete(&self.key).await?;
         self.left = true;
         Ok(())
     }
 
-    /// Has the turn since `revision`, or before it.
+    /// Converts an entry that was at the head as of `revision` into a holder, and starts watching
+    /// for its loss.
     pub(super) fn hold(self, revision: Revision) -> HeldPlace {
         let (state, gone) = watch::channel(None);
         let (client, key) = (self.client().clone(), self.key.clone());
@@ -166,7 +168,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // Else it goes with its session.
+        // Otherwise the entry is deleted when its session ends.
         if !self.left
             && self.session.is_valid()
             && let Some(runtime) = self.client().link().embedding.runtime()
@@ -177,7 +179,8 @@ impl Drop for Place {
     }
 }
 
-/// Waits until a key is deleted after a revision, or history is lost: look again.
+/// Waits until `key` is deleted after revision `after`, or the history is compacted. The caller
+/// must read again in both cases.
 async fn deleted(client: &Client, key: &Key, after: Revision) -> Result<(), Error> {
     let filter = Filter { kinds: vec![KIND], key_prefix: key.bytes.clone(), ..Filter::default() };
     let start = Start::From(after.next());
@@ -196,7 +199,7 @@ async fn deleted(client: &Client, key: &Key, after: Revision) -> Result<(), Erro
     }
 }
 
-/// Waits until a key is gone, however long that takes.
+/// Waits until `key` no longer exists, retrying indefinitely.
 async fn removed(client: &Client, key: &Key, after: Revision) {
     let mut after = after;
     loop {
@@ -204,7 +207,7 @@ async fn removed(client: &Client, key: &Key, after: Revision) {
         match client.get(key).await {
             Ok(found) if found.value.is_none() => return,
             Ok(found) => after = found.revision(),
-            // Another cluster, or one before a restore: what was held is not there.
+            // A different cluster, or one from before a restore: treat the entry as gone.
             Err(error) if error.kind() == ErrorKind::Rejected => return,
             Err(error) => {
                 tracing::debug!(%error, ?watched, "cannot check whether the queue position is still held");
@@ -214,10 +217,10 @@ async fn removed(client: &Client, key: &Key, after: Revision) {
     }
 }
 
-/// How soon a place is looked for again when nobody answers.
+/// The delay before checking a held entry again when the cluster is unavailable.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// A place that has the turn. Given up when it is dropped.
+/// The entry at the head of a queue. Dropping it leaves the queue.
 #[derive(Debug)]
 pub(super) struct HeldPlace {
     place: Place,

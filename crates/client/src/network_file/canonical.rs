@@ -1,8 +1,7 @@
-//! From what was read to a canonical spec: sorted, unique, and whole.
+//! Builds a canonical spec (sorted, unique and complete) from a parsed file.
 //!
-//! Invariant: both formats pass through here, so the rules between processes and connections are
-//! the same for both. Each part comes with the field it was read from, for what is said when a
-//! rule is broken.
+//! Invariant: both formats pass through here, so the same rules between processes and connections
+//! apply to both. Each part carries its source field, for error messages.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,7 @@ use quorate_core::{Name, NetworkSpec, PartitionPolicy, Process, ProcessEdge};
 
 use super::field::{Field, Invalid};
 
-/// Processes by id, in the making.
+/// The processes parsed so far, by id, each with its field path.
 #[derive(Default)]
 pub(super) struct Processes {
     by_id: BTreeMap<Name, (Process, String)>,
@@ -27,7 +26,7 @@ impl Processes {
         Ok(())
     }
 
-    /// The process that `field` names.
+    /// Resolves the process that `field` refers to.
     pub(super) fn named_by(&self, field: &Field<'_, '_>) -> Result<Name, Invalid> {
         let text = field.text()?;
         let found = Name::new(text).ok().and_then(|name| self.by_id.get_key_value(&name));
@@ -37,12 +36,12 @@ impl Processes {
         })
     }
 
-    /// The process of that id.
     pub(super) fn get_mut(&mut self, id: &Name) -> Option<&mut Process> {
         self.by_id.get_mut(id).map(|(process, _)| process)
     }
 
-    /// The spec of these processes and connections. `list` is where processes come from.
+    /// Builds the spec from these processes and `connections`. `list` is the field that the
+    /// processes were read from.
     pub(super) fn into_spec(
         self,
         connections: BTreeMap<(Name, Name), u64>,
@@ -59,7 +58,7 @@ impl Processes {
         Ok(NetworkSpec { processes, connections, policy, connection: Default::default() })
     }
 
-    /// What all processes need together must be countable.
+    /// Checks that the total demand for each resource fits in a `u64`.
     fn check_demand(&self) -> Result<(), Invalid> {
         let mut total: BTreeMap<&Name, u64> = BTreeMap::new();
         for (process, path) in self.by_id.values() {

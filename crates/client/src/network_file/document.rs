@@ -1,7 +1,7 @@
-//! A document of either format as one tree of values, with positions where the format gives them.
+//! A TOML or JSON document as one tree of values, with positions where the parser provides them.
 //!
-//! Invariants: numbers are kept exactly as long as they are whole; the keys of a table are
-//! unique. Must not know what the document is about.
+//! Invariants: integers are kept exactly; the keys of a table are unique. Must not know the
+//! document's schema.
 
 use std::fmt;
 
@@ -14,17 +14,16 @@ use toml::{Spanned, de::DeValue};
 
 use super::error::Position;
 
-/// How much of the text a syntax error quotes.
+/// The maximum length of the text that a syntax error quotes.
 const FOUND_CHARS_MAX: usize = 40;
 
-/// A value and where it begins, in bytes.
+/// A value and the byte offset at which it starts.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Node {
     pub(super) offset: Option<usize>,
     pub(super) value: Value,
 }
 
-/// A value.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value {
     Null,
@@ -34,7 +33,7 @@ pub(super) enum Value {
     Text(String),
     List(Vec<Node>),
     Table(Vec<Entry>),
-    /// A number that no field can take, or a date: as it is written.
+    /// An out-of-range number or a date, as written in the file.
     Other(String),
 }
 
@@ -46,7 +45,7 @@ pub(super) struct Entry {
     pub(super) node: Node,
 }
 
-/// The text is not in the format.
+/// The text is not valid TOML or JSON.
 #[derive(Debug)]
 pub(super) struct SyntaxError {
     pub(super) position: Position,
@@ -56,7 +55,7 @@ pub(super) struct SyntaxError {
 impl Node {
     pub(super) fn from_toml(text: &str) -> Result<Self, SyntaxError> {
         let (table, errors) = toml::de::DeTable::parse_recoverable(text);
-        // The parser goes on after an error; the first in the text is the cause of the others.
+        // The parser recovers from errors; the first one in the text causes the others.
         let start = |error: &toml::de::Error| error.span().map_or(0, |span| span.start);
         if let Some(first) = errors.iter().min_by_key(|error| start(error)) {
             let position = Position::of(text, start(first));
@@ -114,7 +113,7 @@ fn json_error(text: &str, error: &serde_json::Error) -> SyntaxError {
     let line_start: usize = lines.map(str::len).sum();
     let at = (line_start + error.column()).saturating_sub(1);
     let message = match message {
-        // A word such as `nan`, which begins like `null`. The parser may have stopped behind it.
+        // A word such as `nan`, which begins like `null`. The parser may have stopped after it.
         "expected ident" => with_found("expected value", token_at(text, at.saturating_sub(1))),
         _ if !error.is_syntax() || message.contains("found") => message.to_owned(),
         _ => with_found(message, token_at(text, at)),
@@ -122,7 +121,8 @@ fn json_error(text: &str, error: &serde_json::Error) -> SyntaxError {
     SyntaxError { position: Position::of(text, at.max(line_start)), message }
 }
 
-/// The word or number around this byte, or else the character there. Empty at the end.
+/// Returns the word or number around byte `offset`, or else the character there. Empty at the end
+/// of the text.
 fn token_at(text: &str, offset: usize) -> &str {
     let of_word = |it: char| it.is_alphanumeric() || "+-._".contains(it);
     let offset = (0..=offset).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0);
@@ -136,7 +136,8 @@ fn token_at(text: &str, offset: usize) -> &str {
     }
 }
 
-/// Adds what was found to a parser's message. Characters that cannot be seen are named.
+/// Appends the offending text to a parser's message. Invisible characters are shown by name or code
+/// point.
 fn with_found(message: &str, found: &str) -> String {
     let is_invisible = |it: char| !it.is_ascii_graphic() && it.escape_debug().len() > 1;
     let found = match found.chars().next() {

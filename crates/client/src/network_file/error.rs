@@ -1,57 +1,57 @@
-//! Why a network file was refused.
+//! Errors from reading a network file.
 //!
-//! Invariant: every error names the file; one about the content also names the line or the field,
-//! and the rule.
+//! Invariant: every error names the file. An error in the content also names the line or the field,
+//! and the violated rule.
 
 use std::{
     fmt, io,
     path::{Path, PathBuf},
 };
 
-/// A network file was refused.
+/// A network file was rejected.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileError {
-    /// It could not be read.
+    /// The file could not be read.
     #[error("cannot read {}: {source}", file.display())]
     Unreadable {
         /// The file.
         file: PathBuf,
-        /// What the system said.
+        /// The IO error.
         source: io::Error,
     },
-    /// It is larger than [`FILE_BYTES_MAX`](super::FILE_BYTES_MAX).
+    /// The file is larger than [`FILE_BYTES_MAX`](super::FILE_BYTES_MAX).
     #[error("{}: larger than {} bytes", file.display(), super::FILE_BYTES_MAX)]
     TooLarge {
         /// The file.
         file: PathBuf,
     },
-    /// It is not in the format at all.
+    /// The file has a syntax error.
     #[error("{}:{position}: {message}", file.display())]
     Syntax {
         /// The file.
         file: PathBuf,
-        /// Where reading stopped.
+        /// Where parsing stopped.
         position: Position,
         /// What was expected.
         message: String,
     },
-    /// A field breaks a rule.
+    /// A field violates a rule.
     #[error("{}: {rule}", place(file, *position, field))]
     Invalid {
         /// The file.
         file: PathBuf,
-        /// Where the field is; unknown in JSON.
+        /// The field's position. Unknown for JSON.
         position: Option<Position>,
-        /// The field as a path, such as `processes[3].needs.cpu_millis`. Empty: the file itself.
+        /// The field's path, such as `processes[3].needs.cpu_millis`. Empty for the whole file.
         field: String,
-        /// The rule, and what is there instead.
+        /// The violated rule and the actual value.
         rule: String,
     },
 }
 
 impl FileError {
-    /// The field that breaks a rule, as a path.
+    /// Returns the path of the field that violates a rule.
     #[must_use]
     pub fn field(&self) -> Option<&str> {
         match self {
@@ -60,7 +60,7 @@ impl FileError {
         }
     }
 
-    /// The rule that is broken.
+    /// Returns the violated rule.
     #[must_use]
     pub fn rule(&self) -> Option<&str> {
         match self {
@@ -69,7 +69,7 @@ impl FileError {
         }
     }
 
-    /// Where in the file, if known.
+    /// Returns the position in the file, if known.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
         match self {
@@ -80,7 +80,7 @@ impl FileError {
     }
 }
 
-/// A place in a text, both from 1. Shown as `line:column`.
+/// A 1-based position in a text, displayed as `line:column`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// The line.
@@ -90,7 +90,7 @@ pub struct Position {
 }
 
 impl Position {
-    /// Of the byte at this offset; the end for one beyond.
+    /// Returns the position of byte `offset`, clamped to the end of `text`.
     #[must_use]
     pub(super) fn of(text: &str, offset: usize) -> Self {
         let mut end = offset.min(text.len());
@@ -100,7 +100,7 @@ impl Position {
         Self::after(&text[..end])
     }
 
-    /// Right after this text.
+    /// Returns the position just past the end of `text`.
     #[must_use]
     pub(super) fn after(text: &str) -> Self {
         let line = text.bytes().filter(|byte| *byte == b'\n').count() + 1;
@@ -115,7 +115,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// `net.toml:12:3: processes[3].id`, as far as it is known.
+/// Formats a location such as `net.toml:12:3: processes[3].id`, omitting unknown parts.
 fn place(file: &Path, position: Option<Position>, field: &str) -> String {
     let mut place = file.display().to_string();
     if let Some(position) = position {

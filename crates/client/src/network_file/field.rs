@@ -1,7 +1,7 @@
-//! Typed access to a document, in which every failure knows the field's path and its rule.
+//! Typed access to a document. Every error carries the field's path and the violated rule.
 //!
-//! A [`Field`] is a value and the way to it; paths become text only when something is wrong.
-//! Must not know what the document is about.
+//! A [`Field`] is a value with its path, which is formatted only on error. Must not know the
+//! document's schema.
 
 use std::{
     collections::BTreeMap,
@@ -17,16 +17,16 @@ use quorate_core::{
 
 use super::document::{Node, Value};
 
-/// A field breaks a rule.
+/// A field violates a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Invalid {
-    /// Where it is, in bytes, if the format says.
+    /// The field's byte offset, if the parser provides one.
     pub(super) offset: Option<usize>,
     pub(super) field: String,
     pub(super) rule: String,
 }
 
-/// A value and the way to it.
+/// A value with its path from the root.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Field<'d, 'p> {
     node: &'d Node,
@@ -42,17 +42,17 @@ enum Segment<'d> {
 }
 
 impl<'d, 'p> Field<'d, 'p> {
-    /// The whole document.
+    /// Returns the field for the whole document.
     pub(super) fn root(node: &'d Node) -> Self {
         Self { node, parent: None, segment: Segment::Root }
     }
 
-    /// This field breaks a rule.
+    /// Creates the error for this field violating `rule`.
     pub(super) fn invalid(&self, rule: impl Into<String>) -> Invalid {
         Invalid { offset: self.node.offset, field: self.path(), rule: rule.into() }
     }
 
-    /// `processes[3].needs`; empty for the whole document.
+    /// Formats the path, such as `processes[3].needs`. Empty for the whole document.
     pub(super) fn path(&self) -> String {
         let mut way: Vec<&Self> = Vec::new();
         let mut at = Some(self);
@@ -70,7 +70,7 @@ impl<'d, 'p> Field<'d, 'p> {
         self.invalid(format!("must be {expected}, is {}", Shown(&self.node.value)))
     }
 
-    /// A table may have these keys and no others.
+    /// Checks that this is a table with no keys other than `keys`.
     pub(super) fn only(&self, keys: &[&str]) -> Result<(), Invalid> {
         let Value::Table(entries) = &self.node.value else {
             return Err(self.mismatch("a table"));
@@ -86,7 +86,7 @@ impl<'d, 'p> Field<'d, 'p> {
         }
     }
 
-    /// All entries of a table, by key.
+    /// Iterates over the keys and values of a table.
     pub(super) fn entries(
         &self,
     ) -> Result<impl Iterator<Item = (&'d str, Field<'d, '_>)>, Invalid> {
@@ -99,13 +99,13 @@ impl<'d, 'p> Field<'d, 'p> {
         }
     }
 
-    /// A table's entry. A null is the same as none.
+    /// Looks up a key in a table. A null value counts as absent.
     pub(super) fn optional(&self, key: &str) -> Result<Option<Field<'d, '_>>, Invalid> {
         let found = self.entries()?.find(|(found, _)| *found == key);
         Ok(found.map(|(_, field)| field).filter(|field| field.node.value != Value::Null))
     }
 
-    /// A table's entry that must be there.
+    /// Looks up a key in a table, and fails if it is absent.
     pub(super) fn required(&self, key: &str) -> Result<Field<'d, '_>, Invalid> {
         self.optional(key)?.ok_or_else(|| {
             let mut field = self.path();
@@ -114,7 +114,7 @@ impl<'d, 'p> Field<'d, 'p> {
         })
     }
 
-    /// The items of a list.
+    /// Iterates over the items of a list.
     pub(super) fn items(&self) -> Result<impl ExactSizeIterator<Item = Field<'d, '_>>, Invalid> {
         match &self.node.value {
             Value::List(items) => Ok(items.iter().enumerate().map(|(at, node)| Field {
@@ -126,12 +126,11 @@ impl<'d, 'p> Field<'d, 'p> {
         }
     }
 
-    /// Whether it is a table.
     pub(super) fn is_table(&self) -> bool {
         matches!(self.node.value, Value::Table(_))
     }
 
-    /// A text.
+    /// Reads a string.
     pub(super) fn text(&self) -> Result<&'d str, Invalid> {
         match &self.node.value {
             Value::Text(text) => Ok(text),
@@ -139,7 +138,7 @@ impl<'d, 'p> Field<'d, 'p> {
         }
     }
 
-    /// True or false.
+    /// Reads a boolean.
     pub(super) fn bool(&self) -> Result<bool, Invalid> {
         match &self.node.value {
             Value::Boolean(value) => Ok(*value),
@@ -147,7 +146,7 @@ impl<'d, 'p> Field<'d, 'p> {
         }
     }
 
-    /// A text of 1 to `bytes_max` bytes.
+    /// Reads a string of 1 to `bytes_max` bytes.
     pub(super) fn bounded_text(&self, bytes_max: usize) -> Result<&'d str, Invalid> {
         let text = self.text()?;
         if text.is_empty() || text.len() > bytes_max {
@@ -158,7 +157,7 @@ impl<'d, 'p> Field<'d, 'p> {
         Ok(text)
     }
 
-    /// A text that is a name.
+    /// Reads a string that must be a valid name.
     pub(super) fn name(&self) -> Result<Name, Invalid> {
         let text = self.text()?;
         Name::new(text).map_err(|_| {
@@ -166,7 +165,7 @@ impl<'d, 'p> Field<'d, 'p> {
         })
     }
 
-    /// Anything, as JSON has it.
+    /// Converts any value to JSON.
     pub(super) fn json(&self) -> Result<serde_json::Value, Invalid> {
         use serde_json::{Number, Value as Json};
         let number = match &self.node.value {
@@ -193,7 +192,7 @@ impl<'d, 'p> Field<'d, 'p> {
         number.map(Json::Number).ok_or_else(|| self.mismatch(rule))
     }
 
-    /// A whole number within bounds.
+    /// Reads an integer in `min..=max`.
     pub(super) fn integer(&self, min: u64, max: u64) -> Result<u64, Invalid> {
         let number = match &self.node.value {
             Value::Integer(number) => Some(*number),
@@ -203,7 +202,7 @@ impl<'d, 'p> Field<'d, 'p> {
         self.within(number.ok_or_else(|| self.mismatch("a whole number"))?, min, max)
     }
 
-    /// Milliseconds within bounds: a whole number, or a duration with its unit.
+    /// Reads milliseconds in `min..=max`, given as an integer or as a duration with a unit.
     pub(super) fn millis(&self, min: u64, max: u64) -> Result<u64, Invalid> {
         let Value::Text(text) = &self.node.value else { return self.integer(min, max) };
         let millis = duration::millis(text, 1).ok_or_else(|| self.invalid(duration::RULE))?;
@@ -218,13 +217,13 @@ impl<'d, 'p> Field<'d, 'p> {
         }
     }
 
-    /// Amounts of resources, as people write them: `{ cpu = 0.5, memory = "2GiB", gpu = 1 }`.
+    /// Reads resource amounts in human-readable form: `{ cpu = 0.5, memory = "2GiB", gpu = 1 }`.
     pub(super) fn resources(&self) -> Result<Resources, Invalid> {
         let mut resources = Resources::default();
         let mut written: BTreeMap<Name, &str> = BTreeMap::new();
         for (key, field) in self.entries()? {
             let text = match &field.node.value {
-                // Says in which way it is out of bounds.
+                // `integer` reports which bound is violated.
                 Value::Integer(_) => field.integer(0, u64::MAX)?.to_string(),
                 Value::Float(number) => number.to_string(),
                 Value::Text(text) => text.clone(),
@@ -247,13 +246,13 @@ impl<'d, 'p> Field<'d, 'p> {
         Ok(resources)
     }
 
-    /// A whole number within bounds.
+    /// Reads a `u32` in `min..=max`.
     pub(super) fn integer_u32(&self, min: u32, max: u32) -> Result<u32, Invalid> {
         let number = self.integer(min.into(), max.into())?;
         u32::try_from(number).map_err(|_| self.mismatch("a 32-bit number"))
     }
 
-    /// A number that is 0 or more, and finite.
+    /// Reads a finite, non-negative number.
     pub(super) fn amount(&self) -> Result<f64, Invalid> {
         let number = match &self.node.value {
             #[expect(clippy::cast_precision_loss, reason = "an amount is measured, not counted")]
@@ -283,7 +282,7 @@ fn push_segment(path: &mut String, segment: Segment<'_>) {
     }
 }
 
-/// A value in an error message: short, whatever it is.
+/// Displays any value in short form, for error messages.
 struct Shown<'v>(&'v Value);
 
 impl fmt::Display for Shown<'_> {

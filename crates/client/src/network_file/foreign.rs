@@ -1,8 +1,10 @@
-//! Formats that people try and that are not read: named, so that nobody looks for a syntax error.
+//! Detects common unsupported formats, so that the error names the format instead of a syntax
+//! problem.
 
 use std::path::Path;
 
-/// The format of a text that is neither TOML nor JSON, if it is a well-known one.
+/// Returns the name of the format of a text that is neither TOML nor JSON, if it is a well-known
+/// one.
 pub(super) fn name(file: &Path, text: &str) -> Option<&'static str> {
     let extension = file.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
     match extension.to_ascii_lowercase().as_str() {

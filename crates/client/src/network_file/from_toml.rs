@@ -1,4 +1,4 @@
-//! Quorate's own format.
+//! Parses Quorate's own TOML format.
 //!
 //! ```toml
 //! [policy]                      # optional, and so are all of its keys
@@ -44,7 +44,7 @@
 //! share = "key"                 # one of the port's edges gets a message, by its key; absent: "copy"
 //! ```
 //!
-//! Invariant: a key that is not known is refused, wherever it is.
+//! Invariant: unknown keys are rejected at every level.
 
 use std::collections::BTreeMap;
 
@@ -67,14 +67,14 @@ use crate::definition::{
     ShardCount,
 };
 
-/// Whether partitions wait for what they need of the pool.
+/// The key that makes partitions wait for their pool grant.
 const WAIT_FOR_GRANT: &str = "wait_for_grant";
-/// The load to which something is scaled.
+/// The key of the autoscaling target load.
 const SCALE_TARGET: &str = "scale_target_ppm";
-/// What happens when a dead-letter queue is full.
+/// The key that selects what happens when a dead-letter queue is full.
 const OVERFLOW: &str = "dead_letter_overflow";
 
-/// The network that a document describes, with its options.
+/// Reads a network and its options from a document.
 pub(super) fn network(root: &Field<'_, '_>) -> Result<NetworkDefinition, Invalid> {
     root.only(&["policy", "connection", "processes", "connections"])?;
     let list = root.required("processes")?;

@@ -1,13 +1,14 @@
 //! WfFormat 1.5 and 1.6, the JSON of recorded scientific workflows
 //! (<https://github.com/wfcommons/WfFormat>).
 //!
-//! A task is a process: its component is the command's program, else the task's name, also where the program is a
-//! script. It needs `avgCPU` / 100 cores, else `coreCount`, else 1, and `memoryInBytes`, else 0.
-//! An edge is a pair of a parent and its child, whichever of the two names the other; its rate is
-//! the size of all files that the one writes and the other reads, so bytes per run.
+//! Each task becomes a process. Its component is the command's program, or the task's name if the
+//! program is absent or a script. It needs `avgCPU` / 100 cores (falling back to `coreCount`,
+//! then 1) and `memoryInBytes` (default 0). Each parent-child pair becomes an edge, whichever side
+//! declares it. The edge's rate is the total size of the files that the parent writes and the child
+//! reads, so its unit is bytes per run.
 //!
-//! Invariants: what else is in the document is ignored; what is used is checked. The name in the
-//! document is not used.
+//! Invariants: the fields used are validated; all others are ignored, including the workflow's
+//! name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,15 +22,15 @@ use super::{
     task_ids::TaskIds,
 };
 
-/// What is read of them has the same shape.
+/// Supported schema versions. The fields used here are the same in both.
 const VERSIONS: [&str; 2] = ["1.5", "1.6"];
-/// Versions that the format's own tool brings to 1.5.
+/// Versions that WfFormat's own migration tool converts to 1.5.
 const OLD: [&str; 5] = ["1.0", "1.1", "1.2", "1.3", "1.4"];
 const MILLIS_PER_CORE: u64 = 1000;
 /// `avgCPU` is in percent of a core.
 const MILLIS_PER_PERCENT: f64 = 10.0;
 
-/// The network that a document describes.
+/// Reads a network from a document.
 pub(super) fn network(root: &Field<'_, '_>) -> Result<NetworkSpec, Invalid> {
     check_version(&root.required("schemaVersion")?)?;
     let workflow = root.required("workflow")?;
@@ -76,7 +77,7 @@ fn memory_bytes() -> Name {
     Name::new(Resources::MEMORY_BYTES).expect("the constant is a valid name")
 }
 
-/// What was measured when the workflow ran.
+/// Sets the processes' needs and components from the recorded execution.
 fn add_recorded(
     execution: &Field<'_, '_>,
     ids: &TaskIds<'_>,
@@ -111,12 +112,12 @@ fn add_recorded(
     Ok(())
 }
 
-/// Some recorders write the whole script of a task where its program belongs.
+/// Detects a task's whole script in the `program` field, where some recorders put it.
 fn is_script(program: &str) -> bool {
     program.len() > COMPONENT_BYTES_MAX || program.contains('\n')
 }
 
-/// Larger measurements than this are mistakes, and this is exact in a float.
+/// 2^53, which is exact as an `f64`. Larger measurements are treated as errors.
 const MEASURED_MAX: f64 = 9_007_199_254_740_992.0;
 
 fn whole(number: f64, field: &Field<'_, '_>) -> Result<u64, Invalid> {
@@ -128,7 +129,7 @@ fn whole(number: f64, field: &Field<'_, '_>) -> Result<u64, Invalid> {
     Ok(number as u64)
 }
 
-/// The sizes of files by id.
+/// Reads the file sizes, by file id.
 fn sizes<'d>(files: &Field<'d, '_>) -> Result<BTreeMap<&'d str, u64>, Invalid> {
     let mut sizes = BTreeMap::new();
     for file in files.items()? {
@@ -141,7 +142,7 @@ fn sizes<'d>(files: &Field<'d, '_>) -> Result<BTreeMap<&'d str, u64>, Invalid> {
     Ok(sizes)
 }
 
-/// All edges with their rates.
+/// Collects all edges with their rates.
 fn connections<'d>(
     tasks: &Field<'d, '_>,
     ids: &TaskIds<'_>,
@@ -183,7 +184,7 @@ fn connections<'d>(
 const UNLISTED: &str = "must be listed with its size in workflow.specification.files";
 const RATES_OVERFLOW: &str = "the sum of all rates must be below 2^64";
 
-/// The items of a list that may be absent.
+/// Iterates over an optional list.
 fn list<'d, 'p>(
     field: Option<&'p Field<'d, '_>>,
 ) -> Result<impl Iterator<Item = Field<'d, 'p>>, Invalid> {

@@ -1,18 +1,18 @@
-//! Network files: from a text that a person or another program wrote to a [`NetworkSpec`].
+//! Parses network files, handwritten or generated, into a [`NetworkSpec`].
 //!
-//! Two formats: Quorate's own TOML (its keys are in `from_toml`'s rules, samples are in
-//! `config/networks`) and WfFormat, the JSON of recorded scientific workflows. Beside them, files of hypothetical
-//! workers to plan a network on.
+//! There are two formats: Quorate's own TOML (`from_toml` documents its keys; samples are in
+//! `config/networks`) and WfFormat, the JSON of recorded scientific workflows. This module also
+//! reads files of hypothetical workers to plan a network on.
 //!
 //! ```text
 //! text -> document (values with positions) -> field (typed access, paths) -> format -> canonical spec
 //! ```
 //!
-//! Owns the two mappings and what is said when a file is wrong: file, line, field and rule.
-//! Invariants: the result is canonical and refers to nothing that is not there, so that the same
-//! network gives the same spec in whatever order its file is written; nothing is guessed and
-//! nothing ignored, except what WfFormat has beside a network. Limits that are settings of the
-//! cluster are its business, as is how a network is partitioned.
+//! Owns both mappings and the error reports, which give the file, line, field and rule. Invariants:
+//! the result is canonical and has no dangling references, so a network yields the same spec
+//! regardless of the order in its file. Nothing is guessed or ignored, except WfFormat data that
+//! does not describe the network. Limits that are cluster settings, and partitioning, are left to
+//! the cluster.
 
 mod canonical;
 mod document;
@@ -43,21 +43,21 @@ use crate::{
     definition::{NetworkDefinition, NetworkOptions},
 };
 
-/// The largest network file that is read: 256 MiB, some millions of processes.
+/// The maximum size of a network file: 256 MiB, enough for a few million processes.
 pub const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// How a network file is written.
+/// The format of a network file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
-    /// Quorate's own.
+    /// Quorate's own TOML format.
     Toml,
     /// WfFormat: JSON.
     WfFormat,
 }
 
 impl Format {
-    /// By the file's extension, or by the text where that says nothing: a JSON object begins
-    /// with a brace, and no TOML file does.
+    /// Detects the format from the file extension, or else from the text: a JSON object begins with
+    /// a brace, and no TOML file does.
     #[must_use]
     pub fn detect(file: &Path, text: &str) -> Self {
         let extension = file.extension().and_then(|extension| extension.to_str());
@@ -73,7 +73,7 @@ impl Format {
 /// Reads a network file, without its options ([`read_definition`]).
 ///
 /// # Errors
-/// [`FileError`], which names the file, and the line or field with the rule that is broken.
+/// Returns a [`FileError`] that names the file, the line or field, and the violated rule.
 pub fn read(file: &Path) -> Result<NetworkSpec, FileError> {
     Ok(read_definition(file)?.spec)
 }
@@ -81,7 +81,7 @@ pub fn read(file: &Path) -> Result<NetworkSpec, FileError> {
 /// Reads a network file, with its options.
 ///
 /// # Errors
-/// [`FileError`], which names the file, and the line or field with the rule that is broken.
+/// Returns a [`FileError`] that names the file, the line or field, and the violated rule.
 pub fn read_definition(file: &Path) -> Result<NetworkDefinition, FileError> {
     let text = read_text(file)?;
     parse_definition(&text, Format::detect(file, &text), file)
@@ -90,7 +90,7 @@ pub fn read_definition(file: &Path) -> Result<NetworkDefinition, FileError> {
 /// Reads a file of hypothetical workers.
 ///
 /// # Errors
-/// [`FileError`], which names the file, and the line or field with the rule that is broken.
+/// Returns a [`FileError`] that names the file, the line or field, and the violated rule.
 pub fn read_workers(file: &Path) -> Result<Vec<SupposedWorker>, FileError> {
     let text = read_text(file)?;
     read_document(&text, Format::Toml, file, workers::workers)
@@ -111,21 +111,21 @@ fn read_text(file: &Path) -> Result<String, FileError> {
     })
 }
 
-/// Reads a network from a text. `file` is what errors call it.
+/// Parses a network from `text`. `file` is used only in error messages.
 ///
-/// What the text leaves to the coordinator (partitions, strategy) is left to it in the spec:
+/// If the text omits the partition count or the strategy, the spec leaves them to the coordinator:
 /// see [`PartitionPolicy::default`](quorate_core::PartitionPolicy).
 ///
 /// # Errors
-/// [`FileError`], which names the line or field with the rule that is broken.
+/// Returns a [`FileError`] that names the line or field, and the violated rule.
 pub fn parse(text: &str, format: Format, file: &Path) -> Result<NetworkSpec, FileError> {
     Ok(parse_definition(text, format, file)?.spec)
 }
 
-/// The same, with its options.
+/// Parses a network and its options from `text`. `file` is used only in error messages.
 ///
 /// # Errors
-/// [`FileError`], which names the line or field with the rule that is broken.
+/// Returns a [`FileError`] that names the line or field, and the violated rule.
 pub fn parse_definition(
     text: &str,
     format: Format,

@@ -1,7 +1,8 @@
-//! Names of processes for the ids of recorded tasks.
+//! Maps WfFormat task ids to process names.
 //!
-//! An id that is a name stays as it is. In others (`align#3`, `merge:1/2`, one that is too long) what a name cannot
-//! have becomes a dash, and a hash is added where the name would be too long or another task's.
+//! An id that is a valid name is kept. In other ids (`align#3`, `merge:1/2`, or one that is too
+//! long), invalid characters become dashes, and a hash is appended if the name would be too long or
+//! collide with another task's.
 //!
 //! Invariant: the names depend on the set of ids alone, not on their order.
 
@@ -16,7 +17,7 @@ use super::field::{Field, Invalid};
 pub(super) struct TaskIds<'d>(BTreeMap<&'d str, Name>);
 
 impl<'d> TaskIds<'d> {
-    /// Of the tasks in this list.
+    /// Assigns a name to each task in `tasks`.
     pub(super) fn of(tasks: &Field<'d, '_>) -> Result<Self, Invalid> {
         let mut ids = BTreeMap::new();
         for task in tasks.items()? {
@@ -38,7 +39,7 @@ impl<'d> TaskIds<'d> {
         Ok(Self(ids.into_iter().map(name).collect()))
     }
 
-    /// The process of the task that a field names.
+    /// Returns the process name of the task that `field` refers to.
     pub(super) fn named_by(&self, field: &Field<'_, '_>) -> Result<Name, Invalid> {
         let text = field.text()?;
         self.0.get(text).cloned().ok_or_else(|| {
@@ -48,7 +49,7 @@ impl<'d> TaskIds<'d> {
     }
 }
 
-/// What a name has beside the hash and its dash.
+/// The length left for a name after reserving the dash and the 8-digit hash.
 const ROOM: usize = Name::LEN_MAX - 9;
 
 fn readable(id: &str) -> String {

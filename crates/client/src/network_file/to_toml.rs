@@ -1,6 +1,6 @@
-//! A network as a file in Quorate's own format.
+//! Serializes a network in Quorate's own TOML format.
 //!
-//! Invariant: what is written reads back as the same spec; what is the default is left out.
+//! Invariant: the output parses back to the same spec. Defaults are omitted.
 
 use std::fmt::{self, Write as _};
 
@@ -19,7 +19,7 @@ pub fn to_toml(spec: &NetworkSpec) -> String {
     render(spec, &NetworkOptions::default())
 }
 
-/// The same, with its options.
+/// Writes a network and its options in Quorate's own format.
 #[must_use]
 pub fn definition_to_toml(definition: &NetworkDefinition) -> String {
     render(&definition.spec, &definition.options)
@@ -60,7 +60,7 @@ fn write_network(out: &mut String, spec: &NetworkSpec, options: &NetworkOptions)
 
 fn write_process_options(out: &mut String, options: &ProcessOptions) -> fmt::Result {
     let ProcessOptions { config, attempts, scale_target_ppm, timeout_ms, .. } = options;
-    // TOML has no null; a file cannot have led to one.
+    // TOML has no null, so a config that came from a file never contains one.
     if let Ok(config) = toml::Value::try_from(config.to_value()) {
         writeln!(out, "config = {config}")?;
     }
@@ -173,7 +173,7 @@ fn write_process(out: &mut String, process: &Process) -> fmt::Result {
     Ok(())
 }
 
-/// A name as a key: bare where TOML allows it.
+/// Displays a name as a TOML key, quoted only if necessary.
 struct Key<'n>(&'n str);
 
 impl fmt::Display for Key<'_> {

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::SupposedWorker;
 
-/// The workers that a document describes; at least one.
+/// Reads the workers from a document. There must be at least one.
 pub(super) fn workers(root: &Field<'_, '_>) -> Result<Vec<SupposedWorker>, Invalid> {
     root.only(&["workers"])?;
     let list = root.required("workers")?;
@@ -39,7 +39,7 @@ fn worker(field: &Field<'_, '_>) -> Result<SupposedWorker, Invalid> {
     let capacity = match field.optional("capacity")? {
         Some(capacity) => {
             let amounts = capacity.resources()?;
-            // An amount of 0 is not kept, and what is absent is not limited.
+            // Zero amounts are dropped, and an absent resource would be unlimited.
             if amounts.len() < capacity.entries()?.count() {
                 return Err(capacity.invalid("no amount may be 0; leave out what is not limited"));
             }

@@ -1,34 +1,37 @@
-//! What a worker is told, and what is expected of it.
+//! Ownership events, and how a worker must react to each.
 
 use quorate_core::SessionId;
 
 use super::OwnedPartition;
 use crate::session::SessionLoss;
 
-/// What happened to a worker or to a partition of it. See [`Ownership::next`](super::Ownership::next).
+/// A change to a worker's session or to one of its partitions. See
+/// [`Ownership::next`](super::Ownership::next).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum OwnershipEvent {
     /// The worker is registered under this session, and owns nothing yet.
     Registered(SessionId),
-    /// Start the processes of this partition.
+    /// The partition was assigned to this worker. Start its processes.
     Assigned(OwnedPartition),
-    /// The partition stays with the worker, and this is what it is from now on. Stop the processes that it
-    /// has no more, then start what is new. Others go on, with this epoch. It also comes when the
-    /// worker was asked to release the partition and is to keep it after all.
+    /// The worker keeps the partition, with this new content. Stop the removed processes, then
+    /// start the new ones. The others keep running, under this epoch. Also sent when a release
+    /// request is withdrawn.
     Changed(OwnedPartition),
-    /// The partition is to go to another worker. Finish what was begun, stop its processes, then call
-    /// [`Ownership::release`](super::Ownership::release). Until then it may act.
+    /// The partition is moving to another worker. Finish the work in flight, stop its processes,
+    /// then call [`Ownership::release`](super::Ownership::release). The processes may act until
+    /// then.
     ReleaseRequested(OwnedPartition),
-    /// The network does not have this partition any more. Its processes may run elsewhere already: stop
-    /// them at once, then call [`Ownership::release`](super::Ownership::release).
+    /// The partition was removed from its network. Its processes may already run elsewhere: stop
+    /// them immediately, then call [`Ownership::release`](super::Ownership::release).
     Deleted(OwnedPartition),
     /// The partition was released: this epoch has ended.
     Released(OwnedPartition),
-    /// The partition was taken away without being asked for. Stop its processes at once.
+    /// The partition was taken away without being released. Stop its processes immediately.
     Lost(OwnedPartition),
-    /// The session is lost, and with it all partitions. Stop all processes at once: another worker may be
-    /// granted the partitions after the margin of the session. The next call of
-    /// [`Ownership::next`](super::Ownership::next) registers the worker anew, so make it when all has stopped.
+    /// The session is lost, and with it all partitions. Stop all processes immediately: the
+    /// partitions may be granted to another worker once the session's safety margin has passed. The
+    /// next call of [`Ownership::next`](super::Ownership::next) re-registers the worker, so make it
+    /// only after everything has stopped.
     SessionLost(SessionLoss),
 }

@@ -1,4 +1,4 @@
-//! What a worker owns, as the records of its partitions tell it. Pure: no IO, no task.
+//! Tracks the partitions that a worker owns, from their records. Pure: no IO, no tasks.
 //!
 //! ```text
 //!             assigned                asked for it, deleted            the caller has stopped it
@@ -7,9 +7,8 @@
 //!      +---------------------+--------- ownership has ended -----+-----------------+------------+
 //! ```
 //!
-//! Invariants: the epoch of a partition never goes back; in an epoch that was given back nothing begins
-//! again, also when the change stream is behind the release; the end of one epoch is told before the
-//! next begins.
+//! Invariants: a partition's epoch is monotonic. Nothing restarts in a released epoch, even if the
+//! change stream lags behind the release. The end of one epoch is reported before the next begins.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,13 +21,13 @@ use quorate_proto::convert::WatchEvent;
 use super::{OwnedPartition, OwnershipEvent};
 use crate::session::Lease;
 
-/// See the module.
+/// The partitions that a worker owns under one session.
 #[derive(Debug)]
 pub(super) struct Holdings {
     worker: Name,
     lease: Arc<Lease>,
     partitions: BTreeMap<PartitionId, Holding>,
-    /// The partitions that the snapshot under way has named.
+    /// The partitions seen so far in the watch snapshot being received.
     listed: BTreeSet<PartitionId>,
 }
 
@@ -43,19 +42,19 @@ enum Phase {
     Running,
     /// The caller was asked to stop and release it.
     ReleaseRequested,
-    /// The caller has stopped it, and the cluster is being told.
+    /// The caller has stopped it, and the release call is in flight.
     Releasing,
     /// The cluster has confirmed the release, and the change stream has not shown it yet.
     Released,
 }
 
 impl Holdings {
-    /// Nothing is owned yet under this session.
+    /// Creates empty holdings for a new session.
     pub(super) fn new(worker: Name, lease: Arc<Lease>) -> Self {
         Self { worker, lease, partitions: BTreeMap::new(), listed: BTreeSet::new() }
     }
 
-    /// Takes in an event of the change stream. Gives what the caller must hear, in order.
+    /// Applies a change stream event. Returns the resulting ownership events, in order.
     pub(super) fn take_in(&mut self, event: WatchEvent) -> Vec<OwnershipEvent> {
         let mut told = Vec::new();
         match event {
@@ -83,13 +82,14 @@ impl Holdings {
         told
     }
 
-    /// A new snapshot follows. What is owned stays so until it shows otherwise: nobody else is granted it
-    /// while the session lives.
+    /// Prepares for a new watch snapshot. Partitions stay owned until the snapshot shows otherwise,
+    /// since no other worker is granted them while the session is alive.
     pub(super) fn begin_again(&mut self) {
         self.listed.clear();
     }
 
-    /// The caller has stopped a partition. True: the cluster is to be told.
+    /// Records that the caller has stopped a partition. Returns true if a release must be sent to
+    /// the cluster.
     pub(super) fn stopped(&mut self, partition: &OwnedPartition) -> bool {
         partition.revoke();
         let Some(holding) = self.partitions.get_mut(partition.id()) else { return false };
@@ -100,7 +100,8 @@ impl Holdings {
         first
     }
 
-    /// The cluster has confirmed a release. None: the change stream was faster.
+    /// Records that the cluster confirmed a release. Returns `None` if the change stream reported
+    /// it first.
     pub(super) fn released(&mut self, partition: OwnedPartition) -> Option<OwnershipEvent> {
         let holding = self.partitions.get_mut(partition.id())?;
         let same = holding.partition.epoch() == partition.epoch();
@@ -111,12 +112,12 @@ impl Holdings {
         Some(OwnershipEvent::Released(partition))
     }
 
-    /// Nobody may act for anything from now on.
+    /// Revokes the permission to act for every partition.
     pub(super) fn revoke_all(&self) {
         self.partitions.values().for_each(|holding| holding.partition.revoke());
     }
 
-    /// Takes in a partition's record. None: it is gone.
+    /// Applies a partition's current record. `None` means that the record is gone.
     fn record(&mut self, key: &Key, current: Option<&Record>, told: &mut Vec<OwnershipEvent>) {
         let Some(id) = key.as_partition() else { return };
         match current {
@@ -185,7 +186,7 @@ impl Holdings {
         self.partitions.insert(id, Holding { partition, phase });
     }
 
-    /// The worker does not own a partition any more.
+    /// Records that the worker no longer owns a partition.
     fn ended(&mut self, id: &PartitionId, told: &mut Vec<OwnershipEvent>) {
         let Some(Holding { partition, phase }) = self.partitions.remove(id) else { return };
         partition.revoke();
@@ -198,7 +199,7 @@ impl Holdings {
 }
 
 impl Phase {
-    /// Whether the caller has stopped it.
+    /// Returns whether the caller has stopped the partition.
     fn is_stopped(self) -> bool {
         matches!(self, Self::Releasing | Self::Released)
     }

@@ -1,4 +1,4 @@
-//! A worker under one session: follows what it owns, and releases what has stopped.
+//! A worker during one session: watches the partitions it owns and releases stopped ones.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ use crate::{
     watch::{Watch, WatchOptions},
 };
 
-/// See the module.
+/// The ownership state of a registered worker, for the lifetime of one session.
 pub(super) struct Incarnation {
     client: Client,
     worker: Name,
@@ -22,12 +22,12 @@ pub(super) struct Incarnation {
     watch: Watch,
     holdings: Holdings,
     releases: FuturesUnordered<BoxFuture<'static, (OwnedPartition, Result<(), Error>)>>,
-    /// What the caller has not heard yet: at most what one message of the watch said.
+    /// Events not yet delivered to the caller: at most those from one watch message.
     events: VecDeque<OwnershipEvent>,
 }
 
 impl Incarnation {
-    /// The worker is registered under this session.
+    /// Starts watching for a worker that is registered under `session`.
     pub(super) fn new(client: Client, worker: Name, session: Session) -> Self {
         let watch = watch(&client, &worker);
         let holdings = Holdings::new(worker.clone(), session.lease().clone());
@@ -39,10 +39,10 @@ impl Incarnation {
         &self.session
     }
 
-    /// What the worker must know next.
+    /// Waits for the next ownership event.
     pub(super) async fn next(&mut self) -> Result<OwnershipEvent, Error> {
         loop {
-            // Whoever was paused must not believe what was read before.
+            // Buffered events may be stale after a process pause, so check the lease first.
             if self.session.is_valid()
                 && let Some(event) = self.events.pop_front()
             {
@@ -70,7 +70,7 @@ impl Incarnation {
         }
     }
 
-    /// The caller has stopped a partition.
+    /// Starts releasing a partition that the caller has stopped.
     pub(super) fn release(&mut self, partition: &OwnedPartition) {
         if self.holdings.stopped(partition) {
             self.send_release(partition.clone());
@@ -86,7 +86,7 @@ impl Incarnation {
         self.releases.push(release.boxed());
     }
 
-    /// Removes the worker, which has stopped everything, and closes the session.
+    /// Deregisters the worker and closes its session. All processes must have stopped.
     pub(super) async fn leave(self) -> Result<(), Error> {
         self.holdings.revoke_all();
         let left = self.client.leave_worker(&self.worker, Some(self.session.id())).await;
@@ -95,7 +95,7 @@ impl Incarnation {
     }
 }
 
-/// Closes a session. It ends by itself if this fails.
+/// Closes a session. If that fails, the session expires after its TTL.
 pub(super) async fn close(session: &Session) {
     if let Err(error) = session.close().await {
         tracing::debug!(%error, "the session could not be closed");

@@ -1,4 +1,4 @@
-//! The ownership loop of a worker: register, follow what it owns, release what it is asked for.
+//! A worker's ownership loop: register, watch the owned partitions, and release them on request.
 //!
 //! ```text
 //!   session -> registered -> Assigned, Changed ----> the caller runs the processes
@@ -7,17 +7,19 @@
 //!      +--- next call --- SessionLost ---------------> the caller stops everything at once
 //! ```
 //!
-//! Whoever runs the processes of partitions is told what to start and what to stop, and answers one thing:
-//! that a partition has stopped. What it may rely on:
+//! The caller runs the partitions' processes. It receives events about what to start and stop, and
+//! reports back only that a partition has stopped. Guarantees:
 //!
-//! - A partition is released only after its caller has said that it has stopped, so no two workers run it.
-//! - [`OwnedPartition::may_act`] is false before the cluster may grant the partition to another worker,
-//!   however long this process was paused. It needs no connection and no other task.
-//!   [`SessionOptions::margin`](crate::SessionOptions::margin) is the time that is left to stop.
-//! - No change is missed: a lost connection resumes on another coordinator. When the history there is gone, the
-//!   difference to what the worker owned before is told.
-//! - The epoch of a partition never goes back, and the end of one is told before the next begins.
-//! - After a lost session the worker registers anew, and starts with nothing.
+//! - A partition is released only after the caller has reported it stopped, so no two workers run
+//!   it.
+//! - [`OwnedPartition::may_act`] turns false before the cluster may grant the partition to another
+//!   worker, however long this OS process was paused. The check needs no connection and no other
+//!   task. `SessionOptions::margin` is the time left to stop.
+//! - No change is missed: after a lost connection, the watch resumes on another coordinator. If the
+//!   history there is compacted, the events describe the difference from what the worker owned
+//!   before.
+//! - A partition's epoch is monotonic, and the end of one epoch is reported before the next begins.
+//! - After losing its session, the worker re-registers and starts with no partitions.
 //!
 //! ```
 //! use std::collections::BTreeMap;
@@ -78,7 +80,7 @@
 //! # }
 //! ```
 //!
-//! Must not know what processes are, nor how they are run.
+//! This module must not know what processes are or how they run.
 
 mod event;
 mod holdings;
@@ -104,12 +106,12 @@ use crate::{
     workers::WorkerProfile,
 };
 
-/// How many times its time to live a lost session is waited for. A new leader counts afresh.
+/// How many TTLs to wait for a lost session to expire. A new leader restarts the countdown.
 const LOST_SESSION_TTLS: u32 = 3;
 
 impl Client {
-    /// Registers a worker when it is first asked for an event, and follows what the worker owns. See
-    /// [`crate::ownership`].
+    /// Creates a worker's ownership loop, which registers the worker when the first event is
+    /// requested and then watches its partitions. See [`crate::ownership`].
     #[must_use]
     pub fn own_partitions(
         &self,
@@ -125,19 +127,19 @@ impl Client {
         Ownership { registration, stage, patience: Duration::ZERO }
     }
 
-    /// Releases a partition for certain: asks again while nobody knows what came of it. That the
-    /// ownership of this epoch has ended before is no error. For those who follow many workers at once;
-    /// [`Ownership::release`] does it for one.
+    /// Releases a partition, retrying until the outcome is known. Succeeds if the ownership of
+    /// `epoch` has already ended. Meant for callers that manage many workers;
+    /// [`Ownership::release`] does this for a single worker.
     ///
     /// # Errors
-    /// When the cluster refuses.
+    /// Fails if the cluster rejects the release.
     pub async fn release_for_certain(
         &self,
         partition: &PartitionId,
         epoch: Epoch,
     ) -> Result<(), Error> {
         loop {
-            // Twice is once: the epoch says what is meant.
+            // Idempotent: the epoch identifies the ownership to end.
             match self.release_partition(partition, epoch).await {
                 Ok(_) => return Ok(()),
                 Err(error) if error.reason() == Some(Reason::StaleEpoch) => return Ok(()),
@@ -148,21 +150,22 @@ impl Client {
     }
 }
 
-/// Whether a call may be made again by whoever can make it twice: it took its full timeout.
+/// Returns whether an idempotent call may be retried. It has used its full timeout, so no backoff
+/// is needed.
 fn is_in_doubt(error: &Error) -> bool {
     error.is_retryable() || error.kind() == ErrorKind::OutcomeUnknown
 }
 
-/// A worker and the partitions that it owns. When it is dropped its session is closed in the background: the
-/// worker is down, and its partitions go to others.
+/// A worker and the partitions that it owns. Dropping it closes the session in the background,
+/// which marks the worker as down and reassigns its partitions.
 pub struct Ownership {
     registration: Registration,
     stage: Stage,
-    /// How long the name may be taken: by the worker's own session that was lost.
+    /// How long to wait for the worker's own lost session to free its name.
     patience: Duration,
 }
 
-/// Calls under way are kept here, so that [`Ownership::next`] can be cancelled.
+/// The registration stage. Holds the calls in flight, so that [`Ownership::next`] is cancel safe.
 enum Stage {
     Opening(BoxFuture<'static, Result<Session, Error>>),
     Registering(Session, BoxFuture<'static, Result<(), Error>>),
@@ -170,13 +173,14 @@ enum Stage {
 }
 
 impl Ownership {
-    /// What the worker must know next. Call it again and again: releases and the registration proceed only
-    /// meanwhile. Do what takes long elsewhere. Cancelling it loses nothing.
+    /// Waits for the next ownership event. Call it in a loop and do slow work elsewhere: releases
+    /// and registration make progress only during this call. Cancel safe.
     ///
     /// # Errors
-    /// With reason `ALREADY_EXISTS` when another session that lives has the worker's name, and when the cluster
-    /// does not answer or refuses. The next call tries again. Reason `WRONG_CLUSTER` is final: the cluster was restored or
-    /// replaced, so start over with a new [`Client`].
+    /// Fails with reason `ALREADY_EXISTS` if another live session holds the worker's name, and also
+    /// fails if the cluster is unavailable or rejects a call. The next call retries. Reason
+    /// `WRONG_CLUSTER` is permanent: the cluster was restored or replaced, so start over with a new
+    /// [`Client`].
     pub async fn next(&mut self) -> Result<OwnershipEvent, Error> {
         loop {
             match &mut self.stage {
@@ -223,16 +227,17 @@ impl Ownership {
         self.stage = Stage::Registering(session, registering);
     }
 
-    /// Gives a partition back, in the background of [`Ownership::next`]. The caller has stopped its processes: from
-    /// now on they may not act. Also for a partition that nobody asked for, such as one that cannot run
-    /// here. When the partition has changed meanwhile, an event says so, and that epoch is released in turn.
+    /// Releases a partition whose processes the caller has stopped; they may no longer act. The
+    /// request is sent during [`Ownership::next`]. A release need not have been requested: use it
+    /// also for a partition that cannot run here. If the partition has changed in the meantime, an
+    /// event reports the new epoch, which is released in turn.
     pub fn release(&mut self, partition: &OwnedPartition) {
         if let Stage::Registered(registered) = &mut self.stage {
             registered.release(partition);
         }
     }
 
-    /// The worker's session. None while there is none.
+    /// Returns the worker's session, or `None` while one is being opened.
     #[must_use]
     pub fn session(&self) -> Option<&Session> {
         match &self.stage {
@@ -242,12 +247,12 @@ impl Ownership {
         }
     }
 
-    /// Removes the worker and closes its session. The caller has stopped all processes. What it owned is nobody's
-    /// at once, without waiting for the end of the session.
+    /// Deregisters the worker and closes its session. All processes must have stopped. Its
+    /// partitions become unowned immediately, without waiting for the session to expire.
     ///
     /// # Errors
-    /// When the cluster does not answer, or refuses. All that it owned goes to others after the session's
-    /// time to live.
+    /// Fails if the cluster is unavailable or rejects the call. The partitions are then reassigned
+    /// after the session's TTL.
     pub async fn leave(self) -> Result<(), Error> {
         match self.stage {
             Stage::Opening(_) => Ok(()),

@@ -1,7 +1,7 @@
-//! A partition that a worker owns, and until when its processes may act for it.
+//! A partition owned by a worker, and the lease that allows its processes to act.
 //!
-//! Invariant: once [`OwnedPartition::may_act`] is false, it stays false. It is a matter of the clock,
-//! so it holds for a process that was paused, too.
+//! Invariant: once [`OwnedPartition::may_act`] is false, it stays false. It checks the clock, so it
+//! is correct even after the OS process was paused.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::session::Lease;
 
-/// A partition in one epoch of its ownership. Cheap to clone: give one to each process that runs.
+/// A partition during one ownership epoch. Cheap to clone: give one to each running process.
 #[derive(Debug, Clone)]
 pub struct OwnedPartition {
     id: PartitionId,
@@ -19,16 +19,16 @@ pub struct OwnedPartition {
     permit: Arc<Permit>,
 }
 
-/// Shared by everything that acts in one epoch.
+/// The permission to act, shared by all handles of one epoch.
 #[derive(Debug)]
 struct Permit {
     lease: Arc<Lease>,
-    /// True: the epoch is over for this worker.
+    /// Set to true when the epoch ends for this worker.
     revoked: watch::Sender<bool>,
 }
 
 impl OwnedPartition {
-    /// A partition in an epoch that begins.
+    /// Creates the handle for a new epoch.
     pub(super) fn new(
         id: PartitionId,
         epoch: Epoch,
@@ -39,45 +39,46 @@ impl OwnedPartition {
         Self { id, epoch, record, permit }
     }
 
-    /// The same epoch, with what the record says of it later.
+    /// Returns a handle for the same epoch with an updated record.
     pub(super) fn with_record(&self, record: Arc<Partition>) -> Self {
         Self { record, ..self.clone() }
     }
 
-    /// Nobody may act in this epoch from now on.
+    /// Revokes the permission to act for all handles of this epoch.
     pub(super) fn revoke(&self) {
         self.permit.revoked.send_replace(true);
     }
 
-    /// Which partition.
+    /// Returns the partition's id.
     #[must_use]
     pub fn id(&self) -> &PartitionId {
         &self.id
     }
 
-    /// The fencing epoch: it grows with every grant and with every change of the set of processes. Give it to
-    /// whatever receives effects, or guard writes to the store by it
+    /// Returns the fencing epoch, which increases with every grant and every change to the set of
+    /// processes. Pass it to external systems, or fence writes to the store with it
     /// ([`guard_partition`](crate::TransactionBuilder::guard_partition)).
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// What runs in it, by id, with the number of instances.
+    /// Returns the partition's processes with their instance counts, sorted by id.
     #[must_use]
     pub fn processes(&self) -> &[PlacedProcess] {
         &self.record.processes
     }
 
-    /// Whether its processes may act. Ask before every effect. Once false, always false: the session
-    /// is not valid any more, or the partition was released, taken away, deleted, or is owned in a later
-    /// epoch.
+    /// Returns whether the partition's processes may act. Check it before every side effect. It
+    /// turns false for good when the session becomes invalid, or the partition is released, taken
+    /// away, deleted, or moves to a later epoch.
     #[must_use]
     pub fn may_act(&self) -> bool {
         !*self.permit.revoked.borrow() && self.permit.lease.remaining().is_ok()
     }
 
-    /// How long its processes may act yet if the cluster is not heard any more. Zero: they may not.
+    /// Returns how much longer the processes may act if the lease is not renewed. Zero means that
+    /// they must not act.
     #[must_use]
     pub fn remaining(&self) -> std::time::Duration {
         if *self.permit.revoked.borrow() {
@@ -86,8 +87,8 @@ impl OwnedPartition {
         self.permit.lease.remaining().unwrap_or_default()
     }
 
-    /// Waits until its processes may not act any more. Works in any task, whatever the one that calls
-    /// [`Ownership::next`](super::Ownership::next) does: a watchdog.
+    /// Waits until the processes may no longer act. Usable as a watchdog in any task, independently
+    /// of the task that calls [`Ownership::next`](super::Ownership::next).
     pub async fn ended(&self) {
         let mut revoked = self.permit.revoked.subscribe();
         tokio::select! {

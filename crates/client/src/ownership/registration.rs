@@ -1,4 +1,4 @@
-//! How a worker gets a session and its name.
+//! Opens a worker's session and registers its name.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use crate::{
     workers::WorkerProfile,
 };
 
-/// How soon it is tried again after an error.
+/// The delay before a retry.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// Who registers, and how.
+/// The parameters for registering a worker.
 #[derive(Debug, Clone)]
 pub(super) struct Registration {
     pub(super) client: Client,
@@ -38,8 +38,8 @@ impl Registration {
         open.boxed()
     }
 
-    /// Registers the worker under a session, after a pause. `patience`: how long another session may
-    /// have its name meanwhile.
+    /// Registers the worker under `session`, after `pause`. Waits up to `patience` for another
+    /// session to free the name.
     pub(super) fn register(
         &self,
         session: &Session,
@@ -52,7 +52,7 @@ impl Registration {
             sleep(pause).await;
             let (give_up, mut told) = (Instant::now() + patience, false);
             loop {
-                // Twice is once: it is the same session.
+                // Idempotent for the same session.
                 let registered = client.register_worker(&worker, &session, profile.clone()).await;
                 let Err(error) = registered else { return Ok(()) };
                 let is_taken = error.reason() == Some(Reason::AlreadyExists);
@@ -71,7 +71,7 @@ impl Registration {
         register.boxed()
     }
 
-    /// The worker, now that it is registered under this session.
+    /// Creates the ownership state for a worker that is now registered under `session`.
     pub(super) fn incarnation(&self, session: Session) -> Incarnation {
         Incarnation::new(self.client.clone(), self.worker.clone(), session)
     }
