@@ -1,4 +1,4 @@
-//! What every command has: an output, a client, and how errors are explained.
+//! The context shared by all commands: output, clients and error explanation.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -16,24 +16,24 @@ use crate::{
     output::Output,
 };
 
-/// What every command has.
+/// The output, global options and clients of one command.
 #[derive(Debug)]
 pub(crate) struct Context {
-    /// Where results go.
+    /// The destination and format of results.
     pub(crate) output: Output,
     /// The global options.
     pub(crate) global: Global,
-    /// How connections are secured.
+    /// The TLS configuration and credentials of connections.
     pub(crate) security: Security,
-    /// Clients whose sessions are to be ended with the command.
+    /// The clients whose sessions are closed when the command ends.
     clients: Mutex<Vec<Client>>,
 }
 
 impl Context {
-    /// From the global options.
+    /// Creates the context from the global options.
     ///
     /// # Errors
-    /// When certificates cannot be used.
+    /// Fails if the certificates or the token cannot be used.
     pub(crate) fn new(global: Global) -> Result<Self> {
         Ok(Self {
             output: Output { format: global.output, wide: global.wide },
@@ -43,7 +43,7 @@ impl Context {
         })
     }
 
-    /// How clients are configured that make many changes: at most once each.
+    /// Returns the configuration for clients that make many writes, each applied at most once.
     pub(crate) fn client_config(&self) -> ClientConfig {
         ClientConfig::new(&self.global.endpoints)
             .with_timeout(self.global.timeout())
@@ -51,20 +51,21 @@ impl Context {
             .with_reason(&self.global.reason)
     }
 
-    /// A client of the cluster, without a session for a single change unless that is asked for.
+    /// Creates a client for single writes. It opens a session for deduplication only with
+    /// `--exactly-once`.
     ///
     /// # Errors
-    /// When the endpoints make no sense.
+    /// Fails if the endpoints are invalid.
     pub(crate) fn client(&self) -> Result<Client> {
         let mut config = self.client_config();
         config.exactly_once = self.global.exactly_once;
         self.client_of(config).map_err(|error| self.explain(&error))
     }
 
-    /// A client with this configuration.
+    /// Creates a client with `config`, which is closed when the command ends.
     ///
     /// # Errors
-    /// When the endpoints make no sense.
+    /// Fails if the endpoints are invalid.
     pub(crate) fn client_of(&self, config: ClientConfig) -> Result<Client, Error> {
         let client = Client::secured(config, self.security.clone())?;
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
@@ -72,14 +73,14 @@ impl Context {
         Ok(client)
     }
 
-    /// Ends the sessions of clients. What does not end now ends after its time to live.
+    /// Closes the clients' sessions. A session that cannot be closed expires after its TTL.
     pub(crate) async fn close(&self) {
         let clients =
             std::mem::take(&mut *self.clients.lock().unwrap_or_else(PoisonError::into_inner));
         join_all(clients.iter().map(Client::close)).await;
     }
 
-    /// Explains an error of the client library.
+    /// Converts an error of the client library to a `Failure` with an exit code and hints.
     pub(crate) fn explain(&self, error: &Error) -> anyhow::Error {
         explain(error, &self.global.endpoints).into()
     }

@@ -1,4 +1,4 @@
-//! How an error of the client library is told to a person: exit code, one line, hints.
+//! Presents errors of the client library to the user: an exit code, one line, and hints.
 
 use quorate_client::{Code, Error, ErrorKind};
 use quorate_core::{Name, internal::is_disk_rule, setting::definition};
@@ -6,7 +6,7 @@ use quorate_proto::Reason;
 
 use crate::failure::{Exit, Failure};
 
-/// Explains an error.
+/// Converts an error to a `Failure`. `endpoints` are the addresses that were tried.
 pub(crate) fn explain(error: &Error, endpoints: &[String]) -> Failure {
     let exit = match error.kind() {
         ErrorKind::NotFound => Exit::NotFound,
@@ -37,7 +37,7 @@ pub(crate) fn explain(error: &Error, endpoints: &[String]) -> Failure {
     }
 }
 
-/// What to do, where the reason of the error tells it.
+/// Returns a hint for the error's reason, if there is one.
 fn advice(error: &Error) -> Option<String> {
     match error.reason()? {
         Reason::Compacted => error.oldest().map(|oldest| {
@@ -63,7 +63,7 @@ fn advice(error: &Error) -> Option<String> {
     }
 }
 
-/// How to raise a limit that is given as `name = value`.
+/// Returns a hint on raising a limit that is given as `name = value`.
 fn raise(rule: &str) -> Option<String> {
     let (name, _) = rule.split_once(" = ")?;
     if name.starts_with("limits.") {
@@ -73,13 +73,14 @@ fn raise(rule: &str) -> Option<String> {
     Some(format!("`quorate settings set {} VALUE` changes this limit", setting.name))
 }
 
-/// The message, with the reason behind it. It names the coordinator where that matters: what one of
-/// them refuses, all do.
+/// Formats the message, followed by the reason code. A rejection does not name the coordinator,
+/// since all would reject the request alike.
 fn line(error: &Error) -> String {
     if let (Code::Unimplemented, None, Some(endpoint)) =
         (error.code(), error.reason(), error.endpoint())
     {
-        // A coordinator's other two servers: one knows no such calls, the other no gRPC.
+        // A coordinator's other two servers: the peer port lacks this RPC, and the metrics port
+        // does not speak gRPC.
         let port = if error.message().contains("HTTP status") { "metrics" } else { "peers" };
         return format!(
             "{endpoint} is not a client address: it responds like a coordinator's port for {port}"

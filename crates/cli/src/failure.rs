@@ -1,4 +1,4 @@
-//! How a command ends when it does not succeed: an exit code, one line, and hints.
+//! The failure of a command: an exit code, one line, and hints.
 //!
 //! Owns the exit codes that scripts rely on. Must not know which command failed.
 
@@ -10,11 +10,11 @@ use std::{fmt, io, process::ExitCode};
 pub(crate) enum Exit {
     /// The request was refused and changed nothing, or something local failed.
     Rejected = 1,
-    /// The command line, or a file that it names, makes no sense.
+    /// The command line, or a file that it names, is invalid.
     Usage = 2,
-    /// What was asked for does not exist.
+    /// The requested object does not exist.
     NotFound = 3,
-    /// Nobody could answer; nothing was applied.
+    /// No coordinator could serve the request; nothing was applied.
     Unavailable = 4,
     /// Whether the write was applied is not known.
     Unknown = 5,
@@ -33,29 +33,29 @@ impl From<Exit> for ExitCode {
 pub(crate) struct Failure {
     /// The exit code.
     pub(crate) exit: Exit,
-    /// What happened, in one line.
+    /// The error message, in one line.
     pub(crate) message: String,
-    /// What to know or try, a line each.
+    /// Advice for the user, one line each.
     pub(crate) hints: Vec<String>,
 }
 
 impl Failure {
-    /// A failure without hints.
+    /// Creates a failure without hints.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, message: message.into(), hints: Vec::new() }
     }
 
-    /// The command line, or a file that it names, makes no sense.
+    /// Creates a failure for an invalid command line, or an invalid file that it names.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(Exit::Usage, message)
     }
 
-    /// What was asked for does not exist.
+    /// Creates a failure for an object that does not exist.
     pub(crate) fn not_found(message: impl Into<String>) -> Self {
         Self::new(Exit::NotFound, message)
     }
 
-    /// The request was refused.
+    /// Creates a failure for a rejected request.
     pub(crate) fn rejected(message: impl Into<String>) -> Self {
         Self::new(Exit::Rejected, message)
     }
@@ -75,7 +75,8 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Whether the reader of our output went away, as `head` does. No failure of ours.
+/// Returns whether the reader of the output closed its pipe, as `head` does. That does not count as
+/// a failure.
 pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| {
         cause
@@ -84,10 +85,10 @@ pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
     })
 }
 
-/// The note for standard error: `error: ...`, then hints. An error keeps its lines, such as the excerpt that shows
-/// where a file is wrong.
+/// Returns the exit code and the text for standard error: `error: ...`, then hints. Line breaks in
+/// an error are kept, such as those of an excerpt from an invalid file.
 pub(crate) fn render(error: &anyhow::Error) -> (Exit, String) {
-    // Context that was added on the way comes first, as anyhow shows it.
+    // As in anyhow's own format, added context comes before the cause.
     let mut text = format!("error: {error:#}").trim_end().to_owned();
     let Some(failure) = error.downcast_ref::<Failure>() else { return (Exit::Rejected, text) };
     for hint in &failure.hints {

@@ -4,8 +4,9 @@
 //! args -> commands -> (client library | node) -> output -> exit code
 //! ```
 //!
-//! Thin: reads the command line, runs the command, turns its end into an exit code. Started by
-//! itself as the [guard](quorate_worker::guard) of a command, it is nothing else.
+//! A thin entry point: parses the command line, runs the command, and maps its result to an exit
+//! code. When the binary re-executes itself as the [guard](quorate_worker::guard), the supervisor
+//! process of a command, it runs only that.
 
 mod args;
 mod bench;
@@ -34,11 +35,11 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::args::Cli;
 
-/// How long what is left of the runtime may take at the end.
+/// How long the runtime's remaining tasks may delay the exit.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Thousands of small messages a second: glibc's spends a sixth of the time, and gives memory back
-/// to the system only to ask for it again.
+/// With thousands of small messages a second, glibc's allocator takes about 17% of the time, and
+/// returns memory to the system only to request it again.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -66,8 +67,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
     result
 }
 
-/// Many threads. Who is woken waits behind those that were woken before: when a log entry is answered,
-/// all replies on a connection are there before the connection's task runs, and leave in one write.
+/// Builds a multi-threaded runtime. Without the LIFO slot, woken tasks run in FIFO order: when a
+/// log entry is applied, all responses for a connection are queued before the connection's task
+/// runs, and go out in one write.
 fn runtime() -> io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     #[cfg(tokio_unstable)]

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use quorate_tls::Issued;
 
-/// The files of a certificate.
+/// The paths of a certificate and its private key.
 pub(crate) struct Pair {
     /// The certificate.
     pub(crate) certificate: PathBuf,
@@ -19,7 +19,7 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    /// Those of this name.
+    /// Returns the paths `NAME.pem` and `NAME.key` in `dir`.
     pub(crate) fn of(dir: &Path, name: &str) -> Self {
         Self { certificate: dir.join(format!("{name}.pem")), key: dir.join(format!("{name}.key")) }
     }
@@ -27,7 +27,7 @@ impl Pair {
     /// Writes both under temporary names, then renames them. A new key is private to its owner.
     ///
     /// # Errors
-    /// When they cannot be written.
+    /// Fails if the files cannot be written.
     pub(crate) fn write(&self, made: &Issued) -> Result<()> {
         let files = [(&self.key, &made.key, 0o600), (&self.certificate, &made.certificate, 0o644)];
         let staged = |file: &Path| PathBuf::from(format!("{}.new", file.display()));
@@ -54,7 +54,7 @@ impl Pair {
 fn stage(file: &Path, staged: &Path, text: &str, mode: u32) -> io::Result<()> {
     drop(fs::remove_file(staged));
     let mut new = OpenOptions::new().write(true).create_new(true).mode(mode).open(staged)?;
-    // Only root may give a file away.
+    // Only root may change a file's owner, so a failure is tolerated.
     if let Ok(old) = fs::metadata(file)
         && fchown(&new, Some(old.uid()), Some(old.gid())).is_ok()
     {

@@ -1,4 +1,5 @@
-//! Asks coordinators how they are: each once, since one that is down is an answer too.
+//! Queries the status of coordinators. Each gets one attempt, since being unreachable is a result
+//! too.
 
 use std::time::Duration;
 
@@ -12,30 +13,30 @@ use quorate_proto::v1::{MemberRole, MemberVitals};
 
 use crate::output::cluster::StatusRow;
 
-/// Asks the coordinators of some endpoints.
+/// A client that probes coordinators without retries.
 #[derive(Debug)]
 pub(crate) struct Probe(Client);
 
 impl Probe {
-    /// How long this client waits before it tries again: longer than any call may take.
+    /// The retry backoff. It exceeds any call's timeout, which disables retries.
     const NEVER: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-    /// A probe of these endpoints.
+    /// Creates a probe of the endpoints in `config`.
     ///
     /// # Errors
-    /// When the endpoints make no sense.
+    /// Fails if the endpoints are invalid.
     pub(crate) fn new(config: ClientConfig, security: Security) -> Result<Self, Error> {
         let backoff = Backoff { min: Self::NEVER, max: Self::NEVER };
         Client::secured(ClientConfig { backoff, ..config }, security).map(Self)
     }
 
-    /// A row for each endpoint, in their order, asked at the same time.
+    /// Probes all endpoints concurrently. Returns one row per endpoint, in their order.
     pub(crate) async fn ask_all(&self, timeout: Duration) -> Vec<StatusRow> {
         let asked = self.0.endpoints().iter().map(|endpoint| async move {
             let quotas = self.0.list_quotas().via(endpoint).local().timeout(timeout).into_future();
             match tokio::join!(self.status(endpoint, timeout), quotas) {
                 (Ok(answer), quotas) => {
-                    // Released coordinators have no quotas.
+                    // Coordinators of earlier releases have no quotas.
                     let store = quotas.ok().and_then(|all| all.value.into_iter().next());
                     row(endpoint, answer, store.as_ref())
                 }
@@ -45,7 +46,7 @@ impl Probe {
         join_all(asked).await
     }
 
-    /// What the coordinator at one of the endpoints knows of itself.
+    /// Fetches the status of the coordinator at `endpoint`.
     async fn status(
         &self,
         endpoint: &Endpoint,
@@ -54,20 +55,21 @@ impl Probe {
         self.0.status(endpoint).timeout(timeout).await
     }
 
-    /// When the leader, which is the first of the endpoints, heard the other members last. None: it does
-    /// not answer.
+    /// Returns the leader's last contact with each other member, or `None` if it does not respond.
+    /// The leader must be the first endpoint.
     pub(crate) async fn contacts(&self, timeout: Duration) -> Option<Vec<MemberContact>> {
         let status = self.status(self.0.endpoints().first()?, timeout).await;
         Some(status.ok()?.value.contacts)
     }
 
-    /// The members that the coordinator at an endpoint knows of; without a majority too.
+    /// Returns the members that the coordinator at `endpoint` knows of. Needs no quorum.
     pub(crate) async fn members(&self, endpoint: &str, timeout: Duration) -> Option<Vec<Member>> {
         let call = self.0.members().via(self.find(endpoint)?).consistency(Consistency::Local);
         Some(call.timeout(timeout).await.ok()?.value.members)
     }
 
-    /// The members that it knows to be stopped gracefully. Older releases do not say.
+    /// Returns the members that the coordinator at `endpoint` knows to have stopped gracefully.
+    /// Older releases do not report them.
     pub(crate) async fn stopped(&self, endpoint: &str, timeout: Duration) -> Option<Vec<MemberId>> {
         let call = roster::stopped(&self.0).via(self.find(endpoint)?).local();
         Some(call.timeout(timeout).await.ok()?.value)

@@ -1,10 +1,12 @@
-//! The profile: where the coordinators are and who you are, so that nobody types it twice.
+//! The client profile: a file of endpoints and credentials, so that they need not be given with
+//! every command.
 //!
 //! ```text
 //! option > environment variable > profile > default
 //! ```
 //!
-//! What says who you are is taken as a whole: all of it from the profile, or none. Whom you trust is apart from that.
+//! Credentials are taken as a whole: all from the profile, or none if a credential or a CA is given
+//! otherwise. The profile's CA applies independently, unless another is given.
 
 use std::{
     env, fs, io,
@@ -16,10 +18,10 @@ use serde::Deserialize;
 
 use crate::{args::Global, failure::Failure};
 
-/// The variable that names another file.
+/// The environment variable that overrides the profile's path.
 const VARIABLE: &str = "QUORATE_PROFILE";
 
-/// See the module. Paths are relative to the file.
+/// The content of a profile file. Paths are relative to the file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Profile {
@@ -30,10 +32,10 @@ struct Profile {
     token_file: Option<PathBuf>,
 }
 
-/// Fills in what the command line and the environment leave open.
+/// Fills in from the profile the options that the command line and the environment leave unset.
 ///
 /// # Errors
-/// When there is a profile that cannot be read.
+/// Fails if the profile cannot be read or is invalid. A missing default profile is not an error.
 pub(crate) fn fill(global: &mut Global) -> Result<(), Failure> {
     let named = env::var_os(VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
     let Some(path) = named.clone().or_else(default_path) else { return Ok(()) };
@@ -44,10 +46,10 @@ pub(crate) fn fill(global: &mut Global) -> Result<(), Failure> {
     }
 }
 
-/// Writes the profile of who has a certificate, beside that, and says where.
+/// Writes a profile for the certificate `name`, next to it in `dir`. Returns the profile's path.
 ///
 /// # Errors
-/// When it cannot be written.
+/// Fails if the file cannot be written.
 pub(crate) fn write(dir: &Path, name: &str, endpoints: &[String]) -> io::Result<PathBuf> {
     let file = dir.join(format!("{name}.toml"));
     let text = format!(

@@ -1,4 +1,4 @@
-//! How far something long is, on standard error.
+//! Progress reports of long operations, on standard error.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -9,10 +9,10 @@ use tokio::time::{self, Instant, MissedTickBehavior};
 
 use crate::output;
 
-/// How long it goes on before it says something, and between two reports.
+/// The delay before the first report, and the interval between reports.
 const INTERVAL: Duration = Duration::from_secs(3);
 
-/// Reports until `work` is done, and returns what it made.
+/// Reports `done` of `total` periodically until `work` completes, and returns its result.
 pub(crate) async fn while_running<T>(
     what: &str,
     done: &AtomicU64,

@@ -1,4 +1,4 @@
-//! When the process is asked to stop.
+//! Shutdown requests: signals, EOF on standard input, and forced exits.
 
 use std::{
     io::{self, Read},
@@ -15,14 +15,16 @@ use tokio::{
 
 use crate::logging;
 
-/// How long what was asked to stop may go on: it may wait for a reader that does not read.
+/// How long the process may keep running after a stop signal. It may be blocked on a reader that
+/// does not read.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// Runs what ends by itself only when it fails, until the process is asked to stop: that is its success. It
-/// ends a second later at the latest, whatever it waits for.
+/// Runs `work` until a stop signal arrives, which counts as success. Meant for work that otherwise
+/// ends only by failing. The process exits at most a second after the signal, even if it is
+/// blocked.
 ///
 /// # Errors
-/// Those of the work, and when the operating system refuses to tell of signals.
+/// Fails if `work` fails, or if the signal handlers cannot be installed.
 pub(crate) async fn until_stopped(work: impl Future<Output = Result<()>>) -> Result<()> {
     let mut stop = StopSignal::install().context("cannot handle signals")?;
     end_when_stopped().context("cannot handle signals")?;
@@ -36,14 +38,14 @@ pub(crate) async fn until_stopped(work: impl Future<Output = Result<()>>) -> Res
 /// Makes SIGHUP harmless: logrotate and service managers send it to ask for files to be reopened.
 ///
 /// # Errors
-/// When the operating system refuses.
+/// Fails if the signal handler cannot be installed.
 pub(crate) fn ignore_hangup() -> io::Result<()> {
     // Tokio's handler stays installed after the stream is dropped.
     signal(SignalKind::hangup()).map(drop)
 }
 
-/// Ends the process a while after it was asked to stop. Work that writes to a full pipe hears of nothing, so
-/// this has a thread of its own.
+/// Exits the process `GRACE` after a stop signal. Uses its own thread, because work that is blocked
+/// on a full pipe cannot notice the signal.
 fn end_when_stopped() -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let mut stop = {
@@ -58,11 +60,11 @@ fn end_when_stopped() -> io::Result<()> {
     thread::Builder::new().name("stop".to_owned()).spawn(wait).map(drop)
 }
 
-/// Ends the process with this exit code when it has not ended by itself in time. Nothing that hangs can hold that up:
-/// it has a thread of its own.
+/// Exits the process with `code` if it is still running after `limit`. Uses its own thread, so that
+/// no hung task can prevent the exit.
 ///
 /// # Errors
-/// When no thread can be started.
+/// Fails if the thread cannot be started.
 pub(crate) fn end_within(limit: Duration, code: i32) -> io::Result<()> {
     let end = move || {
         thread::sleep(limit);
@@ -73,7 +75,7 @@ pub(crate) fn end_within(limit: Duration, code: i32) -> io::Result<()> {
     thread::Builder::new().name("end".to_owned()).spawn(end).map(drop)
 }
 
-/// Waits for Ctrl-C, SIGTERM or, where asked for, the end of standard input.
+/// A listener for Ctrl-C, SIGTERM and, optionally, EOF on standard input.
 #[derive(Debug)]
 pub(crate) struct StopSignal {
     interrupt: Signal,
@@ -82,10 +84,10 @@ pub(crate) struct StopSignal {
 }
 
 impl StopSignal {
-    /// Takes the signals over from now on, so that none ends the process by itself.
+    /// Installs the signal handlers, so that these signals no longer terminate the process.
     ///
     /// # Errors
-    /// When the operating system refuses.
+    /// Fails if the handlers cannot be installed.
     pub(crate) fn install() -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
@@ -94,11 +96,11 @@ impl StopSignal {
         })
     }
 
-    /// Stops at the end of standard input, too. Whoever holds the other end of that pipe takes
-    /// this process along when it ends, however it ends.
+    /// Also treats EOF on standard input as a stop request. This process then stops when the
+    /// process that holds the pipe's write end exits, for whatever reason.
     ///
     /// # Errors
-    /// When no thread can be started.
+    /// Fails if the thread cannot be started.
     pub(crate) fn with_stdin(mut self) -> io::Result<Self> {
         let (ended, receiver) = oneshot::channel();
         // A blocking read cannot be cancelled, so it has a thread of its own, which ends with the
@@ -106,14 +108,14 @@ impl StopSignal {
         thread::Builder::new().name("stdin".to_owned()).spawn(move || {
             let mut ignored = [0; 256];
             while matches!(io::stdin().read(&mut ignored), Ok(1..)) {}
-            // Nobody listens any more when the process is stopping already.
+            // The receiver is gone if the process is already stopping.
             let _ = ended.send(());
         })?;
         self.stdin_ended = Some(receiver);
         Ok(self)
     }
 
-    /// Waits until the process is asked to stop.
+    /// Waits for a stop request, and returns the name of its cause.
     pub(crate) async fn requested(&mut self) -> &'static str {
         let stdin_ended = async {
             match &mut self.stdin_ended {

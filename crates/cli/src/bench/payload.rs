@@ -39,8 +39,8 @@ impl Payload {
         value.freeze()
     }
 
-    /// The sequence number of a value of at least [`SEQUENCE_BYTES`]; None when the value is not
-    /// one that [`Self::value`] makes.
+    /// Extracts the sequence number from a value of at least `SEQUENCE_BYTES`. Returns `None` if
+    /// [`Self::value`] did not produce the value.
     pub(crate) fn sequence(&self, value: &[u8]) -> Option<u64> {
         let (digits, filler) = value.split_at_checked(SEQUENCE_BYTES)?;
         if filler != self.filler {

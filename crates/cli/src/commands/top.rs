@@ -1,4 +1,4 @@
-//! `network top`: what the processes of a network do, as it changes.
+//! `network top`: a live view of the activity of a network's processes.
 
 use std::{
     collections::BTreeMap,
@@ -24,12 +24,12 @@ use crate::{
     signals::until_stopped,
 };
 
-/// How often a terminal is written anew, at most.
+/// The minimum interval between two redraws of the terminal.
 const REDRAW_EVERY: Duration = Duration::from_millis(500);
 
-/// Shows the processes once, or on a terminal again and again until it is told to stop.
+/// Prints the processes once or, on a terminal, refreshes them until a stop signal arrives.
 pub(super) async fn run(context: &Context, name: &Name, once: bool) -> Result<()> {
-    // Says when there is no such network.
+    // Fail early if the network does not exist.
     let network = context.client()?.get_network(name);
     network.await.map_err(|error| context.explain(&error))?;
     let follows = !once && !context.output.is_json() && stdout().is_terminal();
@@ -55,7 +55,8 @@ async fn problems(client: &Client, name: &Name) -> Result<BTreeMap<String, Vec<S
     Ok(all)
 }
 
-/// Adds what is not in the watch to the rows. Returns the lines below the table.
+/// Adds lag and problems, which the watch does not carry, to the rows. Returns the lines to print
+/// below the table.
 async fn annotate(client: &Client, name: &Name, rows: &mut [BusyRow]) -> Result<String, Error> {
     add_lag(rows, &reported_lag(client, name).await?);
     let mut lines = add_problems(rows, problems(client, name).await?);

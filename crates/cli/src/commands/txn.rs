@@ -1,4 +1,4 @@
-//! `kv txn`: reads a transaction as text, commits it, shows what came of it.
+//! `kv txn`: parses a transaction from text, commits it and prints its results.
 
 use std::{
     fmt::Display,
@@ -18,7 +18,7 @@ use crate::{
     txn,
 };
 
-/// What a transaction did.
+/// The output of a transaction.
 #[derive(Serialize)]
 struct TxnRow {
     succeeded: bool,
@@ -26,7 +26,7 @@ struct TxnRow {
     results: Vec<ResultRow>,
 }
 
-/// What one operation did.
+/// The result of one operation.
 #[derive(Serialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 enum ResultRow {
@@ -38,7 +38,7 @@ enum ResultRow {
     Delete { deleted: u64 },
 }
 
-/// Runs it.
+/// Runs `kv txn`. Fails if a condition is false and there is no `else` branch.
 pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
     let source = read(&args)?;
     let transaction = txn::parse(source.iter().flat_map(|text| text.lines())).map_err(|error| {
@@ -61,7 +61,7 @@ pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
     .into())
 }
 
-/// The texts to read lines from: each argument, standard input, or a file.
+/// Reads the transaction's text from the arguments, standard input or a file.
 fn read(args: &KvTxn) -> Result<Vec<String>> {
     if let Some(file) = &args.file {
         let shown = file.display();
@@ -94,7 +94,7 @@ fn row(revision: u64, reply: TransactionReply) -> TxnRow {
     TxnRow { succeeded: reply.succeeded, revision, results }
 }
 
-/// For people: which branch ran, then a line per result.
+/// Formats the result for display: which branch ran, then one line per operation result.
 fn lines(row: &TxnRow) -> String {
     let branch = if row.succeeded { "then" } else { "else" };
     let mut lines = format!("ran `{branch}` at revision {}\n", row.revision);

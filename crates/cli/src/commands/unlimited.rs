@@ -1,4 +1,5 @@
-//! Warns of workers that take more of a resource than one would think: what a worker does not declare is not limited.
+//! Warns about resources that a network needs but a worker does not declare. Such a resource is
+//! unlimited on that worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,13 +8,13 @@ use quorate_core::{Name, NetworkSpec, Resources};
 use super::Context;
 use crate::output;
 
-/// Names under which cores and bytes are stored, and those that are read as them in files and flags. Records that other
-/// programs write may have either, and they are different resources then.
+/// The stored names of CPU and memory, each with its alias in files and flags. Records that other
+/// programs write may use either name, and the two are then different resources.
 const STORED: [(&str, &str); 2] =
     [(Resources::CPU_MILLIS, "cpu"), (Resources::MEMORY_BYTES, "memory")];
 
-/// Warns on standard error of what the workers of the cluster do not declare. What cannot be asked is no concern of the
-/// command, which has done its work.
+/// Warns on standard error about resources that the cluster's workers do not declare. Errors are
+/// ignored, since the command has already done its work.
 pub(super) async fn warn_of_cluster(context: &Context, spec: &NetworkSpec) {
     let Ok(client) = context.client() else { return };
     let Ok(found) = client.list_workers().await else { return };
@@ -21,7 +22,7 @@ pub(super) async fn warn_of_cluster(context: &Context, spec: &NetworkSpec) {
     warn(spec, &workers.map(|it| (it.name, it.worker.value.capacity.clone())).collect::<Vec<_>>());
 }
 
-/// Warns on standard error of what these workers do not declare.
+/// Warns on standard error about resources that `workers` do not declare.
 pub(super) fn warn(spec: &NetworkSpec, workers: &[(Name, Resources)]) {
     for warning in warnings(spec, workers) {
         output::note(&format!("warning: {warning}"));
@@ -31,7 +32,7 @@ pub(super) fn warn(spec: &NetworkSpec, workers: &[(Name, Resources)]) {
 fn warnings(spec: &NetworkSpec, workers: &[(Name, Resources)]) -> Vec<String> {
     let needed = spec.processes.iter().flat_map(|process| process.needs.iter());
     let needed: BTreeSet<&Name> = needed.map(|(name, _)| name).collect();
-    // Who declares nothing is meant to take anything.
+    // A worker that declares no resources is meant to be unlimited.
     let limited: BTreeMap<&Name, &Resources> =
         workers.iter().map(|(name, has)| (name, has)).filter(|(_, has)| !has.is_empty()).collect();
     needed.into_iter().filter_map(|resource| warning(resource, &limited)).collect()

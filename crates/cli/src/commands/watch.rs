@@ -1,4 +1,4 @@
-//! `watch`: follows committed changes until it is told to stop.
+//! `watch`: streams committed changes until a stop signal arrives.
 
 use std::num::NonZeroU64;
 
@@ -10,7 +10,7 @@ use quorate_json::changes::Step;
 use super::Context;
 use crate::{args::Watch, explain::explain, output::events::lines};
 
-/// Follows.
+/// Prints the changes, until `--count` is reached or the stream fails.
 pub(super) async fn run(context: &Context, args: Watch) -> Result<()> {
     let count = args.count.and_then(NonZeroU64::new);
     let is_of_all_kinds = args.kind.is_empty() && !args.prefix.is_empty();
@@ -61,7 +61,8 @@ fn show(context: &Context, step: &Step<'_>) -> Result<()> {
     }
 }
 
-/// The stream has ended: programs get a last line when history was lost.
+/// Explains the error that ended the stream. If history was compacted, first emits a final event
+/// for programs that read the output.
 fn end(context: &Context, error: &Error, is_of_all_kinds: bool) -> Result<()> {
     if let (Some(Reason::Compacted), Some(oldest)) = (error.reason(), error.oldest()) {
         show(context, &Step::Compacted(oldest))?;

@@ -16,24 +16,24 @@ use crate::{
 pub(super) enum Coordinators {
     /// In this process.
     Here(Tasks),
-    /// As processes of their own.
+    /// As child processes.
     Processes(Processes),
 }
 
-/// Coordinators in this process: a task each.
+/// Coordinators in this process, one task each.
 #[derive(Debug)]
 pub(super) struct Tasks {
-    /// A task ends when it was told to stop, or with why its coordinator cannot go on.
+    /// Each task ends on a stop request, or with its coordinator's fatal error.
     tasks: JoinSet<Result<(), Failure>>,
-    /// Dropped, they tell the tasks to stop.
+    /// Dropping these stops the tasks.
     stops: Vec<oneshot::Sender<()>>,
 }
 
 impl Coordinators {
-    /// Starts them. They form or join their cluster in the background.
+    /// Starts the coordinators. They form or join their cluster in the background.
     ///
     /// # Errors
-    /// When a process cannot be started.
+    /// Fails if a process cannot be started.
     pub(super) fn start(layout: &Layout, args: &Dev) -> Result<Self> {
         if args.processes {
             return Ok(Self::Processes(Processes::start(layout, &log_arguments(args))?));
@@ -47,7 +47,7 @@ impl Coordinators {
         Ok(Self::Here(Tasks { tasks, stops }))
     }
 
-    /// Their process ids, when they are processes.
+    /// Returns the coordinators' process ids. Empty if they run in this process.
     pub(super) fn pids(&self) -> &[(MemberId, u32)] {
         match self {
             Self::Here(_) => &[],
@@ -55,8 +55,8 @@ impl Coordinators {
         }
     }
 
-    /// Waits until the cluster cannot go on: a coordinator in this process failed, or the last
-    /// process ended. Processes may be killed at will.
+    /// Waits until the cluster cannot continue: an in-process coordinator failed, or the last child
+    /// process exited. Killing only some of the children is allowed.
     pub(super) async fn failed(&mut self) -> Failure {
         match self {
             Self::Here(Tasks { tasks, .. }) => match tasks.join_next().await {
@@ -76,7 +76,7 @@ impl Coordinators {
         }
     }
 
-    /// Stops them all and waits for it.
+    /// Stops all coordinators and waits for them.
     pub(super) async fn stop(self) {
         match self {
             Self::Here(Tasks { mut tasks, stops }) => {
@@ -92,7 +92,7 @@ impl Coordinators {
     }
 }
 
-/// One coordinator's life.
+/// Runs one coordinator until it is stopped or fails.
 async fn run(
     id: MemberId,
     server: ServerConfig,
@@ -111,7 +111,7 @@ async fn run(
     failed
 }
 
-/// How the children are told what to log: as this process was.
+/// Returns the arguments that pass this process's logging options on to the children.
 fn log_arguments(args: &Dev) -> Vec<String> {
     let format = match args.logging.log_format.unwrap_or(LogFormat::Text) {
         LogFormat::Text => "text",

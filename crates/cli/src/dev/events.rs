@@ -1,4 +1,4 @@
-//! What happened in a local cluster between two looks at it.
+//! Derives the events of a local cluster from two consecutive status polls.
 //!
 //! Pure: two lists of status rows in, events out.
 
@@ -6,11 +6,11 @@ use serde::Serialize;
 
 use crate::output::cluster::StatusRow;
 
-/// Something that happened.
+/// A change of leadership or reachability.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub(super) enum Event {
-    /// Another coordinator leads.
+    /// A coordinator became leader, or leads in a new term.
     Leader {
         /// The leader.
         member_id: u64,
@@ -19,24 +19,24 @@ pub(super) enum Event {
     },
     /// No coordinator leads.
     NoLeader,
-    /// A coordinator stopped answering.
+    /// A coordinator became unreachable.
     Lost {
-        /// Who it was.
+        /// The member id, if known.
         member_id: Option<u64>,
-        /// Where it was.
+        /// The client address.
         endpoint: String,
     },
-    /// A coordinator answers again.
+    /// A coordinator is reachable again.
     Back {
-        /// Who it is.
+        /// The member id, if known.
         member_id: Option<u64>,
-        /// Where it is.
+        /// The client address.
         endpoint: String,
     },
 }
 
 impl Event {
-    /// A line for people.
+    /// Formats the event as a human-readable line.
     pub(super) fn line(&self) -> String {
         match self {
             Self::Leader { member_id, term } => {
@@ -57,7 +57,7 @@ fn member(id: Option<u64>) -> String {
     id.map_or_else(|| "the coordinator".to_owned(), |id| format!("member {id}"))
 }
 
-/// What happened between two looks. Rows are by endpoint, in the same order.
+/// Returns the events between two polls. Both lists must have the same endpoints in the same order.
 pub(super) fn between(before: &[StatusRow], after: &[StatusRow]) -> Vec<Event> {
     let mut events: Vec<_> = before
         .iter()
@@ -82,7 +82,7 @@ pub(super) fn between(before: &[StatusRow], after: &[StatusRow]) -> Vec<Event> {
     events
 }
 
-/// The member that leads in the newest term, and the term.
+/// Returns the member id and term of the leader with the highest term.
 pub(super) fn leader(rows: &[StatusRow]) -> Option<(u64, u64)> {
     rows.iter()
         .filter(|row| row.role == "leader")

@@ -1,7 +1,7 @@
-//! Where a local cluster lives: its directory, its ports and its configuration files.
+//! The layout of a local cluster: its directory, ports and configuration files.
 //!
-//! Owns `DIR/nodeN.toml` and `DIR/nodeN`. A directory that holds a cluster keeps its ports: members
-//! know each other by them. Must not know how coordinators run.
+//! Owns `DIR/nodeN.toml` and `DIR/nodeN`. An existing cluster keeps its ports, because members
+//! address each other by them. Must not know how coordinators run.
 
 use std::{
     fs, io,
@@ -19,7 +19,7 @@ use crate::failure::Failure;
 
 /// How many coordinators a local cluster has.
 pub(super) const MEMBERS: u16 = 3;
-/// The base of the ports when nothing else is said.
+/// The default base port.
 pub(super) const BASE_PORT: u16 = 7_100;
 
 /// A local cluster on disk.
@@ -33,13 +33,14 @@ pub(super) struct Layout {
     temporary: Option<TempDir>,
     /// Its certificates, if it has TLS.
     pub(super) secured: Option<Secured>,
-    /// The profile that lets commands in then.
+    /// The client profile for commands, if the cluster has TLS.
     pub(super) profile: Option<PathBuf>,
-    /// Free ports that it was given, which nobody else gets while a coordinator is down.
+    /// The automatically chosen ports, reserved so that no other process takes them while a
+    /// coordinator is down.
     _reserved: Vec<ReservedPort>,
 }
 
-/// What a new cluster gets, and an existing one must have.
+/// The features that a new cluster gets, and that an existing one must already have.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Features {
     /// Mutual TLS.
@@ -53,9 +54,9 @@ pub(super) struct Features {
 pub(super) struct Member {
     /// Its configuration.
     pub(super) config: Config,
-    /// The rest of its file.
+    /// The settings of its file that `config` does not hold.
     server: ServerConfig,
-    /// The file that holds it.
+    /// Its configuration file.
     pub(super) file: PathBuf,
 }
 
@@ -63,7 +64,8 @@ impl Layout {
     /// Opens the cluster in `dir`, or lays out a new one there, or in a temporary directory.
     ///
     /// # Errors
-    /// A [`Failure`] when a port is in use, or the directory's cluster has other ports or lacks a feature.
+    /// Fails with a [`Failure`] if a port is in use, or the directory's cluster has other ports or
+    /// lacks a feature.
     pub(super) fn open(
         dir: Option<&Path>,
         base_port: Option<u16>,
@@ -121,25 +123,25 @@ impl Layout {
         Ok(layout)
     }
 
-    /// What its user shows.
+    /// Loads the TLS credentials of the cluster's user. Empty without TLS.
     ///
     /// # Errors
-    /// When the certificates are not valid any more.
+    /// Fails if the certificates are no longer valid.
     pub(super) fn security(&self) -> Result<quorate_client::security::Security> {
         self.secured.as_ref().map_or_else(|| Ok(Default::default()), Secured::client)
     }
 
-    /// Whether the data goes when the cluster stops.
+    /// Returns whether the data is deleted when the cluster stops.
     pub(super) fn is_temporary(&self) -> bool {
         self.temporary.is_some()
     }
 
-    /// Where clients reach the members.
+    /// Returns the members' client addresses.
     pub(super) fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(|member| member.config.listen.client.to_string()).collect()
     }
 
-    /// The URLs at which members serve etcd's API.
+    /// Returns the URLs at which members serve etcd's API.
     pub(super) fn etcd_endpoints(&self) -> Vec<String> {
         let serving = self.members.iter().filter(|member| member.server.etcd);
         serving
@@ -147,15 +149,15 @@ impl Layout {
             .collect()
     }
 
-    /// The scheme of its URLs.
+    /// Returns the URL scheme: `https` with TLS, otherwise `http`.
     pub(super) fn scheme(&self) -> &'static str {
         if self.secured.is_some() { "https" } else { "http" }
     }
 
-    /// Removes a temporary directory.
+    /// Removes the directory if it is temporary.
     ///
     /// # Errors
-    /// When it cannot be removed.
+    /// Fails if the directory cannot be removed.
     pub(super) fn close(self) -> io::Result<()> {
         self.temporary.map_or(Ok(()), TempDir::close)
     }
@@ -177,7 +179,7 @@ impl Member {
         Ok(Self { config, server, file })
     }
 
-    /// All of its configuration.
+    /// Returns the member's complete configuration.
     pub(super) fn server(&self) -> ServerConfig {
         let mut server = ServerConfig::from(self.config.clone());
         server.security = self.server.security.clone();
@@ -188,7 +190,6 @@ impl Member {
         server
     }
 
-    /// Its id.
     pub(super) fn id(&self) -> MemberId {
         self.config.node.id
     }
@@ -198,7 +199,7 @@ fn file(dir: &Path, id: u16) -> PathBuf {
     dir.join(format!("node{id}.toml"))
 }
 
-/// The addresses of every member, on fixed ports.
+/// Returns every member's addresses, at fixed offsets from `base`.
 fn ports(base: u16) -> [Listen; MEMBERS as usize] {
     let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     [1, 2, 3].map(|id| Listen {
@@ -208,7 +209,7 @@ fn ports(base: u16) -> [Listen; MEMBERS as usize] {
     })
 }
 
-/// The addresses of every member, on ports that are free and are reserved from now on.
+/// Returns every member's addresses on free ports, and adds their reservations to `reserved`.
 fn free_ports(reserved: &mut Vec<ReservedPort>) -> io::Result<Vec<Listen>> {
     let mut free = || {
         let port = ReservedPort::new()?;
@@ -219,7 +220,7 @@ fn free_ports(reserved: &mut Vec<ReservedPort>) -> io::Result<Vec<Listen>> {
     (0..MEMBERS).map(|_| Ok(Listen { client: free()?, peer: free()?, metrics: free()? })).collect()
 }
 
-/// The configuration file of one member.
+/// Renders the configuration file of one member.
 fn text(id: u16, data_dir: &Path, listen: &Listen, all: &[Listen], etcd: bool) -> String {
     let etcd = if etcd { "etcd = true\n" } else { "" };
     let data_dir = toml::Value::from(data_dir.display().to_string());
@@ -239,7 +240,7 @@ fn text(id: u16, data_dir: &Path, listen: &Listen, all: &[Listen], etcd: bool) -
     )
 }
 
-/// The section that secures a member.
+/// Renders a member's `[security]` section.
 fn security_text(security: &Security) -> String {
     let path = |path: &Path| toml::Value::from(path.display().to_string());
     let Security { ca, certificate, key, members, admin, .. } = security;

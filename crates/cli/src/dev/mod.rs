@@ -4,8 +4,8 @@
 //! layout (directory, ports, files) -> coordinators (here or as processes) -> ready -> follow -> stop
 //! ```
 //!
-//! Owns the cluster's life: whatever is started here is stopped here, and a temporary directory
-//! goes last.
+//! Owns the cluster's lifecycle: everything started here is stopped here, and a temporary directory
+//! is removed last.
 
 mod coordinators;
 mod events;
@@ -39,28 +39,28 @@ use crate::{
     signals::StopSignal,
 };
 
-/// How often the coordinators are looked at.
+/// The interval between status polls of the coordinators.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a coordinator may take to say how it is.
+/// The timeout of a status poll.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the counts of the sample network are shown.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the cluster may take to serve.
+/// How long the cluster may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// What is logged when nothing else is said: what happens is told by the events.
+/// The default log filter. It is quiet because the printed events already show what happens.
 const LOG_DEFAULT: &str = "warn";
 
-/// A worker's process has ended.
+/// The event that a worker's process has exited.
 #[derive(serde::Serialize)]
 struct WorkerEnded<'a> {
     event: &'static str,
     worker: &'a str,
 }
 
-/// Runs a local cluster until it is asked to stop.
+/// Runs a local cluster until shutdown is requested.
 ///
 /// # Errors
-/// When it cannot start, or does not go on.
+/// Fails if the cluster cannot start, or fails while running.
 pub(crate) async fn run(context: &Context, args: Dev) -> Result<()> {
     let mut stop = StopSignal::install()?;
     let filter = args.logging.log.as_deref().unwrap_or(LOG_DEFAULT);
@@ -85,7 +85,8 @@ pub(crate) async fn run(context: &Context, args: Dev) -> Result<()> {
     result
 }
 
-/// Waits until the cluster serves, says so, and tells what happens from then on.
+/// Waits until the cluster is ready, starts any workers, prints the welcome message, and then
+/// reports events.
 async fn follow(
     context: &Context,
     layout: &Layout,
@@ -146,7 +147,7 @@ async fn follow(
     }
 }
 
-/// Waits until all coordinators answer, and one of them serves a linearizable read.
+/// Waits until all coordinators respond, and one of them serves a linearizable read.
 async fn ready(probe: &Probe, client: &Client) -> Result<Vec<StatusRow>> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {

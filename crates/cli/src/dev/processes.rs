@@ -1,7 +1,7 @@
-//! Coordinators as processes of their own: `quorate serve` three times.
+//! Coordinators as child processes: `quorate serve` three times.
 //!
-//! Invariant: a child does not outlive this process. It stops when its standard input ends, and
-//! this process holds the other end; the operating system closes it however this process ends.
+//! Invariant: a child does not outlive this process. It stops at EOF on its standard input, whose
+//! write end this process holds. The operating system closes that pipe however this process exits.
 
 use std::{
     io,
@@ -25,11 +25,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The running children.
 #[derive(Debug)]
 pub(super) struct Processes {
-    /// Who runs under which process id.
+    /// Each member's process id.
     pub(super) pids: Vec<(MemberId, u32)>,
-    /// Ends of these make the children stop.
+    /// The children's standard inputs. Closing them stops the children.
     stdins: Vec<ChildStdin>,
-    /// One task per child, which owns it and waits for its end; aborted, it kills the child.
+    /// One task per child, which owns it and waits for its exit. Aborting the task kills the child.
     waiting: JoinSet<(MemberId, io::Result<ExitStatus>)>,
 }
 
@@ -37,7 +37,7 @@ impl Processes {
     /// Starts a child for each member.
     ///
     /// # Errors
-    /// When a child cannot be started; those before it are stopped.
+    /// Fails if a child cannot be started. Those already started are stopped.
     pub(super) fn start(layout: &Layout, log_arguments: &[String]) -> Result<Self> {
         let mut processes = Self { pids: Vec::new(), stdins: Vec::new(), waiting: JoinSet::new() };
         for member in &layout.members {
@@ -45,14 +45,15 @@ impl Processes {
                 .with_context(|| format!("cannot start coordinator {}", member.id()))?;
             let id = member.id();
             processes.pids.extend(child.id().map(|pid| (id, pid)));
-            // Taken out, because waiting for a child closes what is still in it.
+            // Take stdin first, because `Child::wait` would close it.
             processes.stdins.extend(child.stdin.take());
             processes.waiting.spawn(async move { (id, child.wait().await) });
         }
         Ok(processes)
     }
 
-    /// Waits until a child ends. Never returns when all have ended.
+    /// Waits until a child exits, and returns its member id and exit status. Never returns if all
+    /// have exited.
     pub(super) async fn ended(&mut self) -> (MemberId, String) {
         match self.waiting.join_next().await {
             Some(Ok((id, status))) => {
@@ -62,7 +63,7 @@ impl Processes {
         }
     }
 
-    /// How many children still run.
+    /// Returns the number of children still running.
     pub(super) fn running(&self) -> usize {
         self.waiting.len()
     }
@@ -78,7 +79,8 @@ impl Processes {
     }
 }
 
-/// Without the environment's settings, which are those of one coordinator and not of three.
+/// Spawns a coordinator without the `QUORATE_` environment variables, which would configure all
+/// three members alike.
 fn spawn(member: &Member, log_arguments: &[String]) -> io::Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     for (name, _) in std::env::vars_os() {
@@ -86,7 +88,7 @@ fn spawn(member: &Member, log_arguments: &[String]) -> io::Result<Child> {
             command.env_remove(name);
         }
     }
-    // Ctrl-C is for whoever started it, who stops workers before coordinators.
+    // Only the parent should receive Ctrl-C, so that it can stop workers before coordinators.
     command.process_group(0);
     command
         .arg("serve")

@@ -1,7 +1,7 @@
-//! The network that `quorate dev --workers N` runs: visits of a shop come in, are parsed, joined with the products, and counted
-//! by category.
+//! The sample network that `quorate dev --workers N` runs: shop visits are parsed, joined with the
+//! products, and counted by category.
 //!
-//! What a visit says follows from its number, so that the right counts are known: [`expected`].
+//! A visit's content is derived from its number, so the correct counts are known: see [`expected`].
 
 use std::time::Duration;
 
@@ -10,20 +10,20 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 
 /// The network's name.
 pub(super) const NETWORK: &str = "visits";
-/// Its description.
+/// The network's definition file.
 pub(super) const SPEC: &str = include_str!("../../../../config/networks/visits.toml");
 /// The process that counts.
 pub(super) const COUNT: &str = "count";
-/// The process that visits come from.
+/// The source process of the visits.
 pub(super) const SHOP: &str = "shop";
 /// The categories of products.
 pub(super) const CATEGORIES: [&str; 4] = ["books", "games", "music", "tools"];
 /// How many products there are.
 const PRODUCTS: u64 = 10;
-/// How long there is between two visits.
+/// The interval between two visits.
 const VISIT_EVERY: Duration = Duration::from_millis(5);
 
-/// What its processes run.
+/// Returns the components that the sample's processes run.
 pub(crate) fn components() -> Components {
     Components::default()
         .source("sample-shop", Shop::open)
@@ -32,7 +32,6 @@ pub(crate) fn components() -> Components {
         .process("sample-count", || Count)
 }
 
-/// The category of a product.
 fn category(product: u64) -> &'static str {
     // 10 products: 4 books, 3 games, 2 of music, 1 tool.
     let at = match product {
@@ -44,7 +43,7 @@ fn category(product: u64) -> &'static str {
     CATEGORIES[at]
 }
 
-/// How many of the first so many visits are of each category.
+/// Returns the count per category of the first `visits` visits.
 pub(super) fn expected(visits: u64) -> [u64; 4] {
     let mut counts = [4, 3, 2, 1].map(|products| visits / PRODUCTS * products);
     for visit in 1..=visits % PRODUCTS {
@@ -55,7 +54,7 @@ pub(super) fn expected(visits: u64) -> [u64; 4] {
     counts
 }
 
-/// Writes a line for each visit.
+/// The source, which emits one line per visit.
 struct Shop {
     visits: u64,
     ticks: Interval,
@@ -82,7 +81,7 @@ impl Source for Shop {
     }
 }
 
-/// Finds the product in a line.
+/// Extracts the product number from a visit line.
 struct Parse;
 
 impl Process for Parse {
@@ -96,7 +95,7 @@ impl Process for Parse {
     }
 }
 
-/// Knows the products.
+/// Maps a product to its category, which becomes the message key.
 struct Join;
 
 impl Process for Join {

@@ -1,4 +1,4 @@
-//! A local cluster with TLS: its certificates, and the profile that lets its user in.
+//! TLS for a local cluster: its certificates, and the client profile of its user.
 
 use std::{
     fs,
@@ -18,32 +18,32 @@ use tokio::time::{Instant, sleep};
 
 use crate::{pair::Pair, profile};
 
-/// Who may do everything.
+/// The administrator's account.
 const ADMIN: &str = "dev";
-/// What its workers are.
+/// The name of the workers' certificate, account and role.
 const WORKER: &str = "worker";
 /// How long certificates are valid.
 const PERIOD: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// How often a cluster is asked that is not ready.
+/// The retry interval while the cluster's feature level is too low for accounts.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Where the certificates of a local cluster are.
+/// The certificate directory of a local cluster.
 #[derive(Debug, Clone)]
 pub(super) struct Secured {
     dir: PathBuf,
 }
 
 impl Secured {
-    /// In a cluster's directory.
+    /// Locates the certificates within the cluster's directory `dir`.
     pub(super) fn of(dir: &Path) -> Self {
         Self { dir: dir.join("certificates") }
     }
 
-    /// Makes an authority, and a certificate for each member, for the user and for the workers.
+    /// Creates a CA, and a certificate for each member, for the user and for the workers.
     ///
     /// # Errors
-    /// When they cannot be written.
+    /// Fails if the files cannot be written.
     pub(super) fn make(&self, members: u16) -> Result<()> {
         fs::create_dir_all(&self.dir)?;
         let authority = Authority::new("quorate-dev", PERIOD)?;
@@ -58,7 +58,7 @@ impl Secured {
         Pair::of(&self.dir, ADMIN).write(&made)
     }
 
-    /// How a member is secured.
+    /// Returns the TLS configuration of member `id`.
     pub(super) fn server(&self, id: u16, members: u16) -> config::Security {
         let Pair { certificate, key } = Pair::of(&self.dir, &member(id));
         let mut security = config::Security::default();
@@ -69,16 +69,16 @@ impl Secured {
         security
     }
 
-    /// What the user shows.
+    /// Loads the user's TLS credentials.
     ///
     /// # Errors
-    /// When the certificates are not valid any more.
+    /// Fails if the certificates are no longer valid.
     pub(super) fn client(&self) -> Result<Security> {
         let Pair { certificate, key } = Pair::of(&self.dir, ADMIN);
         Ok(Security::read(Files { ca: self.ca(), own: Some((certificate, key)) })?)
     }
 
-    /// The options with which etcdctl connects as the user.
+    /// Returns the options with which etcdctl authenticates as the user.
     pub(super) fn etcdctl_options(&self) -> String {
         let (ca, Pair { certificate, key }) = (self.ca(), Pair::of(&self.dir, ADMIN));
         format!(
@@ -89,17 +89,17 @@ impl Secured {
         )
     }
 
-    /// What a worker is started with.
+    /// Returns a worker's TLS command-line arguments.
     pub(super) fn worker_arguments(&self) -> Vec<PathBuf> {
         let Pair { certificate, key } = Pair::of(&self.dir, WORKER);
         let (ca, cert) = (self.ca(), certificate);
         vec!["--ca".into(), ca, "--cert".into(), cert, "--key".into(), key]
     }
 
-    /// Writes the profile with which commands reach the cluster, and says where it is.
+    /// Writes the profile with which commands reach the cluster, and returns its path.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// Fails if the file cannot be written.
     pub(super) fn write_profile(&self, endpoints: &[String]) -> Result<PathBuf> {
         profile::write(&self.dir, ADMIN, endpoints).context("cannot write the profile")
     }
@@ -109,10 +109,11 @@ impl Secured {
     }
 }
 
-/// Lets workers run all networks. Waits until the new cluster knows of accounts.
+/// Creates the role and account that let workers run all networks. Retries until the new cluster's
+/// feature level supports accounts.
 ///
 /// # Errors
-/// When the cluster does not answer.
+/// Fails if the cluster is unreachable or rejects the change.
 pub(super) async fn admit_workers(client: &Client, patience: Duration) -> Result<(), Error> {
     let name = |text: &str| Name::new(text).expect("the constant is a valid name");
     let account = AccountName::new(WORKER).expect("the constant is a valid name");

@@ -1,4 +1,4 @@
-//! What `quorate dev` says when the cluster serves.
+//! The message that `quorate dev` prints when the cluster is ready.
 
 use std::{env, fmt::Write};
 
@@ -6,11 +6,11 @@ use serde::Serialize;
 
 use super::layout::{BASE_PORT, Layout};
 
-/// The cluster serves.
+/// The `ready` event, with everything needed to use the cluster.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Welcome {
     event: &'static str,
-    /// Where a browser shows the cluster.
+    /// The URL of the web UI.
     page: String,
     endpoints: Vec<String>,
     dir: String,
@@ -19,16 +19,16 @@ pub(super) struct Welcome {
     members: Vec<Line>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     workers: Vec<WorkerLine>,
-    /// What lets commands in, if the cluster has TLS.
+    /// The path of the client profile, if the cluster has TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     profile: Option<String>,
     /// The URLs for etcd's clients.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     etcd_endpoints: Vec<String>,
-    /// etcdctl with the options that reach the cluster.
+    /// The etcdctl command line that reaches the cluster.
     #[serde(skip)]
     etcdctl: Option<String>,
-    /// Where this binary is, if a shell does not find it.
+    /// The directory of this binary, if it is not on `PATH`.
     #[serde(skip)]
     folder_off_path: Option<String>,
 }
@@ -52,7 +52,7 @@ struct Line {
 }
 
 impl Welcome {
-    /// What to say of this cluster.
+    /// Builds the message for the cluster in `layout`.
     pub(super) fn new(
         layout: &Layout,
         pids: &[(quorate_core::MemberId, u32)],
@@ -88,7 +88,7 @@ impl Welcome {
         }
     }
 
-    /// The text for people.
+    /// Formats the human-readable message.
     pub(super) fn text(&self) -> String {
         let mut text =
             format!("See the cluster: {}\n\nThree coordinators are running:\n\n", self.page);

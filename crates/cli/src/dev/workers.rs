@@ -1,6 +1,7 @@
 //! Workers of a local cluster, as processes, and the sample network that they run.
 //!
-//! A worker that ends is not started again: whoever killed it wants to see the others go on.
+//! A worker that exits is not restarted: the user who killed it wants to watch the others take
+//! over.
 
 use std::{io, path::Path, process::Stdio, time::Duration};
 
@@ -18,17 +19,17 @@ use crate::output::text;
 
 /// How long a worker may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long workers may take to register, and how often that is looked at.
+/// How long workers may take to register and, below, the polling interval.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// After how long without a word others get the partitions of a worker.
+/// The workers' session TTL, after which a dead worker's partitions fail over.
 const TTL: &str = "5s";
 
 /// The running workers.
 #[derive(Debug, Default)]
 pub(super) struct Workers {
     children: Vec<(String, Child)>,
-    /// Ends of these make them stop.
+    /// The workers' standard inputs. Closing them stops the workers.
     stdins: Vec<ChildStdin>,
 }
 
@@ -36,7 +37,7 @@ impl Workers {
     /// Starts workers w1, w2, ...
     ///
     /// # Errors
-    /// When one cannot be started; those before it are killed.
+    /// Fails if a worker cannot be started. Those already started are killed.
     pub(super) fn start(count: u16, layout: &Layout) -> Result<Self> {
         let mut workers = Self::default();
         for number in 1..=count {
@@ -49,13 +50,13 @@ impl Workers {
         Ok(workers)
     }
 
-    /// Their names with their process ids.
+    /// Returns each worker's name and process id.
     pub(super) fn pids(&self) -> Vec<(String, u32)> {
         let pid = |(name, child): &(String, Child)| Some((name.clone(), child.id()?));
         self.children.iter().filter_map(pid).collect()
     }
 
-    /// Those that have ended since this was asked last.
+    /// Returns the workers that have exited since the last call.
     pub(super) fn ended(&mut self) -> Vec<String> {
         let mut ended = Vec::new();
         self.children.retain_mut(|(name, child)| {
@@ -68,13 +69,14 @@ impl Workers {
         ended
     }
 
-    /// Stops them all: they finish what they have begun.
+    /// Stops all workers gracefully, letting them finish their work in flight. Kills those that
+    /// time out.
     pub(super) async fn stop(mut self) {
         self.stdins.clear();
         for (name, mut child) in self.children {
             if timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
                 tracing::warn!(name, "a worker did not stop; killing it");
-                // It is dead, or was before.
+                // An error means that it has already exited.
                 let _ = child.kill().await;
             }
         }
@@ -88,19 +90,19 @@ fn spawn(name: &str, layout: &Layout) -> io::Result<Child> {
         .args(layout.secured.iter().flat_map(Secured::worker_arguments))
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
-        // Ctrl-C is for whoever started it, who stops workers before coordinators.
+        // Only the parent should receive Ctrl-C, so that it can stop workers before coordinators.
         .process_group(0)
         .kill_on_drop(true)
         .spawn()
 }
 
-/// Applies the sample network, unless the cluster has networks. Each call has this patience: a new cluster on a busy
-/// machine may lose its leader.
+/// Applies the sample network, unless the cluster already has networks. `patience` is the timeout
+/// of each call: a new cluster on a busy machine may lose its leader.
 ///
 /// # Errors
-/// When the cluster does not answer.
+/// Fails if the cluster is unreachable.
 pub(super) async fn apply_sample(client: &Client, workers: u16, patience: Duration) -> Result<()> {
-    // Once all are there, so that each gets a part.
+    // Wait until all workers have registered, so that each gets a share.
     let until = Instant::now() + REGISTER_TIMEOUT;
     while client.list_workers().timeout(patience).await?.value.len() < usize::from(workers)
         && Instant::now() < until
@@ -118,21 +120,21 @@ pub(super) async fn apply_sample(client: &Client, workers: u16, patience: Durati
     Ok(())
 }
 
-/// How many visits were counted.
+/// The visit counts of the sample network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Counts {
     event: &'static str,
-    /// How many visits are finished, by the position of their source.
+    /// The number of fully processed visits, according to the source's offset.
     visits: u64,
-    /// By category.
+    /// The counts by category.
     counted: [u64; 4],
 }
 
 impl Counts {
-    /// Reads them. None: there are none, or nobody answers.
+    /// Reads the counts. Returns `None` if there are none yet, or the cluster is unreachable.
     pub(super) async fn read(client: &Client) -> Option<Self> {
         let (network, count, shop) = (sample::NETWORK, sample::COUNT, sample::SHOP);
-        // First, so that everything up to there is in the counts.
+        // Read the offset first, so that the counts include every visit up to it.
         let visits = number(client, format!("networks/{network}/position/{shop}")).await?;
         let mut counted = [0; 4];
         for (counted, category) in counted.iter_mut().zip(sample::CATEGORIES) {
@@ -142,7 +144,7 @@ impl Counts {
         Some(Self { event: "counted", visits, counted })
     }
 
-    /// The line for people.
+    /// Formats the counts as a human-readable line.
     pub(super) fn line(&self) -> String {
         let counts = sample::CATEGORIES.iter().zip(self.counted);
         let counts: Vec<_> =
@@ -155,7 +157,7 @@ impl Counts {
         )
     }
 
-    /// Whether everything up to the position is counted.
+    /// Reports whether any visits up to the offset are missing from the counts.
     fn verdict(&self) -> String {
         let least = sample::expected(self.visits);
         let missing =
@@ -167,7 +169,7 @@ impl Counts {
     }
 }
 
-/// The number that an entry begins with.
+/// Reads the number at the start of an entry's value.
 async fn number(client: &Client, key: String) -> Option<u64> {
     let found = client.get(key).await.ok()?.value?;
     let Record::Entry(entry) = &found.value else { return None };

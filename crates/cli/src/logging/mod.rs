@@ -1,7 +1,7 @@
 //! Logs of coordinators, to standard error. Standard output is for results.
 //!
-//! The consensus library warns at every heartbeat that a member misses, several times a second. It
-//! is held to errors unless the filter names it; the node tells itself when contact is lost.
+//! openraft warns about every heartbeat that a member misses, several times a second. It is limited
+//! to errors unless the filter names it. The node logs a loss of contact itself.
 
 mod writer;
 
@@ -23,10 +23,10 @@ use crate::{args::LogFormat, failure::Failure, output::escape};
 
 static WRITER: OnceLock<LogWriter> = OnceLock::new();
 
-/// Installs the process's log writer. Once per process.
+/// Installs the process's log writer. Call it once per process.
 ///
 /// # Errors
-/// A usage [`Failure`] when the filter makes no sense.
+/// Fails with a usage [`Failure`] if the filter is invalid.
 pub(crate) fn install(filter: &str, format: LogFormat) -> Result<()> {
     let parsed = EnvFilter::try_new(with_quiet_library(filter)).map_err(|error| {
         Failure::usage(format!("log filter {filter:?}: {error}")).hint(
@@ -39,7 +39,8 @@ pub(crate) fn install(filter: &str, format: LogFormat) -> Result<()> {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(parsed)
         .with_writer(WRITER.get_or_init(|| writer).clone())
-        // It would write them to standard error, and panic when nobody reads that.
+        // The subscriber would print its internal errors to standard error, and panic if that is
+        // closed.
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal());
     let installed = match format {
@@ -60,14 +61,14 @@ impl<'w> FormatFields<'w> for EscapedFields {
     }
 }
 
-/// Waits for what was logged to be written, before the process ends.
+/// Waits until the queued log lines are written. Call it before the process exits.
 pub(crate) fn flush() {
     if let Some(writer) = WRITER.get() {
         writer.flush();
     }
 }
 
-/// The filter, holding the consensus library to errors unless it is named.
+/// Returns `filter` with openraft limited to errors, unless the filter names it.
 fn with_quiet_library(filter: &str) -> String {
     const LIBRARY: &str = "openraft";
     if filter.contains(LIBRARY) { filter.to_owned() } else { format!("{LIBRARY}=error,{filter}") }

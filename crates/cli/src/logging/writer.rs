@@ -1,8 +1,9 @@
-//! Log lines on their way to standard error, written by a thread of their own.
+//! A non-blocking log writer: lines are queued, and a dedicated thread writes them to standard
+//! error.
 //!
-//! Invariant: whoever logs never waits and never fails, whatever became of the reader: a pipe that nobody reads, one
-//! that is closed, a full disk. Lines that find no room are dropped and counted, and the count is written when there
-//! is room again.
+//! Invariant: logging never blocks and never fails, even with an unread pipe, a closed pipe or a
+//! full disk. When the queue is full, lines are dropped and counted, and the count is written once
+//! the queue drains.
 
 use std::{
     io::{self, Write},
@@ -14,12 +15,12 @@ use std::{
 
 use tracing_subscriber::fmt::MakeWriter;
 
-/// What may wait for the reader.
+/// The capacity of the queue.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// How long the last lines may take at the end of the process.
+/// The timeout for flushing the last lines at process exit.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
 
-/// Takes lines. A clone is another handle.
+/// A handle for queueing log lines. Clones share the queue.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LogWriter(Arc<Queue>);
 
@@ -33,7 +34,7 @@ struct Queue {
 struct Waiting {
     bytes: Vec<u8>,
     dropped: u64,
-    /// The thread holds bytes that it has not written yet.
+    /// Whether the thread has taken bytes that it has not written yet.
     writing: bool,
 }
 
@@ -46,11 +47,11 @@ impl LogWriter {
         Ok(writer)
     }
 
-    /// Waits until everything is written, for a moment at most.
+    /// Waits until everything is written, for at most `FLUSH_MAX`.
     pub(super) fn flush(&self) {
         let pending = |waiting: &mut Waiting| waiting.writing || !waiting.bytes.is_empty();
         let waiting = self.0.lock();
-        // Too late is the reader's doing: the process ends all the same.
+        // A timeout means that the reader is too slow, and the process exits anyway.
         drop(self.0.changed.wait_timeout_while(waiting, FLUSH_MAX, pending));
     }
 }
@@ -87,7 +88,7 @@ impl Queue {
                 let note = format!("{dropped} log lines were dropped: the reader was too slow\n");
                 bytes.extend_from_slice(note.as_bytes());
             }
-            // There is nobody to tell of a log that cannot be written.
+            // There is nowhere to report a failure to write the log.
             let _ = target.write_all(&bytes);
         }
     }
@@ -102,7 +103,7 @@ impl<'w> MakeWriter<'w> for LogWriter {
 }
 
 impl Write for &LogWriter {
-    /// Called with whole lines.
+    /// Queues `line`. The subscriber always passes whole lines.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.0.add(line);
         Ok(line.len())

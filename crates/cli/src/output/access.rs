@@ -1,4 +1,4 @@
-//! Rows that show roles, accounts and who somebody is.
+//! Rows that show roles, accounts and the caller's identity.
 //!
 //! The names of the JSON fields are an interface: fields are added, never renamed.
 
@@ -29,7 +29,7 @@ impl Row for AccountRow {
     }
 }
 
-/// Who the cluster takes somebody for.
+/// The caller's authenticated account and its permissions, for `whoami`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct CallerRow {
     account: Option<String>,
@@ -39,7 +39,6 @@ pub(crate) struct CallerRow {
 }
 
 impl CallerRow {
-    /// The row of a caller.
     pub(crate) fn new(caller: &Caller) -> Self {
         Self {
             account: caller.account.as_ref().map(ToString::to_string),

@@ -1,4 +1,4 @@
-//! How a measurement looks.
+//! The output format of benchmark reports.
 //!
 //! The names of the JSON fields are an interface: programs read the last line.
 
@@ -6,16 +6,16 @@ use std::fmt::Write;
 
 use serde::Serialize;
 
-/// What was measured.
+/// The results of a benchmark.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct BenchReport {
-    /// put, get or watch.
+    /// The benchmark's name, such as `put`, `get` or `watch`.
     pub(crate) op: &'static str,
-    /// How many clients asked at the same time.
+    /// The number of concurrent clients.
     pub(crate) clients: u32,
     /// How many requests were made.
     pub(crate) total: u64,
-    /// How many requests failed, plus how many checks did.
+    /// The number of failed requests plus failed checks.
     pub(crate) errors: u64,
     /// Requests that succeeded, per second.
     pub(crate) ops_per_second: f64,
@@ -26,21 +26,21 @@ pub(crate) struct BenchReport {
     /// Deliveries to all watchers, per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) deliveries_per_second: Option<f64>,
-    /// What only people see.
+    /// Details that only the human-readable output has.
     #[serde(skip)]
     pub(crate) more: BenchMore,
 }
 
-/// What only people see of a measurement.
+/// The details of a benchmark that are omitted from the JSON output.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct BenchMore {
     /// How many connections the clients shared.
     pub(crate) connections: usize,
-    /// How many watchers followed.
+    /// The number of watchers, for `bench watch`.
     pub(crate) watchers: Option<u32>,
     /// Bytes per value.
     pub(crate) value_size: u32,
-    /// How long it took, seconds.
+    /// The duration of the benchmark.
     pub(crate) seconds: f64,
     /// 99.9th percentile of the latency, microseconds.
     pub(crate) p999_us: u64,
@@ -49,7 +49,7 @@ pub(crate) struct BenchMore {
 }
 
 impl BenchReport {
-    /// Lines for people.
+    /// Formats the human-readable report.
     pub(crate) fn lines(&self) -> String {
         let more = &self.more;
         let mut rows = vec![

@@ -1,4 +1,4 @@
-//! The processes of a network by how busy they are, and what they wait for. Pure.
+//! The rows of `network top`: a network's processes by load, and what they wait for. Pure.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
@@ -14,30 +14,31 @@ use super::{
     Row, text,
 };
 
-/// A process as it runs.
+/// The runtime metrics of one process.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct BusyRow {
     process: String,
     partition: String,
     worker: Option<String>,
     instances: u32,
-    /// How much of their time its instances work, parts per million. None: nothing was reported, and so for all others.
+    /// The share of time that its instances are busy, in parts per million. Here and below, `None`
+    /// means that nothing was reported.
     load_ppm: Option<u64>,
     handled_per_second: Option<f64>,
-    /// Messages that wait for it.
+    /// Messages queued for this process.
     waiting: Option<u64>,
-    /// Messages that it has sent and that are not finished.
+    /// Messages that this process has sent and that are still in flight.
     unfinished: Option<u64>,
     oldest_ms: Option<u64>,
-    /// How much of the fullest window is taken over which it sends to other partitions.
+    /// The utilization of its fullest send window to another partition, in parts per million.
     window_ppm: Option<u64>,
     /// The input of a file source that is unread or in flight.
     lag_bytes: Option<u64>,
-    /// The same for a stream.
+    /// The messages of a stream source that are unread or in flight.
     lag_messages: Option<u64>,
-    /// The processes that take no more from it at the moment.
+    /// The downstream processes that currently apply backpressure to it.
     waits_for: Vec<String>,
-    /// What is wrong with it.
+    /// The problems reported for this process.
     problems: Vec<String>,
 }
 
@@ -60,7 +61,7 @@ pub(crate) fn add_problems(
     let mut lines = String::new();
     for row in rows {
         row.problems.extend(problems.remove(&row.process).unwrap_or_default());
-        // What concerns all shards of a process is shown once.
+        // Show a problem of a whole sharded process only once, on its first shard.
         let logical = Name::new(&row.process).ok().and_then(|id| problems.remove(logical_id(&id)));
         row.problems.extend(logical.unwrap_or_default());
         lines.extend(
@@ -72,7 +73,7 @@ pub(crate) fn add_problems(
     if lines.is_empty() { lines } else { format!("\n{lines}") }
 }
 
-/// The rows of a network, those that hold up others or are busy first.
+/// Builds the rows of a network, sorted by descending load, then by descending queue length.
 pub(crate) fn busiest(
     network: &Name,
     records: &BTreeMap<Key, Arc<Versioned<Record>>>,
@@ -137,7 +138,7 @@ fn row(
     }
 }
 
-/// A rate in thousandths, with one digit behind the point.
+/// Converts a rate in thousandths to a number truncated to one decimal.
 #[expect(clippy::cast_precision_loss, reason = "rates are rounded")]
 fn per_second(milli: u64) -> f64 {
     (milli / 100) as f64 / 10.0

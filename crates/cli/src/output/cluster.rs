@@ -10,28 +10,29 @@ use super::{
     quotas::percent,
 };
 
-/// What one coordinator knows of itself, or why it did not answer.
+/// A coordinator's status as it reports it, or why it is unreachable.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct StatusRow {
-    /// Its id.
+    /// The member id, if known.
     pub(crate) member_id: Option<u64>,
-    /// The endpoint that was asked. Empty for a member without a client address.
+    /// The endpoint that was probed. Empty for a member without a client address.
     pub(crate) endpoint: String,
-    /// leader, follower, candidate, learner; forming, or unreachable.
+    /// One of `leader`, `follower`, `candidate`, `learner`, `forming` and `unreachable`.
     pub(crate) role: &'static str,
     /// Its term.
     pub(crate) term: Option<u64>,
     /// The leader that it knows of.
     pub(crate) leader_id: Option<u64>,
-    /// The last log entry applied.
+    /// The index of the last applied log entry.
     pub(crate) applied_index: Option<u64>,
     /// Its revision.
     pub(crate) revision: Option<u64>,
-    /// Its cluster, 16 hex digits.
+    /// Its cluster id, 16 hex digits.
     pub(crate) cluster_id: Option<String>,
     /// How many records it has.
     pub(crate) records: Option<u64>,
-    /// The bytes that count against the store quota. None, too, without permission to read settings.
+    /// The bytes that count against the store quota. Also `None` without permission to read
+    /// settings.
     pub(crate) store_used_bytes: Option<u64>,
     /// The store quota.
     pub(crate) store_quota_bytes: Option<u64>,
@@ -39,32 +40,33 @@ pub(crate) struct StatusRow {
     pub(crate) state_hash: Option<String>,
     /// The version of its software.
     pub(crate) version: Option<String>,
-    /// The level that the cluster is at: what all members know and may use.
+    /// The cluster's feature level, which all members support and may use.
     pub(crate) level: Option<u8>,
-    /// The level that it knows: the lowest of all holds the cluster back.
+    /// The highest feature level that this member supports. The lowest of all members caps the
+    /// cluster's.
     pub(crate) level_known: Option<u8>,
-    /// How many more voters of the cluster may fail. None: there is no quorum.
+    /// How many more voters of the cluster may fail. `None` if there is no quorum.
     pub(crate) failures_tolerated: Option<usize>,
-    /// What it waits for before there is a cluster.
+    /// What it waits for while the cluster is forming.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) waits_for: Option<String>,
-    /// Why it did not answer. The other fields may have been reported by another coordinator.
+    /// Why it did not respond. The other fields may have been reported by another coordinator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
 }
 
 impl StatusRow {
-    /// The role of a coordinator that did not answer.
+    /// The role of a coordinator that did not respond.
     pub(crate) const UNREACHABLE: &'static str = "unreachable";
     /// The role of a coordinator that is not part of a cluster yet.
     pub(crate) const FORMING: &'static str = "forming";
 
-    /// Whether it responds, to this command or to another coordinator.
+    /// Returns whether the coordinator responds, to this command or to another coordinator.
     pub(crate) fn runs(&self) -> bool {
         self.role != Self::UNREACHABLE
     }
 
-    /// The row of a coordinator that did not answer.
+    /// Creates the row of a coordinator that did not respond.
     pub(crate) fn unreachable(endpoint: &str, error: String) -> Self {
         Self {
             endpoint: endpoint.to_owned(),
@@ -120,9 +122,9 @@ pub(crate) struct MemberRow {
     pub(crate) peer_address: String,
     /// Whether it votes.
     pub(crate) voter: bool,
-    /// Whether it leads, as far as the coordinator that answered knows.
+    /// Whether it is the leader, according to the coordinator that responded.
     pub(crate) leader: bool,
-    /// What it is: voter, learner or joining.
+    /// Its state: `voter`, `learner` or `joining`.
     pub(crate) state: &'static str,
 }
 
@@ -142,17 +144,17 @@ impl Row for MemberRow {
     }
 }
 
-/// An embedded coordinator may have no client address.
+/// Returns a dash for an empty address. An embedded coordinator may have no client address.
 fn or_dash(address: &str) -> String {
     if address.is_empty() { dash() } else { address.to_owned() }
 }
 
-/// A network in numbers.
+/// The summary statistics of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct NetworkRow {
     /// Its name.
     pub(crate) name: String,
-    /// Counts the changes of its spec.
+    /// A counter that increases with each change of its spec.
     pub(crate) generation: u64,
     /// How many processes it has.
     pub(crate) processes: u64,
@@ -171,7 +173,7 @@ pub(crate) struct NetworkRow {
 }
 
 impl NetworkRow {
-    /// The share of the traffic that crosses partitions, in percent.
+    /// Formats the share of the traffic that crosses partitions, in percent.
     fn cut_percent(&self) -> String {
         let permille = u128::from(self.cut_rate) * 1_000 / u128::from(self.total_rate.max(1));
         format!("{}.{}%", permille / 10, permille % 10)

@@ -10,12 +10,12 @@ use super::{
     Row, text,
 };
 
-/// The row of a connection with its status.
+/// Builds the row of a connection with its status.
 pub(crate) fn row_of(found: &FoundConnection) -> ConnectionRow {
     ConnectionRow::with(&found.id, &found.connection.value, found.status.as_ref())
 }
 
-/// All of a connection, for people.
+/// Formats all details of a connection as human-readable text.
 pub(crate) fn text_of(row: &ConnectionRow) -> String {
     let mut text = format!("connection {}: {}", row.id, row.state.unwrap_or("-"));
     if let Some(status) = &row.status {

@@ -4,12 +4,12 @@
 //! cursor, rewrite earlier lines or set the clipboard, so it is shown as `·`. One character replaces one, which keeps
 //! columns aligned.
 
-/// Text that must stay on one line: line breaks and tabs are replaced too.
+/// Escapes text that must stay on one line: line breaks and tabs are replaced too.
 pub(crate) fn line(text: &str) -> String {
     text.chars().map(printable).collect()
 }
 
-/// Text that keeps its line breaks and tabs.
+/// Escapes text, but keeps its line breaks and tabs.
 pub(crate) fn lines(text: &str) -> String {
     text.chars().map(|c| if matches!(c, '\n' | '\t') { c } else { printable(c) }).collect()
 }

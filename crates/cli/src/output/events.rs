@@ -1,4 +1,4 @@
-//! How a change stream looks to people: a line per change, or per revision.
+//! The human-readable format of a change stream: one line per change, or per revision.
 
 use std::fmt::Write;
 
@@ -7,7 +7,8 @@ use quorate_json::changes::{Shown, Step};
 
 use super::{escape, pools::allocation_summary, text};
 
-/// One line for people: the first change, how many more there are, who made them and why.
+/// Formats a revision as one line: its first change, the number of further ones, and their author
+/// and reason.
 pub(crate) fn line(step: &Step<'_>) -> String {
     let (revision, shown) = (step.revision(), step.shown());
     let mut line = String::new();
@@ -31,14 +32,14 @@ pub(crate) fn line(step: &Step<'_>) -> String {
     line
 }
 
-/// Lines for people: one per change. Progress is silent.
+/// Formats a step as one line per change. Progress events produce no output.
 pub(crate) fn lines(step: &Step<'_>) -> String {
     let revision = step.revision();
     match step {
         Step::Changes(_, shown, origin) => {
             let mut lines = String::new();
             shown.iter().for_each(|shown| write_line(&mut lines, revision, shown));
-            // Who did it, once for all that belongs together.
+            // Show the author once for all changes of the revision.
             if let Some(who) = who(origin) {
                 // Writing to a String cannot fail.
                 let _ = writeln!(lines, "{:>8}    by {who}", "");
@@ -77,14 +78,14 @@ fn write_line(out: &mut String, revision: Revision, shown: &Shown<'_>) {
     out.push('\n');
 }
 
-/// Who, and why, as far as they are known.
+/// Formats the account, label and reason of a change. Returns `None` if all are empty.
 fn who(origin: &Origin) -> Option<String> {
     let known = [origin.account().unwrap_or_default(), origin.own_label(), &origin.reason];
     let known: Vec<&str> = known.into_iter().filter(|text| !text.is_empty()).collect();
     (!known.is_empty()).then(|| text::cell(known.join(": ").as_bytes()))
 }
 
-/// What a record holds, in a few words.
+/// Summarizes a record's content in a few words.
 fn summary(key: &Key, record: &Versioned<Record>) -> String {
     match TypedRecord::new(key, &record.value) {
         TypedRecord::Entry(_, entry) => text::short_cell(&entry.value),

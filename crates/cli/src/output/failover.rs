@@ -1,4 +1,4 @@
-//! How a measurement of failover looks.
+//! The output format of the failover benchmark's report.
 //!
 //! The names of the JSON fields are an interface: programs read the last line.
 
@@ -6,39 +6,39 @@ use std::fmt::Write;
 
 use serde::Serialize;
 
-/// What was measured.
+/// The results of the failover benchmark.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct FailoverReport {
-    /// failover.
+    /// Always `failover`.
     pub(crate) op: &'static str,
     /// How many workers there were.
     pub(crate) workers: u32,
-    /// How many of them were lost.
+    /// The number of workers that were killed.
     pub(crate) killed: u32,
-    /// How many partitions they owned together.
+    /// The total number of partitions, across all workers.
     pub(crate) partitions: u32,
-    /// How many of these lost their owner and got another.
+    /// The number of partitions that lost their owner and got another.
     pub(crate) replaced: u64,
-    /// How many rules were broken, at any revision.
+    /// The number of invariant violations, over all revisions.
     pub(crate) errors: u64,
     /// How many revisions were checked.
     pub(crate) revisions_checked: u64,
     /// How long it took to register all workers, milliseconds.
     pub(crate) register_ms: u64,
-    /// How long it took from there until every partition had an owner, milliseconds.
+    /// From the end of registration until every partition had an owner, milliseconds.
     pub(crate) place_ms: u64,
-    /// From the loss to the first session that expired, milliseconds.
+    /// From the kill to the first session expiry, milliseconds.
     pub(crate) first_expiry_ms: u64,
-    /// From the loss to the last session that expired, milliseconds.
+    /// From the kill to the last session expiry, milliseconds.
     pub(crate) last_expiry_ms: u64,
-    /// From the last session that expired until every partition had an owner again, milliseconds.
+    /// From the last session expiry until every partition had an owner again, milliseconds.
     pub(crate) replaced_after_expiry_ms: u64,
-    /// From the first session that expired until then, milliseconds.
+    /// From the first session expiry until every partition had an owner again, milliseconds.
     pub(crate) replaced_after_first_expiry_ms: u64,
 }
 
 impl FailoverReport {
-    /// Lines for people.
+    /// Formats the human-readable report.
     pub(crate) fn lines(&self) -> String {
         let after = |ms: u64, what: &str| format!("{ms} ms after {what}");
         let rows = [

@@ -1,18 +1,19 @@
-//! A list that is followed: a table and then marked lines, or a JSON object a line.
+//! The output of a list with `--watch`: a table followed by marked change lines, or one JSON object
+//! per line.
 
 use quorate_core::Revision;
 use serde::Serialize;
 
 use super::{Column, Output, Row, table};
 
-/// What happened to a row.
+/// The kind of change to a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mark {
-    /// It is new.
+    /// The row was added.
     New,
-    /// It is another one now.
+    /// The row was modified.
     Changed,
-    /// It is gone; it is shown as it was.
+    /// The row was removed, and is shown with its last content.
     Gone,
 }
 
@@ -26,14 +27,14 @@ impl Mark {
     }
 }
 
-/// A list that was shown, with the columns that it showed and their widths.
+/// The columns and widths of a printed list, to which later change lines are aligned.
 #[derive(Debug)]
 pub(crate) struct Shown {
     columns: Vec<(usize, Column)>,
     widths: Vec<usize>,
 }
 
-/// A row with what happened to it. `op` is `list` for what was there at the beginning.
+/// The JSON form of a row and its change. `op` is `list` for the rows of the initial list.
 #[derive(Serialize)]
 struct Line<'a, R> {
     op: &'static str,
@@ -44,7 +45,7 @@ struct Line<'a, R> {
 }
 
 impl Shown {
-    /// Shows the list as it is at a revision.
+    /// Prints the initial list as of revision `at`.
     pub(crate) fn list<R: Row>(output: Output, at: Revision, rows: &[R]) -> anyhow::Result<Self> {
         let (revision, created) = (at.get(), false);
         if output.is_json() {
@@ -71,7 +72,7 @@ impl Shown {
         self.columns.iter().map(|(index, _)| super::escape::line(&cells[*index])).collect()
     }
 
-    /// Shows what a revision changed.
+    /// Prints the rows that changed at revision `at`.
     pub(crate) fn changes<R: Row>(
         &mut self,
         output: Output,

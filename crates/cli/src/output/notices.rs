@@ -1,10 +1,10 @@
-//! What happened, as a line for people.
+//! The human-readable format of the notices that `events` prints.
 
 use quorate_json::notices::NoticeRow;
 
 use super::text;
 
-/// A line for people.
+/// Formats a notice as one line.
 pub(crate) fn line(row: &NoticeRow<'_>) -> String {
     let NoticeRow { revision, time, kind, subject, account, by, reason, .. } = row;
     let text = text::cell(row.text.as_bytes());

@@ -47,13 +47,13 @@ const WORKERS: &[Column] = &[
 const OTHERS: &[Column] =
     &[Left("OTHER WORKER"), Right("LOAD THERE"), Right("TRAFFIC"), Prose("WHY NOT")];
 
-/// A bar for a load, as long as its share of the largest.
+/// Draws a bar whose length is proportional to the load's share of `largest`.
 fn bar(load_ppm: u64, largest: u64) -> String {
     let length = u128::from(load_ppm) * u128::from(BAR) / u128::from(largest.max(1));
     "#".repeat(usize::try_from(length).unwrap_or(0))
 }
 
-/// What applying a network would do.
+/// Formats the plan for applying a network as text.
 pub(crate) fn network_text(plan: &NetworkPlan) -> String {
     let NetworkPlan { before, after, moves, placement, .. } = plan;
     let mut out = layout_text(before, after);
@@ -65,7 +65,7 @@ pub(crate) fn network_text(plan: &NetworkPlan) -> String {
         )
         .expect("a String takes everything");
     }
-    // Of a new network all processes are new.
+    // In a new network every process is new, so no moves are listed.
     let moves: Vec<&ProcessMove> = match before.partitions.is_empty() {
         true => Vec::new(),
         false => moves.iter().collect(),
@@ -112,7 +112,7 @@ fn more(count: usize) -> String {
     }
 }
 
-/// Where partitions go.
+/// Formats a placement plan as text.
 pub(crate) fn plan_text(plan: &Plan) -> String {
     let mut out = String::new();
     let moves: Vec<(usize, &Move)> = (1..)
@@ -170,7 +170,7 @@ fn workers_text(before: &Standing, after: &Standing) -> Table {
     table
 }
 
-/// Why a partition is where it is.
+/// Formats the explanation of a partition's placement as text.
 pub(crate) fn explanation_text(explained: &Explanation) -> String {
     let Explanation { partition, worker, leaving, traffic, load_ppm, fair_ppm, others } = explained;
     let mut out = match worker {
@@ -226,7 +226,7 @@ fn byte_rate(rate: i64) -> String {
     format!("{}/s", size(rate.unsigned_abs()))
 }
 
-/// What applying a network would do.
+/// Converts the plan for applying a network to JSON.
 pub(crate) fn network_json(plan: &NetworkPlan) -> Value {
     let moves: Vec<Value> = plan.moves.iter().map(process_move_json).collect();
     json!({
@@ -264,7 +264,7 @@ fn process_move_json(one: &ProcessMove) -> Value {
     })
 }
 
-/// Where partitions go.
+/// Converts a placement plan to JSON.
 pub(crate) fn plan_json(plan: &Plan) -> Value {
     let wave = |moves: &Vec<Move>| moves.iter().map(move_json).collect::<Vec<_>>();
     let record = |(key, modified): &(quorate_core::Key, quorate_core::Revision)| {
@@ -318,7 +318,7 @@ fn standing_json(standing: &Standing) -> Value {
     })
 }
 
-/// Why a partition is where it is.
+/// Converts the explanation of a partition's placement to JSON.
 pub(crate) fn explanation_json(explained: &Explanation) -> Value {
     let other = |other: &Alternative| {
         let worker = other.worker.to_string();
@@ -352,7 +352,7 @@ const PARTITIONS: &[Column] = &[
     Left("HEAVIEST EDGE ACROSS"),
 ];
 
-/// What one partition exchanges.
+/// The internal and cross-partition traffic of one partition.
 #[derive(Debug, Clone, Default)]
 struct Exchange<'a> {
     processes: usize,
@@ -384,7 +384,8 @@ fn exchanges<'a>(spec: &'a NetworkSpec, places: &Places) -> BTreeMap<u32, Exchan
     all
 }
 
-/// How a network is partitioned: what each partition keeps inside, and what goes across.
+/// Formats a network's partitioning as text, with each partition's internal and cross-partition
+/// traffic.
 pub(crate) fn network_explained_text(
     row: &NetworkRow,
     spec: &NetworkSpec,
@@ -422,7 +423,7 @@ pub(crate) fn network_explained_text(
     out
 }
 
-/// How a network is partitioned.
+/// Converts a network's partitioning to JSON.
 pub(crate) fn network_explained_json(
     spec: &NetworkSpec,
     places: &Places,

@@ -11,7 +11,7 @@ use super::{
     text,
 };
 
-/// The row of a pool with what is in use of it.
+/// Builds the row of a pool with its usage.
 pub(crate) fn pool_row(found: &FoundPool) -> PoolRow {
     let tenants = found.tenants.iter().map(|tenant| {
         let (granted, allocations) = (tenant.granted.clone(), tenant.allocations);
@@ -51,7 +51,7 @@ impl Row for PoolRow {
     }
 }
 
-/// An allocation in a few words.
+/// Summarizes an allocation's state, tenant and amount.
 pub(crate) fn allocation_summary(allocation: &Allocation) -> String {
     format!(
         "{} {} {}",

@@ -26,7 +26,7 @@ pub(crate) struct QuotaRow {
 }
 
 impl QuotaRow {
-    /// Says what the members can hold, if the quota is above that.
+    /// Describes the members' capacity if the quota exceeds it.
     pub(crate) fn shortfall(&self) -> Option<String> {
         let capacity = self.capacity_bytes.filter(|it| Some(*it) < self.bytes_max)?;
         Some(format!("the {} holds only {}", self.capacity_source.as_ref()?, size(capacity)))
@@ -61,13 +61,13 @@ impl Row for QuotaRow {
     }
 }
 
-/// How much of a quota is used, such as `81%`.
+/// Formats how much of a quota is used, such as `81%`.
 pub(super) fn percent(used_bytes: u64, bytes_max: Option<u64>) -> String {
     let percent = bytes_max.and_then(|max| used_bytes.saturating_mul(100).checked_div(max));
     percent.map_or_else(|| "-".to_owned(), |percent| format!("{percent}%"))
 }
 
-/// `512 B`, `1.5 MiB`.
+/// Formats a size in binary units, such as `512 B` or `1.5 MiB`.
 pub(super) fn size(bytes: u64) -> String {
     let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
     match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {

@@ -22,7 +22,7 @@ use super::{
 pub(crate) struct EntryRow {
     /// The key.
     pub(crate) key: Bytes,
-    /// The value; None when only keys were asked for.
+    /// The value, or `None` if only keys were requested.
     pub(crate) value: Option<Bytes>,
     /// The revision that created it.
     pub(crate) created: u64,
@@ -33,7 +33,7 @@ pub(crate) struct EntryRow {
 }
 
 impl EntryRow {
-    /// A record as an entry. The value of a record of another kind is its JSON text.
+    /// Builds the row of a record. A record that is not an entry gets its JSON text as the value.
     pub(crate) fn new(key: Bytes, record: &Versioned<Record>) -> Self {
         let value = match &record.value {
             Record::Entry(entry) => entry.value.clone(),
@@ -134,7 +134,8 @@ pub(super) fn demand(amounts: &BTreeMap<String, u64>) -> String {
     if amounts.is_empty() { "-".to_owned() } else { pairs(amounts) }
 }
 
-/// What follows needs in a cell where anything constrains the place: ` on zone=a with g apart h`.
+/// Formats placement constraints as a suffix of a demand cell: ` on zone=a with g apart h` for
+/// required labels, affinity and anti-affinity.
 fn constraints(requires: &BTreeMap<String, String>, with: Option<&str>, apart: &str) -> String {
     let labels = pairs(requires);
     let parts = [("on", labels.as_str()), ("with", with.unwrap_or_default()), ("apart", apart)];

@@ -1,4 +1,4 @@
-//! What splitting and merging partitions do, as text and as JSON. Pure.
+//! The effects of splitting and merging partitions, as text and as JSON. Pure.
 
 use std::fmt::Write;
 
@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use super::text::{count, shorten};
 
-/// For a person. `revision`: where it was done; None: it would be.
+/// Formats a split or merge as text. `revision` is the revision that applied it, or `None` for a
+/// dry run.
 pub(crate) fn reshaping_text(it: &Reshaping, revision: Option<u64>) -> String {
     let changes = match revision {
         Some(revision) => format!("changed at revision {revision}"),
@@ -60,7 +61,7 @@ fn percent(ppm: u64) -> String {
     format!("{}.{}%", ppm / 10_000, ppm % 10_000 / 1_000)
 }
 
-/// For programs.
+/// Converts a split or merge to JSON.
 pub(crate) fn reshaping_json(it: &Reshaping) -> Value {
     let texts = |ids: &[Name]| ids.iter().map(ToString::to_string).collect::<Vec<_>>();
     let change = |it: &PartitionChange| {

@@ -11,16 +11,16 @@ use super::{
     Row,
 };
 
-/// A session that is alive.
+/// A live session (lease).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct SessionRow {
     /// Its id: `restore.revision`.
     pub(crate) id: String,
     /// How long it lives after its last keep-alive, milliseconds.
     pub(crate) ttl_ms: u64,
-    /// What its holder calls itself.
+    /// The label that its holder chose.
     pub(crate) label: String,
-    /// How many entries, workers and partitions it holds.
+    /// The number of records that it holds, such as entries, workers and partitions.
     pub(crate) held: u32,
     /// The account that opened it, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -28,7 +28,6 @@ pub(crate) struct SessionRow {
 }
 
 impl SessionRow {
-    /// The row of a session.
     pub(crate) fn new(session: &FoundSession) -> Self {
         let (account, label) = account_and_label(&session.label);
         Self {

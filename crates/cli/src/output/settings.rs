@@ -15,22 +15,22 @@ use super::{
 pub(crate) struct SettingRow {
     /// Its name.
     pub(crate) name: &'static str,
-    /// The value in force.
+    /// The effective value.
     pub(crate) value: u64,
-    /// In force when it is not set.
+    /// The value that applies when it is not set.
     pub(crate) default: u64,
     /// The smallest value allowed.
     pub(crate) min: u64,
     /// The largest value allowed.
     pub(crate) max: u64,
-    /// Whether it was set.
+    /// Whether it was set explicitly.
     pub(crate) set: bool,
     /// What it does.
     pub(crate) description: &'static str,
 }
 
 impl SettingRow {
-    /// The row of a setting, with the value that is stored.
+    /// Builds the row of a setting. `stored` is `None` if it is not set.
     pub(crate) fn new(setting: &SettingDefinition, stored: Option<u64>) -> Self {
         Self {
             name: setting.name,

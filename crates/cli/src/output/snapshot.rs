@@ -1,4 +1,4 @@
-//! Backups as they are shown.
+//! The output format of backups.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub(crate) struct BackupRow {
 }
 
 impl BackupRow {
-    /// A table for people.
+    /// Formats the backup's metadata and record counts as tables.
     pub(crate) fn table(&self) -> String {
         let mut about = Table::new(&[Column::Left("BACKUP"), Column::Left("")]);
         about.push(vec!["file".into(), self.file.clone()]);
@@ -54,7 +54,7 @@ impl BackupRow {
     }
 }
 
-/// How many records of each kind a state has; kinds without any are left out.
+/// Counts a state's records by kind. Kinds without records are omitted.
 pub(crate) fn count_kinds(state: &State) -> BTreeMap<&'static str, u64> {
     let mut counts: BTreeMap<Kind, u64> = BTreeMap::new();
     for (key, _) in state.records() {

@@ -1,21 +1,22 @@
 //! Aligned columns under a header, without colours, so that they survive pipes.
 //!
-//! A table that is wider than [`WIDTH`] leaves out columns that its rows can spare, and folds text; sentences
-//! go below their row. Nothing of that is done to a wide one.
+//! A table that is wider than [`WIDTH`] drops its optional columns and wraps text, and a prose
+//! column moves below its row. None of this applies to a wide table.
 
 use std::fmt;
 
 use super::{Column, escape};
 
-/// The widest a table gets unless it is asked to be wide, in characters.
+/// The maximum width of a table without `--wide`, in characters.
 pub(crate) const WIDTH: usize = 80;
 /// Space between columns.
 const GAP: &str = "  ";
-/// Sentences have so much room beside the other columns, or go below them.
+/// The minimum width of an inline prose column. With less space, the prose goes below its row.
 const BESIDE_MIN: usize = 32;
-/// How far it is indented there.
+/// The indentation of prose below its row.
 const INDENT: usize = 4;
-/// The widest a cell is padded to. A longer one stays whole, and shifts only its own row.
+/// The maximum width that a cell is padded to. A longer cell is not truncated, and shifts only its
+/// own row.
 const PADDED_MAX: usize = 256;
 
 /// A table. Invariant: each row has a cell for each column.
@@ -27,7 +28,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// An empty table.
+    /// Creates an empty table.
     pub(crate) fn new(columns: &[Column]) -> Self {
         Self { columns: columns.to_vec(), rows: Vec::new(), limit: WIDTH }
     }
@@ -38,12 +39,12 @@ impl Table {
         self.rows.push(row.into_iter().map(|cell| escape::line(&cell)).collect());
     }
 
-    /// Folds nothing.
+    /// Removes the width limit, so that nothing is wrapped.
     pub(crate) fn wide(self) -> Self {
         Self { limit: usize::MAX, ..self }
     }
 
-    /// Leaves out columns, these in turn, until the others have room.
+    /// Drops the `spare` columns, in order, until the others fit.
     pub(crate) fn without_spare(mut self, spare: &[&str]) -> Self {
         for name in spare {
             let natural = self.natural();
@@ -62,19 +63,20 @@ impl Table {
         self
     }
 
-    /// What its columns are called.
+    /// Returns the column names.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
         self.columns.iter().map(|column| column.name())
     }
 
-    /// How wide the longest word of a column is. Words stay whole: half an amount would be another one.
+    /// Returns the width of a column's longest word. Words are never broken, since part of a number
+    /// would read as another number.
     fn longest_word(&self, index: usize) -> usize {
         let words = self.rows.iter().flat_map(|row| row[index].split(' '));
         let longest = words.map(|word| word.chars().count()).max().unwrap_or(0);
         longest.max(self.columns[index].name().chars().count())
     }
 
-    /// How wide each column would be without a limit.
+    /// Returns the width that each column would have without a limit.
     fn natural(&self) -> Vec<usize> {
         let width = |index: usize, column: &Column| {
             let cells = self.rows.iter().map(|row| row[index].chars().count());
@@ -83,7 +85,8 @@ impl Table {
         self.columns.iter().enumerate().map(|(index, column)| width(index, column)).collect()
     }
 
-    /// How wide each of the first columns is: texts share what the others leave.
+    /// Returns the widths of the first `columns` columns. Text columns share the space that the
+    /// others leave.
     fn widths(&self, columns: usize) -> Vec<usize> {
         let mut widths = self.natural();
         widths.truncate(columns);
@@ -101,7 +104,8 @@ impl Table {
         widths
     }
 
-    /// How many columns stand side by side: sentences may have too little room there.
+    /// Returns the number of inline columns: all, or all but a final prose column that has too
+    /// little space.
     fn beside(&self) -> usize {
         let count = self.columns.len();
         match self.columns.last() {
@@ -125,13 +129,13 @@ impl Table {
     }
 }
 
-/// How wide a line with such columns is.
+/// Returns the width of a line with these column widths, including the gaps.
 fn total(widths: impl ExactSizeIterator<Item = usize>) -> usize {
     let gaps = widths.len().saturating_sub(1) * GAP.len();
     widths.sum::<usize>() + gaps
 }
 
-/// One line of aligned cells.
+/// Formats one line of aligned cells.
 pub(crate) fn line<'a>(
     columns: &[Column],
     widths: &[usize],
@@ -146,7 +150,7 @@ pub(crate) fn line<'a>(
     line.trim_end().to_owned()
 }
 
-/// The lines of a text, broken at spaces. A line is wider than `width` only when a single word is.
+/// Wraps text at spaces. A line is wider than `width` only if a single word is.
 fn fold(text: &str, width: usize) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
     for word in text.split(' ') {

@@ -1,11 +1,12 @@
-//! Text for tables: on one line, and cut when it is long.
+//! Text helpers for table cells: single-line, and truncated when long.
 
 use super::escape;
 
-/// The widest a value gets in a table, in characters.
+/// The maximum width of a value in a table, in characters.
 const CELL_CHARS_MAX: usize = 64;
 
-/// Bytes for a table's cell: whole, without control characters.
+/// Formats bytes as an untruncated cell without control characters. Invalid UTF-8 is shown as a
+/// byte count.
 pub(crate) fn cell(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => escape::line(text),
@@ -13,12 +14,12 @@ pub(crate) fn cell(bytes: &[u8]) -> String {
     }
 }
 
-/// Bytes for a table's cell, cut when they are long.
+/// Formats bytes as a cell, truncated if long.
 pub(crate) fn short_cell(bytes: &[u8]) -> String {
     shorten(&cell(bytes))
 }
 
-/// Text for a table's cell, cut when it is long.
+/// Truncates text to `CELL_CHARS_MAX` characters, ending in an ellipsis.
 pub(crate) fn shorten(text: &str) -> String {
     if text.chars().count() <= CELL_CHARS_MAX {
         return text.to_owned();
@@ -27,7 +28,7 @@ pub(crate) fn shorten(text: &str) -> String {
     format!("{head}…")
 }
 
-/// A number with its noun: `1 key`, `2 keys`, `2 processes`.
+/// Formats a number with its noun: `1 key`, `2 keys`, `2 processes`.
 pub(crate) fn count(number: u64, noun: &str) -> String {
     let ending = match number {
         1 => "",
@@ -37,7 +38,7 @@ pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{ending}")
 }
 
-/// What may be absent, as a cell.
+/// Returns the text, or a dash if it is absent.
 pub(crate) fn or_dash(text: Option<&str>) -> String {
     text.unwrap_or("-").to_owned()
 }

@@ -1,4 +1,4 @@
-//! Rows that show workers, and the lines of a worker that holds its session.
+//! Rows that show workers, and the events that `worker register` prints.
 //!
 //! The names of the JSON fields are an interface: fields are added, never renamed.
 
@@ -13,7 +13,6 @@ use super::{
     text,
 };
 
-/// The row of a worker.
 pub(crate) fn worker_row(found: &FoundWorker) -> WorkerRow {
     WorkerRow::new(&found.name, &found.worker.value, found.load_ppm, found.partitions)
 }
@@ -47,73 +46,75 @@ impl Row for WorkerRow {
     }
 }
 
-/// What happens to a worker that holds its session. Times are on the machine's boot clock.
+/// An event of `worker register`. Times are milliseconds on the machine's boot clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(crate) enum WorkerEvent {
-    /// It is registered.
+    /// The worker is registered.
     Registered {
         /// Its name.
         worker: String,
         /// Its session.
         session: String,
-        /// How long the session lives after it was heard last.
+        /// The session's TTL, counted from its last keep-alive.
         ttl_ms: u64,
-        /// The process that holds it.
+        /// The id of the OS process that holds the session.
         pid: u32,
-        /// When.
+        /// The time of the event.
         boot_ms: u64,
     },
-    /// It may act for a partition from now on.
+    /// The worker may act for a partition from now on.
     Assigned {
         /// The partition.
         partition: String,
         /// The epoch of the grant.
         epoch: String,
-        /// When.
+        /// The time of the event.
         boot_ms: u64,
     },
-    /// It was asked for a partition, has stopped to act for it, and gives it back.
+    /// The worker was asked to release a partition, has stopped acting for it, and is releasing it.
     Releasing {
         /// The partition.
         partition: String,
         /// The epoch of the grant.
         epoch: String,
-        /// When.
+        /// The time of the event.
         boot_ms: u64,
     },
-    /// It owns a partition no longer.
+    /// The worker no longer owns a partition.
     Released {
         /// The partition.
         partition: String,
         /// The epoch of the grant.
         epoch: String,
-        /// When.
+        /// The time of the event.
         boot_ms: u64,
     },
-    /// It may act for what it is assigned, until a time that later lines move on.
+    /// The worker may act for its assigned partitions until a deadline, which later events extend.
     Valid {
-        /// For how many partitions.
+        /// The number of assigned partitions.
         partitions: usize,
-        /// Until when.
+        /// The lease deadline.
         until_boot_ms: u64,
-        /// When.
+        /// The time of the event.
         boot_ms: u64,
     },
-    /// It was stopped, acts for nothing from now on, and leaves.
+    /// The worker was asked to stop. It acts for no partition from now on, and is leaving the
+    /// cluster.
     Leaving {
-        /// When.
+        /// The time of the event.
         boot_ms: u64,
     },
-    /// It has left: it owns nothing any more.
+    /// The worker has left and owns nothing.
     Left {
-        /// When.
+        /// The time of the event.
         boot_ms: u64,
     },
 }
 
 impl WorkerEvent {
-    /// The line for people. None: nothing that they need.
+    /// Formats the event as a human-readable line. Returns `None` for events that only the JSON
+    /// output has.
     pub(crate) fn line(&self) -> Option<String> {
         Some(match self {
             Self::Registered { worker, session, ttl_ms, pid, .. } => {

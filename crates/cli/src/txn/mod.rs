@@ -22,16 +22,16 @@ use quorate_core::{
 
 use self::words::{Word, split};
 
-/// A line that is no part of a transaction.
+/// A syntax error in the text of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SyntaxError {
-    /// Its number, from 1.
+    /// The line number, from 1.
     pub(crate) line: usize,
-    /// What is wrong with it.
+    /// The description of the error.
     pub(crate) message: String,
 }
 
-/// Reads a transaction.
+/// Parses a transaction. Fails on the first invalid line, or if there is no operation.
 pub(crate) fn parse<'a>(
     lines: impl IntoIterator<Item = &'a str>,
 ) -> Result<Transaction, SyntaxError> {
@@ -61,7 +61,7 @@ fn add_line(transaction: &mut Transaction, line: &str) -> Result<(), String> {
     words.end()
 }
 
-/// The words that are left of a line.
+/// The remaining words of a line.
 struct Words<'a> {
     rest: &'a [Word],
 }
@@ -142,7 +142,7 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// `KEY`, or `prefix KEY`. A key that is called prefix is written in quotes.
+    /// Parses `KEY` or `prefix KEY`. A key that is literally `prefix` must be quoted.
     fn range(&mut self) -> Result<KeyRange, String> {
         let word = self.next("a key")?;
         if word.plain() == Some("prefix") {

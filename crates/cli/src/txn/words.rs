@@ -15,12 +15,12 @@ pub(super) struct Word {
 }
 
 impl Word {
-    /// The text, if it was not quoted: only such a word is a keyword.
+    /// Returns the text if the word was not quoted. Only such a word can be a keyword.
     pub(super) fn plain(&self) -> Option<&str> {
         if self.quoted { None } else { std::str::from_utf8(&self.bytes).ok() }
     }
 
-    /// What it stands for.
+    /// Returns the word's bytes, with quotes and escapes resolved.
     pub(super) fn bytes(&self) -> Bytes {
         Bytes::copy_from_slice(&self.bytes)
     }
@@ -32,7 +32,7 @@ impl fmt::Display for Word {
     }
 }
 
-/// The words of a line; none when it is empty or a comment.
+/// Splits a line into words. An empty line or a comment has none.
 pub(super) fn split(line: &str) -> Result<Vec<Word>, String> {
     let mut words = Vec::new();
     let mut chars = line.trim().chars().peekable();

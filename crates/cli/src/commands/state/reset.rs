@@ -23,17 +23,17 @@ use crate::{
     output::{self, text},
 };
 
-/// What a command line asks for.
+/// A parsed `network reset` or `network rewind`.
 struct Request {
     network: Name,
-    /// The processes to reset. None: all.
+    /// The processes to reset. `None` means all.
     processes: Option<Vec<Name>>,
     /// A source, and the offset after which it resumes.
     rewind: Option<(Name, Option<Bytes>)>,
     dry_run: bool,
 }
 
-/// What that comes to in the store.
+/// The changes to the store that a request needs.
 struct Plan {
     deleted: Stored,
     rewound: BTreeMap<Name, (Rewind, Option<Bytes>)>,
@@ -45,11 +45,11 @@ struct ResetRow {
     deleted: u64,
     areas: BTreeMap<String, u64>,
     rewound: Vec<RewoundRow>,
-    /// None: a dry run.
+    /// `None` for a dry run.
     revision: Option<u64>,
 }
 
-/// An offset of None is the beginning.
+/// The output row of a rewound source. An offset of `None` is the beginning.
 #[derive(Serialize)]
 struct RewoundRow {
     source: String,
@@ -141,7 +141,7 @@ impl Request {
                 "source {source} has no offsets, so it cannot replay its messages"
             )),
             false if !has_process(definition, source) => no_process(definition, network, source),
-            // With an offset, a source that has never run is told where to start.
+            // A source that has never run may still be given an offset to start from.
             false if has_input || to.is_none() => {
                 Failure::rejected(format!("process {source} has never run as a source"))
                     .hint(format!("`quorate network reset {network} {source}` deletes its state"))
@@ -178,7 +178,7 @@ impl Request {
     }
 }
 
-/// The processes that have an offset.
+/// Lists the processes that have a stored offset.
 async fn sources(client: &Client, network: &Name) -> Result<Vec<Name>, Error> {
     let (prefix, mut names) = (format!("networks/{network}/{}/", OFFSET[0]), Vec::new());
     let mut pages = pin!(client.range(entries(prefix.clone())).pages());

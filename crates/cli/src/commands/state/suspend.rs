@@ -1,4 +1,4 @@
-//! A command's side of a suspension. `worker/src/suspension` describes the protocol.
+//! The command's side of the network suspension protocol, which `worker/src/suspension` describes.
 
 use std::{cell::Cell, collections::BTreeSet, pin::pin, time::Duration};
 
@@ -28,37 +28,38 @@ use crate::{
     signals::StopSignal,
 };
 
-/// How long a reset waits while no message finishes: a stuck network must be resettable too.
+/// How long a reset waits for a drain without progress. A stuck network must be resettable too.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// How long to wait for the lock and for workers to stop: longer than it takes for a default session to expire.
+/// The timeout for taking the lock and for workers to stop. It is longer than a default session
+/// takes to expire.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// A wait is reported after this long.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(50);
 
-/// One command on one network.
+/// One run of a command that suspends a network.
 pub(super) struct Job<'a> {
     context: &'a Context,
     pub(super) client: Client,
     network: &'a Name,
-    /// Identifies the change in the journal.
+    /// The command line, which identifies the change in the journal.
     command: String,
     /// Whether the journal may name this command.
     is_unfinished: Cell<bool>,
 }
 
-/// A job that has its network's lock.
+/// A job that holds its network's lock.
 pub(super) struct Lock<'a> {
     job: &'a Job<'a>,
     session: SessionId,
-    /// The revision at which it was taken, which orders workers to drain.
+    /// The revision at which the lock was taken. That write orders the workers to drain.
     taken: Revision,
-    /// What an interrupted command has left.
+    /// The journal that an interrupted command left, if any.
     pub(super) journal: Option<Journal>,
     pub(super) bulk: Bulk,
 }
 
-/// What an unfinished command has left.
+/// Reads the journal of an unfinished command on the network, if there is one.
 pub(super) async fn journal(client: &Client, network: &Name) -> Result<Option<Journal>, Error> {
     let found = client.get(journal_key(network)).await?.value;
     Ok(found.and_then(|found| match &found.value {
@@ -98,7 +99,8 @@ impl<'a> Job<'a> {
         journal(&self.client, self.network).await
     }
 
-    /// Whether this command was interrupted before. Fails if another one was.
+    /// Returns whether this run resumes an interrupted run of the same command. Fails if the
+    /// journal belongs to another command.
     pub(super) fn resumes(&self, journal: Option<&Journal>) -> Result<bool, Failure> {
         let Some(Journal { command, .. }) = journal.filter(|it| it.command != self.command) else {
             return Ok(journal.is_some());
@@ -137,7 +139,7 @@ impl<'a> Job<'a> {
             work(&Lock { job: self, session: id, taken, journal, bulk }).await
         };
         let result = result.await;
-        // Otherwise it expires.
+        // If closing fails, the session expires after its TTL.
         let _ = session.close().await;
         result
     }
@@ -160,8 +162,9 @@ impl<'a> Job<'a> {
 }
 
 impl Lock<'_> {
-    /// Waits for as long as in-flight messages keep finishing. With `is_exact`, also for those that stopped workers have
-    /// left. Returns what it still waits for.
+    /// Waits for the drain while in-flight messages keep finishing. With `is_exact`, also waits for
+    /// the messages that stopped workers left. Returns what is still outstanding if progress
+    /// stalls.
     pub(super) async fn drain(&self, is_exact: bool) -> Result<Option<String>, Error> {
         let Job { client, network, .. } = self.job;
         let (mut wait, mut progress) =
@@ -251,7 +254,7 @@ impl Lock<'_> {
         Ok(reply.revision())
     }
 
-    /// Returns the workers that have not obeyed an order in time.
+    /// Waits for the workers to confirm `order`. Returns those that have not by the timeout.
     async fn await_workers(&self, order: Revision) -> Result<Vec<Name>, Error> {
         let mut wait = Wait::new(WAIT_MAX);
         loop {
@@ -264,7 +267,8 @@ impl Lock<'_> {
         }
     }
 
-    /// A worker that gets a partition later reads the lock before it starts anything.
+    /// Returns the partition owners that have not confirmed `order`. Later owners need no check:
+    /// they read the lock before starting anything.
     async fn late_workers(&self, order: Revision) -> Result<Vec<Name>, Error> {
         let Job { client, network, .. } = self.job;
         let mut owners = BTreeSet::new();
@@ -295,7 +299,7 @@ impl Lock<'_> {
     }
 }
 
-/// The pauses of a polling loop.
+/// The backoff, deadline and progress reports of a polling loop.
 struct Wait {
     began: Instant,
     max: Duration,
@@ -309,12 +313,13 @@ impl Wait {
         Self { began, max, deadline: began + max, reported: (String::new(), began) }
     }
 
-    /// Starts the time again, after progress.
+    /// Resets the deadline, after progress.
     fn extend(&mut self) {
         self.deadline = Instant::now() + self.max;
     }
 
-    /// False: the time is over.
+    /// Sleeps until the next poll, and reports a long wait for `what`. Returns false if the
+    /// deadline had passed.
     async fn pause(&mut self, what: &str) -> bool {
         if self.reported.1.elapsed() >= QUIET_MAX && self.reported.0 != what {
             super::note_wait(what);

@@ -1,4 +1,4 @@
-//! `status`: how the coordinators are, and whether a leader has a majority.
+//! `status`: shows the state of each coordinator, and whether a leader has a quorum.
 
 mod survey;
 
@@ -16,10 +16,10 @@ use crate::{
     output::{cluster::StatusRow, note},
 };
 
-/// How often a command that waits looks again.
+/// The polling interval of `--wait`.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
-/// Shows a row for each coordinator. Fails without a leader that has a majority.
+/// Prints a row for each coordinator. Fails unless a leader has a quorum.
 pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
     let deadline = Instant::now() + args.wait.unwrap_or_default();
     let survey = loop {
@@ -49,14 +49,14 @@ pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
     }
 }
 
-/// Why there is no leader, as far as the coordinators say.
+/// Explains why there is no leader, from what the coordinators report.
 fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
     let failure = |message| Failure::new(Exit::Unavailable, message);
     let forming = survey.rows.iter().find_map(|row| Some((row, row.waits_for.as_ref()?)));
     if let Some((row, waits_for)) = forming {
         let who = row.member_id.map_or_else(|| row.endpoint.clone(), |id| format!("member {id}"));
         let failure = failure(format!("the cluster is being formed: {who} waits for {waits_for}"));
-        // A leader that refuses it has named the remedy.
+        // If a leader rejects the member, the message already names the remedy.
         if waits_for.starts_with("the leader at") {
             return failure;
         }
@@ -94,7 +94,7 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
         .hint("if this lasts, each member's log names the peers that it cannot reach, and why")
 }
 
-/// `member 2 at 127.0.0.1:7102, member 3 at 127.0.0.1:7103`.
+/// Lists the unreachable members, such as `member 2 at 127.0.0.1:7102, member 3 at 127.0.0.1:7103`.
 fn silent(rows: &[StatusRow]) -> String {
     let silent = rows.iter().filter(|row| !row.runs());
     let named = silent.filter_map(|row| match row.endpoint.as_str() {

@@ -1,10 +1,11 @@
-//! All coordinators of a cluster, from those that one knows.
+//! Discovers and probes all coordinators of a cluster, starting from the known endpoints.
 //!
 //! ```text
 //! endpoints --status--> the one that is furthest --members--> members that are not among the endpoints --status--> rows
 //! ```
 //!
-//! Members that this machine cannot reach are shown as that coordinator reports them. What a coordinator knows without a majority is enough, so a cluster that does not work can be looked at.
+//! Members that this machine cannot reach are shown as that coordinator reports them. No quorum is
+//! needed, so an unavailable cluster can still be inspected.
 
 use quorate_client::{ClientConfig, Error, Member, MemberState};
 use quorate_core::MemberId;
@@ -16,22 +17,22 @@ use crate::{
     probe::Probe,
 };
 
-/// How the coordinators are.
+/// The status of all coordinators of a cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
-    /// A row for each member and for each endpoint, by member.
+    /// One row for each member and each endpoint, sorted by member id.
     pub(crate) rows: Vec<StatusRow>,
-    /// The members; none when nobody could tell.
+    /// The members. Empty if no coordinator could list them.
     pub(crate) members: Vec<Member>,
-    /// Those that were stopped gracefully.
+    /// The members that were stopped gracefully.
     pub(crate) stopped: Vec<MemberId>,
 }
 
 impl Survey {
-    /// Asks the command's endpoints, and the members that they know of.
+    /// Probes the command's endpoints, and the other members that they know of.
     ///
     /// # Errors
-    /// When the endpoints make no sense.
+    /// Fails if the endpoints are invalid.
     pub(crate) async fn of(context: &Context) -> Result<Self, Error> {
         let (config, timeout) = (context.client_config(), context.global.timeout());
         let security = &context.security;
@@ -74,12 +75,12 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Whether a member responds, to this command or to another coordinator.
+    /// Returns whether a member responds, to this command or to another coordinator.
     pub(crate) fn runs(&self, id: MemberId) -> bool {
         self.rows_of(id).any(|row| row.runs() && row.waits_for.is_none())
     }
 
-    /// Whether a member runs and does not say that it has no leader.
+    /// Returns whether a member is running and does not report being without a leader.
     pub(crate) fn serves(&self, id: MemberId) -> bool {
         self.runs(id) && self.rows_of(id).all(|row| row.term.is_none() || row.leader_id.is_some())
     }
@@ -88,14 +89,15 @@ impl Survey {
         self.rows.iter().filter(move |row| row.member_id == Some(id.get()))
     }
 
-    /// None: there is no leader, or the members are unknown.
+    /// Computes the cluster's fault tolerance. Returns `None` if there is no leader, or the members
+    /// are unknown.
     pub(crate) fn redundancy(&self) -> Option<Redundancy> {
         self.leader().filter(|_| !self.members.is_empty())?;
         let members = self.members.iter().filter(|it| it.state != MemberState::Joining);
         Some(Redundancy::of(members.map(|it| (it.id.get(), it.voter, self.serves(it.id)))))
     }
 
-    /// Tells people how many failures the cluster tolerates.
+    /// Prints how many failures the cluster tolerates, unless the output is JSON.
     pub(crate) fn note_tolerance(&self, context: &Context) {
         if let Some(redundancy) = self.redundancy().filter(|_| !context.output.is_json()) {
             let warning = redundancy.warning().map(|text| format!("warning: {text}"));
@@ -103,21 +105,22 @@ impl Survey {
         }
     }
 
-    /// The leader. It has a majority: without one, a coordinator does not say that it leads.
+    /// Returns the leader's row. It has a quorum, since a coordinator without one does not report
+    /// itself as leader.
     pub(crate) fn leader(&self) -> Option<&StatusRow> {
         let leaders = self.rows.iter().filter(|row| row.role == "leader");
         leaders.max_by_key(|row| row.term)
     }
 }
 
-/// The endpoint of the coordinator that has applied the most.
+/// Returns the endpoint of the coordinator with the highest applied index.
 fn furthest(rows: &[StatusRow]) -> Option<&str> {
     let answering = rows.iter().filter(|row| row.cluster_id.is_some());
     answering.max_by_key(|row| (row.applied_index, row.term)).map(|row| row.endpoint.as_str())
 }
 
-/// Says in the rows which member does not answer at an endpoint. Gives the members that have no row yet,
-/// with their addresses.
+/// Fills in the member ids of unreachable endpoints. Returns the ids and addresses of the members
+/// that have no row yet.
 fn name(rows: &mut [StatusRow], members: &[Member]) -> Vec<(u64, String)> {
     let mut others = Vec::new();
     for member in members.iter().filter(|member| member.state != MemberState::Removed) {

@@ -1,4 +1,4 @@
-//! `worker`: being one, and what can be asked of others.
+//! `worker`: runs a worker, or manages the cluster's workers.
 
 mod register;
 mod run;
@@ -13,7 +13,7 @@ use crate::{
     output::{text, workers::worker_row},
 };
 
-/// Runs a command on workers.
+/// Runs a `worker` subcommand.
 pub(super) async fn run(context: &Context, command: WorkerCommand) -> Result<()> {
     match command {
         WorkerCommand::Run(args) => run::run(context, args).await,

@@ -1,7 +1,8 @@
-//! `worker register`: a worker without anything to run. It shows what a worker is told.
+//! `worker register`: a worker that owns partitions but runs nothing. It prints its ownership
+//! events.
 //!
-//! Invariant: it says that it acts for a partition only while its session is valid by its own
-//! clock, and no longer once it has begun to release it.
+//! Invariant: it claims to act for a partition only while its session is valid by the local clock,
+//! and never after it has begun to release that partition.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,10 +26,10 @@ use crate::{
     signals::StopSignal,
 };
 
-/// How often, within the time to live, it says until when it may act.
+/// How many times per TTL the worker reports its lease deadline.
 const TOLD_PER_TTL: u32 = 20;
 
-/// Registers, and is a worker until stopped.
+/// Registers the worker and runs it until a stop signal arrives.
 pub(super) async fn run(context: &Context, args: WorkerRegister) -> Result<()> {
     let mut stop = StopSignal::install().context("cannot handle signals")?;
     let WorkerRegister { declared, address, wait } = args;
@@ -53,7 +54,7 @@ pub(super) async fn run(context: &Context, args: WorkerRegister) -> Result<()> {
             worker.ownership.leave().await.map_err(|error| context.explain(&error))?;
             say(context, &WorkerEvent::Left { boot_ms: now_ms() })?;
         } else if let Err(error) = session.close().await {
-            // It ends by itself.
+            // The session expires after its TTL.
             tracing::debug!(%error, "cannot close the session");
         }
     }
@@ -64,23 +65,24 @@ struct Worker<'a> {
     context: &'a Context,
     name: Name,
     ownership: Ownership,
-    /// What it may act for.
+    /// The partitions that this worker may act for, with their epochs.
     acting: BTreeMap<PartitionId, Epoch>,
-    /// Partitions that it releases without a word.
+    /// Partitions that are being released without printing an event.
     unsaid: BTreeSet<PartitionId>,
     is_registered: bool,
     name_wait: NameWait,
 }
 
-/// How long another session may have the worker's name: that of a worker that died has it until its time to live is over.
+/// The wait for a worker name that another session holds. A dead worker's session holds it until
+/// its TTL expires.
 struct NameWait {
     max: Duration,
-    /// Set when the name was found taken.
+    /// The deadline, set when the name is first found taken.
     until: Option<Instant>,
 }
 
 impl NameWait {
-    /// Whether to try again. Says so the first time.
+    /// Returns whether to retry the registration. Prints a note the first time.
     fn goes_on(&mut self, error: &Error) -> bool {
         if error.reason() != Some(Reason::AlreadyExists) || self.max.is_zero() {
             return false;
@@ -95,7 +97,7 @@ impl NameWait {
 }
 
 impl Worker<'_> {
-    /// Does what it is told until it is stopped, or its session is lost.
+    /// Handles ownership events until a stop signal arrives or the session is lost.
     async fn work(&mut self, ttl: Duration, stop: &mut StopSignal) -> Result<()> {
         let mut tick = tokio::time::interval((ttl / TOLD_PER_TTL).max(Duration::from_millis(10)));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -130,7 +132,8 @@ impl Worker<'_> {
                 self.assigned(&partition)
             }
             OwnershipEvent::Deleted(partition) if !self.acting.contains_key(partition.id()) => {
-                // What it is to stop of another partition: it runs nothing.
+                // A request to stop processes of a partition that this worker does not act for. It
+                // runs none, so it releases silently.
                 self.unsaid.insert(partition.id().clone());
                 self.ownership.release(&partition);
                 Ok(())
@@ -139,7 +142,7 @@ impl Worker<'_> {
                 self.acting.remove(partition.id());
                 let (id, epoch) = words(&partition);
                 self.say(WorkerEvent::Releasing { partition: id, epoch, boot_ms: now_ms() })?;
-                // It runs nothing that would have to be stopped first.
+                // Nothing runs here that would have to be stopped first.
                 self.ownership.release(&partition);
                 Ok(())
             }
@@ -157,7 +160,7 @@ impl Worker<'_> {
     fn assigned(&mut self, partition: &OwnedPartition) -> Result<()> {
         let boot_ms = now_ms();
         let known = self.acting.get(partition.id()) == Some(&partition.epoch());
-        // Whoever was paused in between must not believe what it read before.
+        // Check the lease again: this process may have been paused since it read the assignment.
         if known || !partition.may_act() {
             return Ok(());
         }
@@ -200,7 +203,7 @@ impl Worker<'_> {
     }
 }
 
-/// A partition and its epoch, as lines name them.
+/// Formats a partition's id and epoch for the output.
 fn words(partition: &OwnedPartition) -> (String, String) {
     (partition.id().to_string(), partition.epoch().to_string())
 }

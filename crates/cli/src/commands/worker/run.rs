@@ -1,4 +1,4 @@
-//! `worker run`: a worker that runs what its file of components says.
+//! `worker run`: a worker that runs the components defined in its components file.
 
 use std::fs;
 
@@ -18,10 +18,10 @@ use crate::{
     signals::{StopSignal, ignore_hangup},
 };
 
-/// What is logged when nothing else is said.
+/// The default log filter.
 const LOG_DEFAULT: &str = "warn";
 
-/// Runs until it is asked to stop.
+/// Runs the worker until shutdown is requested.
 pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
     let mut stop = StopSignal::install().context("cannot handle signals")?;
     ignore_hangup().context("cannot handle signals")?;
@@ -71,7 +71,7 @@ pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
     };
     let tell = |event| {
         let row = EventRow::new(&name, event);
-        // Nobody may be reading, and the worker works all the same.
+        // Ignore output errors: the worker must keep running without a reader.
         let _ = context.output.one(&row.line(), &row);
     };
     worker.run(end, tell).await.map_err(|error| match error {
@@ -80,7 +80,7 @@ pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
     })
 }
 
-/// What happened, as a line.
+/// The output row of a worker event.
 #[derive(Debug, Serialize)]
 struct EventRow {
     event: &'static str,

@@ -1,4 +1,4 @@
-//! A network as a drawing, colored by partition.
+//! Renders a network as a graph, colored by partition.
 
 mod svg;
 
@@ -8,7 +8,7 @@ use quorate_core::{Name, NetworkSpec};
 
 pub(crate) use self::svg::svg;
 
-/// Enough to tell neighbors apart; partitions share them in turn.
+/// Enough colors to distinguish neighbors. Partitions reuse them round-robin.
 const COLORS: [&str; 12] = [
     "#8dd3c7", "#ffffb3", "#bebada", "#fb8072", "#80b1d3", "#fdb462", "#b3de69", "#fccde5",
     "#d9d9d9", "#bc80bd", "#ccebc5", "#ffed6f",
@@ -21,7 +21,7 @@ fn color(partition: u32) -> &'static str {
     COLORS[partition as usize % COLORS.len()]
 }
 
-/// In the language of Graphviz: a cluster for each partition.
+/// Renders a network in Graphviz's DOT language, with one cluster per partition.
 pub(crate) fn dot(name: &Name, spec: &NetworkSpec, places: &Places) -> String {
     let mut out = String::new();
     add(&mut out, &format!("digraph \"{name}\" {{"));

@@ -1,4 +1,5 @@
-//! A network as a picture: boxes colored by partition, arrows as wide as their traffic, and a legend.
+//! Renders a network as SVG: boxes colored by partition, arrows as wide as their traffic, and a
+//! legend.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -10,18 +11,18 @@ use quorate_node::plan::drawing::{
 use super::{Places, add, color};
 use crate::output::text;
 
-/// How far a line reaches out that begins and ends at the same side.
+/// How far an edge curves outwards when both ends have the same x coordinate, in pixels.
 const BULGE: i64 = 30;
-/// The widest line, in tenths of a pixel, and the thinnest.
+/// The maximum and minimum stroke width, in tenths of a pixel.
 const STROKE: (u64, u64) = (45, 10);
-/// Partitions that the legend names.
+/// The maximum number of partitions in the legend.
 const NAMED_MAX: usize = 40;
 /// Height of a line of the legend, and width of an entry.
 const LEGEND: (i64, i64) = (20, 230);
-/// Room around everything.
+/// The margin around the picture, in pixels.
 const MARGIN: i64 = 20;
 
-/// As a picture.
+/// Renders a network as an SVG document.
 pub(crate) fn svg(name: &Name, spec: &NetworkSpec, places: &Places) -> String {
     let numbers: BTreeMap<&Name, usize> =
         spec.processes.iter().enumerate().map(|(number, process)| (&process.id, number)).collect();
@@ -86,7 +87,7 @@ pub(crate) fn svg(name: &Name, spec: &NetworkSpec, places: &Places) -> String {
     out
 }
 
-/// A line as SVG has it: curves that begin and end sideways.
+/// Converts a polyline to SVG path data, as curves that start and end horizontally.
 fn path(line: &[Point]) -> String {
     let Some(first) = line.first() else { return String::new() };
     let mut path = format!("M{} {}", first.x, first.y);
@@ -102,7 +103,7 @@ fn path(line: &[Point]) -> String {
     path
 }
 
-/// What the colors and lines mean, above the picture.
+/// The legend above the picture, which explains the colors and line styles.
 struct Legend {
     text: String,
     width: i64,
