@@ -1,15 +1,15 @@
-//! What controllers did, and what holds them back.
+//! Counters of controller activity, and the reasons that keep a controller from acting.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 
-/// What the controllers of this coordinator did. A clone is another handle.
+/// Activity counters of this coordinator's controllers. Clones share the counters.
 #[derive(Debug, Clone, Default)]
 pub struct Activity(Arc<Mutex<BTreeMap<ControllerName, ControllerCounts>>>);
 
 impl Activity {
-    /// What a controller did.
+    /// Returns the current counters of `controller`.
     #[must_use]
     pub fn counts(&self, controller: ControllerName) -> ControllerCounts {
         self.0.lock().get(&controller).cloned().unwrap_or_default()
@@ -24,45 +24,45 @@ impl Activity {
     }
 }
 
-/// What a controller did since this coordinator started.
+/// A controller's counters since this coordinator started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ControllerCounts {
-    /// How often it looked.
+    /// Number of reconcile passes.
     pub looks: u64,
-    /// How long it looked and planned, all together.
+    /// Total time spent in reconcile passes, including planning.
     pub planned: Duration,
-    /// What it did, by [`ControllerName::actions`].
+    /// Number of actions taken, keyed by the labels in [`ControllerName::actions`].
     pub done: BTreeMap<&'static str, u64>,
-    /// Its commands that were refused, because the state had changed or by a limit.
+    /// Number of commands rejected because the state had changed or a limit was reached.
     pub refused: u64,
-    /// What held it back at its last look. None: nothing.
+    /// Why the controller was paused at its last reconcile pass. `None` if it was not.
     pub held: Option<HoldReason>,
-    /// How many records it waits for. Only the connection manager does.
+    /// Number of records the controller is waiting on. Only the connection manager sets this.
     pub waiting: usize,
 }
 
-/// The controllers.
+/// Identifies one of the leader's controllers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ControllerName {
     /// Grants partitions without an owner to workers.
     Assigner,
-    /// Moves partitions to workers that suit them better.
+    /// Moves partitions to better-suited workers.
     Balancer,
-    /// Retries connections, and gives up those that nobody reports.
+    /// Retries connections, and marks those that no worker reports on as broken.
     ConnectionManager,
-    /// Grants what pools have, and takes it back.
+    /// Grants and revokes the resources of pools.
     Distributor,
-    /// Changes how many instances of processes run.
+    /// Autoscales the number of instances of a process.
     Scaler,
     /// Splits partitions that are too large, and merges those that are too small.
     Partitioner,
-    /// Removes what nobody else will.
+    /// Garbage-collects stale worker records and partition targets.
     Janitor,
 }
 
 impl ControllerName {
-    /// All of them.
+    /// All controllers.
     pub const ALL: [Self; 7] = [
         Self::Assigner,
         Self::Balancer,
@@ -73,7 +73,7 @@ impl ControllerName {
         Self::Janitor,
     ];
 
-    /// As the history names it.
+    /// Returns the name that the change history uses for this controller.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -87,7 +87,7 @@ impl ControllerName {
         }
     }
 
-    /// What it does, as metrics name it.
+    /// Returns the metric labels of this controller's actions.
     #[must_use]
     pub fn actions(self) -> &'static [&'static str] {
         match self {
@@ -101,7 +101,7 @@ impl ControllerName {
         }
     }
 
-    /// What may hold it back.
+    /// Returns the reasons for which this controller can be paused.
     #[must_use]
     pub fn hold_reasons(self) -> &'static [HoldReason] {
         match self {
@@ -119,17 +119,17 @@ impl fmt::Display for ControllerName {
     }
 }
 
-/// What keeps a controller from acting.
+/// Why a controller is paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HoldReason {
-    /// This coordinator does not lead, or not for long enough.
+    /// This coordinator is not the leader, or has not been the leader for long enough.
     NotLeading,
     /// The setting that enables the controller is 0.
     Disabled,
     /// The setting `maintenance` is 1.
     Maintenance,
-    /// The maximum number of partitions is being moved.
+    /// The maximum number of partition moves is in flight.
     UnderWay,
 }
 
@@ -138,7 +138,7 @@ impl HoldReason {
     pub const ALL: [Self; 4] =
         [Self::NotLeading, Self::Disabled, Self::Maintenance, Self::UnderWay];
 
-    /// As metrics name it.
+    /// Returns the label used in metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -154,15 +154,16 @@ impl HoldReason {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum MoveCause {
-    /// Its worker must give it away.
+    /// The partition must be evacuated from its worker.
     Evacuate,
-    /// Its worker lacks what it requires, or has another of its group.
+    /// The worker does not meet the partition's requirements, or owns another partition of its
+    /// anti-affinity group.
     Placement,
-    /// Its worker has too little of a resource.
+    /// The worker is short of a resource.
     Overload,
-    /// Its worker has more than its share.
+    /// The worker has more than its share of the load.
     Balance,
-    /// What it exchanges is nearer there.
+    /// The move brings the partition closer to those it exchanges messages with.
     Traffic,
 }
 
@@ -171,7 +172,7 @@ impl MoveCause {
     pub const ALL: [Self; 5] =
         [Self::Evacuate, Self::Placement, Self::Overload, Self::Balance, Self::Traffic];
 
-    /// As metrics and the history name it.
+    /// Returns the label used in metrics and in the change history.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

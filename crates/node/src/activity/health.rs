@@ -1,54 +1,53 @@
-//! What health checks found, which events were logged, and how posting alerts went.
+//! Counters of health check results, logged events and alert webhook deliveries.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_core::{Name, NoticeKind};
 
-/// What the health checks of this coordinator found, and which events it logged. A clone is another
-/// handle.
+/// Counters of this coordinator's health checks and logged events. Clones share the counters.
 #[derive(Debug, Clone, Default)]
 pub struct HealthActivity(Arc<Mutex<HealthCounts>>);
 
-/// The same since this coordinator started, in numbers.
+/// Health counters since this coordinator started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HealthCounts {
-    /// Events that it logged while it led, by kind.
+    /// Number of events logged while this coordinator was the leader, by kind.
     pub events: BTreeMap<NoticeKind, u64>,
-    /// Its checks, by name.
+    /// Counters of each health check, by name.
     pub checks: BTreeMap<Name, CheckCounts>,
-    /// Alerts that were not raised, because as many as the settings allow were.
+    /// Number of alerts not raised because the cluster's alert limit was reached.
     pub dropped: u64,
-    /// What the webhook did.
+    /// Delivery counters of the alert webhook.
     pub webhook: WebhookCounts,
 }
 
-/// How posting alerts went.
+/// Delivery counters of the alert webhook.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WebhookCounts {
-    /// Posts that were taken.
+    /// Posts that the receiver accepted.
     pub sent: u64,
-    /// Posts that were given up.
+    /// Posts that failed and are no longer retried.
     pub failed: u64,
-    /// Posts that were not tried, because too many waited.
+    /// Posts dropped without an attempt because the queue was full.
     pub dropped: u64,
 }
 
-/// How a check went.
+/// Counters of one health check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CheckCounts {
-    /// Runs that found nothing.
+    /// Runs without findings.
     pub passed: u64,
-    /// Runs that found something.
+    /// Runs with at least one finding.
     pub found: u64,
-    /// Runs without an answer: they failed, or took too long.
+    /// Runs that failed or timed out.
     pub failed: u64,
-    /// How long the last run took.
+    /// Duration of the last run.
     pub took: Duration,
 }
 
 impl HealthActivity {
-    /// The numbers so far.
+    /// Returns a copy of the current counters.
     #[must_use]
     pub fn counts(&self) -> HealthCounts {
         self.0.lock().clone()
@@ -58,12 +57,13 @@ impl HealthActivity {
         *self.0.lock().events.entry(kind).or_default() += 1;
     }
 
-    /// There is such a check, though it did not run yet.
+    /// Registers a check, so that it has counters before its first run.
     pub(crate) fn known(&self, name: Name) {
         self.0.lock().checks.entry(name).or_default();
     }
 
-    /// A check ran. `found`: the number of findings; None: it did not answer.
+    /// Records a run of a check. `found` is the number of findings, or `None` if the run failed or
+    /// timed out.
     pub(crate) fn checked(&self, name: &Name, found: Option<usize>, took: Duration) {
         let mut counts = self.0.lock();
         let check = counts.checks.entry(name.clone()).or_default();

@@ -1,7 +1,9 @@
-//! What the parts of this coordinator that act by themselves have done, in numbers.
+//! Activity counters of this coordinator's background tasks.
 //!
-//! Controllers and health checks count here, and metrics read it through the handle, which both stand
-//! above. Public as part of [`crate::controller`] and [`crate::health`]. Must not know who counts.
+//! Controllers and health checks write the counters, and metrics read them through the coordinator
+//! handle. Both are in layers above that handle, so the counters live here. Re-exported by
+//! [`crate::controller`] and `crate::health`. Must not depend on the modules that write the
+//! counters.
 
 mod controllers;
 mod health;

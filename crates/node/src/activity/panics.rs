@@ -1,4 +1,4 @@
-//! Panics that ended one piece of work and nothing else.
+//! Counters of caught panics, each of which aborted only one unit of work.
 
 use std::{
     any::Any,
@@ -9,21 +9,21 @@ use std::{
     },
 };
 
-/// What a panic ended.
+/// The unit of work that a caught panic aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PanicPlace {
-    /// A call of a client.
+    /// A client RPC.
     Call,
-    /// A connection of a client, with all its calls.
+    /// A client connection, with all its RPCs.
     Connection,
-    /// A plan.
+    /// The computation of a plan.
     Plan,
-    /// A run of a health check, or the recovery that it asked for.
+    /// A run of a health check, or the recovery action that it requested.
     Check,
 }
 
-/// How often that happened since this coordinator started. A clone is another handle.
+/// Counts of caught panics since this coordinator started. Clones share the counters.
 #[derive(Debug, Clone, Default)]
 pub struct Panics(Arc<[AtomicU64; PanicPlace::ALL.len()]>);
 
@@ -31,7 +31,7 @@ impl PanicPlace {
     /// All places, in the order of their declaration.
     pub const ALL: [Self; 4] = [Self::Call, Self::Connection, Self::Plan, Self::Check];
 
-    /// As metrics name it.
+    /// Returns the label used in metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -44,20 +44,20 @@ impl PanicPlace {
 }
 
 impl Panics {
-    /// How often something of this kind was ended.
+    /// Returns the number of panics caught at `place`.
     #[must_use]
     pub fn count(&self, place: PanicPlace) -> u64 {
         self.0[place as usize].load(Ordering::Relaxed)
     }
 
-    /// A panic was caught.
+    /// Counts and logs a caught panic.
     pub(crate) fn caught(&self, place: PanicPlace, message: impl Display) {
         self.0[place as usize].fetch_add(1, Ordering::Relaxed);
         tracing::error!(place = place.as_str(), %message, "caught a panic and kept running: please report this bug");
     }
 }
 
-/// What a caught panic says.
+/// Extracts the message from a panic payload.
 pub(crate) fn message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")

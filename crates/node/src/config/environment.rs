@@ -1,8 +1,9 @@
-//! Environment variables over a configuration file: `QUORATE_<SECTION>_<FIELD>`, and
-//! `QUORATE_DATA_DIR` for `node.data_dir`. The only list is `QUORATE_CLUSTER_SEEDS`, separated by commas.
+//! Environment variables that override the configuration file: `QUORATE_<SECTION>_<FIELD>`, and
+//! `QUORATE_DATA_DIR` for `node.data_dir`. Only `QUORATE_CLUSTER_SEEDS` is parsed here as a
+//! comma-separated list.
 //!
-//! Kubernetes gives every container variables for each Service, which look the same for one that is called
-//! `quorate-metrics`: they are told by what follows the Service's name, and left alone.
+//! Kubernetes injects variables for each Service into every container. Those of a Service named
+//! `quorate-metrics` look like overrides, so they are recognized by their suffix and ignored.
 
 use serde::Deserialize;
 use toml::{Table, Value};
@@ -27,10 +28,11 @@ const SECTIONS: [&str; 14] = [
     "security",
 ];
 
-/// This process's variables.
+/// Returns the environment variables of this process.
 ///
 /// # Errors
-/// When one that belongs to the configuration is not UTF-8. Others are somebody else's.
+/// Fails if the value of a configuration variable is not UTF-8. Other non-UTF-8 variables are
+/// skipped.
 pub(super) fn variables() -> Result<Vec<(String, String)>, ConfigError> {
     let mut variables = Vec::new();
     for (name, value) in std::env::vars_os() {
@@ -47,8 +49,8 @@ pub(super) fn variables() -> Result<Vec<(String, String)>, ConfigError> {
     Ok(variables)
 }
 
-/// Lays the variables over `file`, which was read from `text`. Variables that name no section of
-/// the configuration belong to somebody else and are left alone.
+/// Applies the variables as overrides to `file`, which was parsed from `text`. Variables that name
+/// no configuration section are ignored.
 pub(super) fn overlay(
     file: File,
     text: &str,
@@ -80,7 +82,8 @@ pub(super) fn overlay(
     Ok(file)
 }
 
-/// The section and field that a variable sets, if it is one of the configuration.
+/// Returns the section and field that a variable sets, or `None` if it is not a configuration
+/// variable.
 fn path(variable: &str, value: &str) -> Option<(&'static str, String)> {
     let name = variable.strip_prefix(PREFIX)?.to_ascii_lowercase();
     if name == "data_dir" {
@@ -91,8 +94,9 @@ fn path(variable: &str, value: &str) -> Option<(&'static str, String)> {
     (!is_of_a_service(field, value)).then(|| (section, field.to_owned()))
 }
 
-/// Whether this is what Kubernetes appends to a Service's name: `SERVICE_HOST`, `SERVICE_PORT`, `SERVICE_PORT_GRPC`,
-/// `PORT` (which is `tcp://host:port`), `PORT_7301_TCP`, `PORT_7301_TCP_ADDR`.
+/// Returns whether `field` is a suffix that Kubernetes appends to a Service's name: `SERVICE_HOST`,
+/// `SERVICE_PORT`, `SERVICE_PORT_GRPC`, `PORT` (with the value `tcp://host:port`), `PORT_7301_TCP`,
+/// `PORT_7301_TCP_ADDR`.
 fn is_of_a_service(field: &str, value: &str) -> bool {
     let numbered = |rest: &str| rest.starts_with(|c: char| c.is_ascii_digit());
     field == "service_host"
@@ -101,7 +105,7 @@ fn is_of_a_service(field: &str, value: &str) -> bool {
         || field.strip_prefix("port_").is_some_and(numbered)
 }
 
-/// Numbers become numbers, everything else text, as the field's type will want it.
+/// Inserts `value` into the table. Integers become TOML integers unless the field holds text.
 fn set(table: &mut Table, section: &str, field: &str, value: &str) {
     let is_text = matches!(section, "listen" | "advertise" | "log")
         || matches!(

@@ -1,5 +1,5 @@
-//! The file's shape where it differs from [`Config`]: fields that have a default which depends on
-//! the member id are optional in it.
+//! The schema of the configuration file where it differs from [`Config`]. Fields whose default
+//! depends on the member id are optional here.
 
 use std::{net::SocketAddr, path::PathBuf};
 
@@ -96,7 +96,7 @@ fn address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SocketAddr>, D::
     text.parse().map(Some).map_err(|_| D::Error::custom(rule()))
 }
 
-/// Defines a section as a file has it: the fields of its released struct, and those that came later.
+/// Defines the file form of a section: the fields of its released struct plus those added later.
 macro_rules! file_section {
     ($file:ident for $section:ident { $($later:tt)* } millis: $($millis:ident),*; numbers: $($number:ident: $type:ty),*) => {
         #[derive(Debug, Default, Deserialize)]
@@ -140,7 +140,7 @@ file_section! {
         connections_max: usize
 }
 
-/// Fields of this coordinator's own beside settings of the cluster.
+/// The `[health]` section, which mixes node-local fields with cluster settings.
 #[derive(Debug, Default, Deserialize)]
 struct FileHealth {
     webhook_url: Option<String>,
@@ -153,7 +153,7 @@ struct FileHealth {
 }
 
 impl File {
-    /// Fails for a file that has neither seeds nor an id.
+    /// Returns the seed configuration, if any. Fails if the file has neither seeds nor an id.
     pub(super) fn seeds(&self) -> Result<Option<Seeds>, ConfigError> {
         let replace_voters_after_ms = self.cluster.replace_voters_after_ms;
         match (self.cluster.seeds.clone(), self.node.id, replace_voters_after_ms) {
@@ -183,13 +183,14 @@ impl File {
         self.listen.etcd
     }
 
-    /// What it says of HTTP.
+    /// Returns the HTTP access options from `[listen]`.
     pub(super) fn http(&self) -> Http {
         Http { data: self.listen.http_data, names: self.listen.http_names.clone() }
     }
 }
 
-/// Reads the text. The error shows the line and the field, but quotes no line that may hold credentials.
+/// Parses the TOML text. The error names the line and the field, but never quotes a line that may
+/// hold credentials.
 pub(super) fn parse(text: &str) -> Result<File, ConfigError> {
     toml::from_str(text).map_err(|error| {
         let full = error.to_string();

@@ -1,4 +1,4 @@
-//! Configuration files that were damaged at several places at once.
+//! Fuzzes the parser with configuration files that are corrupt in several places.
 
 use std::path::PathBuf;
 

@@ -1,10 +1,10 @@
-//! Paths that begin with `~/`: only a shell knows what that is, and a file is read by none.
+//! Tilde expansion for configured paths, which no shell expands for us.
 
 use std::path::{Path, PathBuf};
 
 use super::{ConfigError, Problem};
 
-/// The path, below `home` where it begins with `~/`. `./~/data` is a folder of that name.
+/// Replaces a leading `~/` with `home`. Use `./~/data` for a directory literally named `~`.
 pub(super) fn expand(field: &str, path: &Path, home: Option<&str>) -> Result<PathBuf, ConfigError> {
     let Ok(rest) = path.strip_prefix("~") else { return Ok(path.to_owned()) };
     match home.filter(|home| !home.is_empty()) {

@@ -1,4 +1,4 @@
-//! `[listen] http_data` and `http_names`: who may use more than metrics and probes over HTTP.
+//! `[listen] http_data` and `http_names`: HTTP access to anything other than metrics and probes.
 
 use serde::{Deserialize, Deserializer, de::Error as _};
 
@@ -6,13 +6,13 @@ use serde::{Deserialize, Deserializer, de::Error as _};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Http {
-    /// Whether anyone who reaches the address may use them. Otherwise only this machine may.
+    /// Whether any client that can reach the address has access. If false, only local clients do.
     pub data: bool,
-    /// More names by which this coordinator is reached.
+    /// Additional host names under which this coordinator is reached.
     pub names: Vec<String>,
 }
 
-/// Reads true or false, also from a variable of the environment, which is text.
+/// Deserializes a boolean, or the string `true` or `false` from an environment variable.
 pub(super) fn yes_or_no<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -28,7 +28,7 @@ pub(super) fn yes_or_no<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::E
     }
 }
 
-/// Reads a list of names, also from a variable of the environment, where commas separate them.
+/// Deserializes a list of names, or a comma-separated string from an environment variable.
 pub(super) fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]

@@ -1,10 +1,10 @@
 //! `[partitions]`, `[resources]`, `[connections]` and `[health]`: initial values of the cluster's
 //! settings.
 //!
-//! They are in force in the whole cluster and belong to its log. The member that forms a new
-//! cluster writes what its file says there, once; from then on the log rules, and a file that says
-//! something else is only reported. Which setting is in which section follows from its name
-//! ([`section_of`]), so a new setting needs nothing here.
+//! Settings are cluster-wide and replicated through the log. The member that bootstraps a new
+//! cluster writes its file's values to the log once. From then on the log is authoritative, and a
+//! file that differs is only reported. A setting's section is derived from its name
+//! ([`section_of`]), so a new setting needs no change here.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,10 @@ use serde::Deserialize;
 
 use super::validate::Problem;
 
-/// Values by the name of their setting.
+/// Setting values by name.
 pub(super) type Values = BTreeMap<String, u64>;
 
-/// What a file says of the cluster's settings.
+/// Initial values of the cluster settings, as given in the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct InitialSettings {
@@ -34,12 +34,12 @@ pub struct InitialSettings {
     pub health: Values,
 }
 
-/// What a new cluster begins with where its file says nothing of it. The defaults stay as they were released, so that
-/// clusters that are there go on as they did.
+/// Values that a new cluster starts with unless its file sets them. The released defaults stay
+/// unchanged, so that existing clusters keep their behavior.
 const OF_NEW_CLUSTERS: [(&str, u64); 2] = [("balance_interval_ms", 1_000), ("split_enabled", 1)];
 
 impl InitialSettings {
-    /// The sections' names.
+    /// The names of the sections.
     pub const SECTIONS: [&str; 4] = ["partitions", "resources", "connections", "health"];
 
     fn sections(&self) -> [(&'static str, &Values); 4] {
@@ -52,7 +52,7 @@ impl InitialSettings {
         ]
     }
 
-    /// With what a new cluster begins with beside them.
+    /// Returns a copy with the values of `OF_NEW_CLUSTERS` filled in where the file sets none.
     pub(crate) fn of_new_cluster(&self) -> Self {
         let mut all = self.clone();
         for (name, value) in OF_NEW_CLUSTERS {
@@ -61,14 +61,14 @@ impl InitialSettings {
         all
     }
 
-    /// Every value, with its section and its name.
+    /// Iterates over all values as (section, name, value).
     fn all(&self) -> impl Iterator<Item = (&'static str, &str, u64)> {
         self.sections().into_iter().flat_map(|(section, values)| {
             values.iter().map(move |(name, value)| (section, name.as_str(), *value))
         })
     }
 
-    /// Everything that is wrong.
+    /// Returns a problem for each setting that is unknown, in the wrong section or out of range.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let problem = |(section, name, value): (&str, &str, u64)| {
             let rule = match known(name).filter(|_| section_of(name) == Some(section)) {
@@ -86,8 +86,8 @@ impl InitialSettings {
         self.all().filter_map(problem).collect()
     }
 
-    /// What a new cluster begins with where it differs from the defaults: a command that changes
-    /// nothing if one of the settings is there already.
+    /// Builds the transaction that writes the non-default values, or `None` if there are none. The
+    /// transaction changes nothing if any of these settings already exists.
     pub(crate) fn command(&self) -> Option<Command> {
         let given = self.all().filter_map(|(_, name, value)| {
             let definition = known(name).filter(|definition| definition.default != value)?;
@@ -112,7 +112,8 @@ impl InitialSettings {
         })
     }
 
-    /// Settings whose value in force is another: the name, what the file says, what is in force.
+    /// Returns the settings whose effective value differs from the file's, as (name, file value,
+    /// effective value).
     pub(crate) fn differing(&self, settings: &Settings) -> Vec<(String, u64, u64)> {
         let differs = |(_, name, value): (&str, &str, u64)| {
             let in_force = settings.get(&Name::new(name).ok()?)?;
@@ -126,7 +127,7 @@ fn known(name: &str) -> Option<&'static SettingDefinition> {
     definition(&Name::new(name).ok()?)
 }
 
-/// The settings of a section, for people.
+/// Lists the settings of a section for an error message.
 fn names(section: &str) -> String {
     let of_section = SETTINGS.iter().map(|setting| setting.name);
     let of_section: Vec<_> = of_section.filter(|name| section_of(name) == Some(section)).collect();

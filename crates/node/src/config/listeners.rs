@@ -1,5 +1,5 @@
-//! The sockets that a coordinator serves on, bound before it starts, so that a port 0 becomes
-//! known in time to tell the other members.
+//! A coordinator's listening sockets. They are bound before it starts, so that the port assigned
+//! for port 0 is known in time to configure the other members.
 
 use std::{io, net::SocketAddr};
 
@@ -8,8 +8,8 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use super::section::{Listen, Member};
 
-/// Connections that may wait to be accepted. The default of 128 overflows in a burst, and each client
-/// whose SYN is dropped waits a second or more.
+/// Length of the accept backlog. The default of 128 overflows in a burst, and each client whose SYN
+/// is dropped waits a second or more.
 const BACKLOG: u32 = 4_096;
 
 /// Bound sockets of one coordinator.
@@ -27,7 +27,7 @@ impl Listeners {
     /// Binds the addresses of a configuration.
     ///
     /// # Errors
-    /// When an address cannot be bound; the message names it.
+    /// Fails if an address cannot be bound. The message names the address.
     pub async fn bind(listen: &Listen) -> io::Result<Self> {
         Ok(Self {
             client: bind("listen.client", listen.client).await?,
@@ -39,15 +39,15 @@ impl Listeners {
     /// Binds three free ports on loopback.
     ///
     /// # Errors
-    /// When there are none.
+    /// Fails if no port is free.
     pub async fn local() -> io::Result<Self> {
         Self::bind(&Listen::any_port()).await
     }
 
-    /// The row in the list of initial members for a member that serves on these sockets.
+    /// Returns the `initial_members` entry for a member that serves on these sockets.
     ///
     /// # Errors
-    /// When a socket does not know its address.
+    /// Fails if the local address of a socket cannot be read.
     pub fn member(&self, id: MemberId) -> io::Result<Member> {
         let (peer, client) = (self.peer.local_addr()?, self.client.local_addr()?);
         Ok(Member { id, peer: peer.to_string(), client: client.to_string() })

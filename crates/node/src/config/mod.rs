@@ -1,12 +1,11 @@
-//! What a coordinator is told when it starts.
+//! A coordinator's startup configuration.
 //!
-//! Owns the configuration's shape, its defaults, how a file and the environment become one, and
-//! the rules that a configuration must keep. Embedders build a [`Config`] in code; `quorate serve`
-//! reads one from TOML. Precedence: flag (set by the caller on the result), environment, file,
-//! default.
+//! Defines the schema, the defaults, the merging of file and environment, and the validation rules.
+//! Embedders build a [`Config`] in code; `quorate serve` reads one from TOML. Precedence, highest
+//! first: flag (set by the caller on the result), environment, file, default.
 //!
-//! Invariant: a configuration that passed [`Config::validate`] needs no further check.
-//! Must not know what the values do.
+//! Invariant: a configuration that passed [`Config::validate`] needs no further validation. This
+//! module must not depend on the code that uses the values.
 
 mod environment;
 mod file;
@@ -45,64 +44,64 @@ pub use server::ServerConfig;
 pub use validate::Problem;
 pub(crate) use validate::is_address;
 
-/// Everything a coordinator is told when it starts.
+/// A coordinator's startup configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// Who it is, and where its data is.
+    /// Member id and data directory.
     pub node: Node,
-    /// Where it listens.
+    /// Listen addresses.
     pub listen: Listen,
-    /// Where others reach it, when that is not what the list of members says.
+    /// Advertised addresses, if they differ from those in the member list.
     pub advertise: Advertise,
-    /// The cluster that it belongs to.
+    /// Cluster name and initial membership.
     pub cluster: Cluster,
-    /// Consensus.
+    /// Raft timing, batching and checkpoints.
     pub raft: Raft,
-    /// What clients may ask for at most.
+    /// Limits on client requests.
     pub limits: Limits,
-    /// The store on disk.
+    /// Cache sizes of the on-disk store.
     pub storage: Storage,
-    /// What is logged.
+    /// Log filter and format.
     pub log: Log,
-    /// Where alerts are told.
+    /// The alert webhook.
     pub health: Health,
-    /// How many time series a scrape has.
+    /// Cardinality limits for metrics.
     pub metrics: Metrics,
     /// Initial values of the cluster's settings.
     pub settings: InitialSettings,
 }
 
-/// The configuration cannot be used.
+/// An error in loading or validating a configuration.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// The file could not be read.
     #[error("cannot read {}: {source}", path.display())]
     Read {
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// The text is not TOML, or has an unknown, missing or mistyped field. The message names the
     /// line and the field.
     #[error("{0}")]
     Syntax(String),
-    /// An environment variable does not fit the field that it sets.
+    /// The value of an environment variable is invalid for the field that it sets.
     #[error("environment variable {variable}: {message}")]
     Environment {
-        /// The variable.
+        /// Name of the variable.
         variable: String,
-        /// What is wrong with it.
+        /// Why the value was rejected.
         message: String,
     },
-    /// Fields break rules: all of them are listed.
+    /// Validation failed. Lists every violated rule.
     #[error("{}", validate::list(.0))]
     Invalid(Vec<Problem>),
 }
 
 impl Config {
-    /// A configuration with defaults: listening on loopback, on the ports of this member id.
+    /// Creates a default configuration that listens on loopback, on ports derived from `id`.
     #[must_use]
     pub fn new(id: MemberId, data_dir: impl Into<PathBuf>, cluster: Cluster) -> Self {
         Self {
@@ -120,8 +119,9 @@ impl Config {
         }
     }
 
-    /// One of several members on loopback in one process or on one machine, on whatever ports are
-    /// free, with election times that a busy machine keeps. Serve it with [`Listeners::local`].
+    /// Creates the configuration of one member of a loopback cluster, in one process or on one
+    /// machine. It uses any free ports, and election timeouts long enough for a busy machine. Serve
+    /// it with [`Listeners::local`].
     #[must_use]
     pub fn local(id: MemberId, members: &[Member], data_dir: impl Into<PathBuf>) -> Self {
         let cluster = Cluster { initial_members: members.to_vec(), ..Cluster::default() };
@@ -139,19 +139,19 @@ impl Config {
         }
     }
 
-    /// Reads a configuration from TOML and checks it.
+    /// Parses and validates a TOML configuration.
     ///
     /// # Errors
-    /// [`ConfigError`], naming field and rule.
+    /// Fails with a [`ConfigError`] that names the field and the violated rule.
     pub fn from_toml(text: &str) -> Result<Self, ConfigError> {
         Self::from_toml_with(text, std::iter::empty())
     }
 
-    /// Reads a configuration from TOML, lays variables such as `QUORATE_DATA_DIR` or
-    /// `QUORATE_RAFT_HEARTBEAT_MS` over it, and checks the result.
+    /// Parses a TOML configuration, applies overrides such as `QUORATE_DATA_DIR` or
+    /// `QUORATE_RAFT_HEARTBEAT_MS`, and validates the result.
     ///
     /// # Errors
-    /// [`ConfigError`], naming field or variable, and rule.
+    /// Fails with a [`ConfigError`] that names the field or variable and the violated rule.
     pub fn from_toml_with(
         text: &str,
         variables: impl IntoIterator<Item = (String, String)>,
@@ -159,16 +159,17 @@ impl Config {
         Self::alone(ServerConfig::from_toml_with(text, variables)?)
     }
 
-    /// Reads a file, lays this process's environment over it, and checks the result.
+    /// Reads a file, applies overrides from the process environment, and validates the result.
     ///
     /// # Errors
-    /// [`ConfigError`]
+    /// Fails with a [`ConfigError`] if the file is unreadable or the configuration is invalid.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         Self::alone(ServerConfig::load(path)?)
     }
 
-    /// Refuses a file that asks for what only a [`ServerConfig`] holds: security, seeds, a shorter silence,
-    /// webhook options, a memory budget, etcd's API.
+    /// Extracts the plain configuration. Rejects a file that sets options only a [`ServerConfig`]
+    /// holds: security, seeds, a shorter `raft.silence_ms_max`, webhook options, a memory budget,
+    /// etcd's API.
     fn alone(read: ServerConfig) -> Result<Self, ConfigError> {
         let mut check = validate::Check::default();
         if let Some(mode) = read.security.mode {
@@ -204,39 +205,39 @@ impl Config {
         }
     }
 
-    /// Puts the data elsewhere, as a command line does. A path that begins with `~/` is in the home directory, which a
-    /// shell does not see to in `--data-dir=~/data`.
+    /// Overrides the data directory, as the command-line flag does. Expands a leading `~/`, which a
+    /// shell does not do in `--data-dir=~/data`.
     ///
     /// # Errors
-    /// [`ConfigError::Invalid`] when it begins with `~/` and `HOME` is not set.
+    /// Fails with [`ConfigError::Invalid`] if `path` begins with `~/` and `HOME` is not set.
     pub fn set_data_dir(&mut self, path: &Path) -> Result<(), ConfigError> {
         let home = std::env::var("HOME").ok();
         self.node.data_dir = home::expand("node.data_dir", path, home.as_deref())?;
         Ok(())
     }
 
-    /// Checks every rule.
+    /// Validates the configuration.
     ///
     /// # Errors
-    /// [`ConfigError::Invalid`] with everything that is wrong.
+    /// Fails with [`ConfigError::Invalid`], which lists every violated rule.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let problems = validate::problems(self, None);
         if problems.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(problems)) }
     }
 
-    /// Where clients reach this member, host:port.
+    /// Returns this member's advertised client address, as host:port.
     #[must_use]
     pub fn client_address(&self) -> String {
         self.own_address().client.unwrap_or_else(|| self.listen.client.to_string())
     }
 
-    /// Where peers reach this member, host:port.
+    /// Returns this member's advertised peer address, as host:port.
     #[must_use]
     pub fn peer_address(&self) -> String {
         self.own_address().peer.unwrap_or_else(|| self.listen.peer.to_string())
     }
 
-    /// What is said of this member's addresses.
+    /// Collects this member's addresses from `advertise`, the member list and `listen`.
     pub(crate) fn own_address(&self) -> OwnAddress {
         let own = self.cluster.initial_members.iter().find(|member| member.id == self.node.id);
         let Advertise { client, peer } = self.advertise.clone();
@@ -251,21 +252,21 @@ impl Config {
     }
 }
 
-/// The text of a file.
+/// Reads and decodes a text file.
 fn text_of(path: &Path) -> Result<String, ConfigError> {
     let unreadable = |source| ConfigError::Read { path: path.to_owned(), source };
     text_file::decode(std::fs::read(path).map_err(unreadable)?)
         .map_err(|error| unreadable(std::io::Error::new(std::io::ErrorKind::InvalidData, error)))
 }
 
-/// What a configuration says of its own member's addresses.
+/// The local member's addresses as given in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OwnAddress {
-    /// For peers, under `advertise` or in the list of members.
+    /// Peer address from `advertise`, or else from the member list.
     pub(crate) peer: Option<String>,
-    /// For clients, in the same places.
+    /// Client address from `advertise`, or else from the member list.
     pub(crate) client: Option<String>,
-    /// Where it listens for peers and for clients, if others may reach it there.
+    /// The (peer, client) listen addresses. `None` if either has an unspecified IP or port 0.
     pub(crate) listens: Option<(String, String)>,
 }
 

@@ -1,11 +1,11 @@
-//! Numbers as a file has them: whole, or durations with a unit for what counts milliseconds.
+//! Deserializers for numbers: integers, or durations with a unit for fields in milliseconds.
 
 use quorate_core::duration;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
 use super::initial::Values;
 
-/// A number, or a text that may be a duration.
+/// An integer, or a string that may be a duration.
 #[derive(Debug, Deserialize)]
 #[serde(untagged, expecting = "expected a whole number, or a duration such as \"5s\"")]
 enum Number {
@@ -22,17 +22,17 @@ impl Number {
     }
 }
 
-/// Milliseconds.
+/// Deserializes an integer or a duration string into milliseconds.
 pub(super) fn millis<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     Number::deserialize(from)?.millis().ok_or_else(|| D::Error::custom(duration::RULE))
 }
 
-/// Milliseconds, where they are given.
+/// Like `millis`, for an optional field.
 pub(super) fn some_millis<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     millis(from).map(Some)
 }
 
-/// Settings by name.
+/// Deserializes settings by name. Only those with `_ms` in their name accept a duration string.
 pub(super) fn values<'de, D: Deserializer<'de>>(from: D) -> Result<Values, D::Error> {
     let given = std::collections::BTreeMap::<String, Number>::deserialize(from)?;
     let value = |(name, number): (String, Number)| match (&number, name.contains("_ms")) {

@@ -1,4 +1,4 @@
-//! Free ports that stay free for whoever is told of them.
+//! Reservation of free ports, so that they stay available until their intended user binds them.
 
 use std::{
     io,
@@ -7,10 +7,10 @@ use std::{
 
 use tokio::net::TcpSocket;
 
-/// A port on loopback that nobody else is given as a free one.
+/// A loopback port that the OS will not assign to another socket as a free port.
 ///
-/// It is bound and never listens: a coordinator can listen at its address, and while none does,
-/// connections to it are refused.
+/// The socket is bound but never listens. A coordinator can listen on the same address, and until
+/// one does, connections are refused.
 #[derive(Debug)]
 pub struct ReservedPort {
     address: SocketAddr,
@@ -18,19 +18,19 @@ pub struct ReservedPort {
 }
 
 impl ReservedPort {
-    /// Reserves one, until the value is dropped.
+    /// Reserves a port until the returned value is dropped.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if no port is free.
     pub fn new() -> io::Result<Self> {
         let socket = TcpSocket::new_v4()?;
-        // What listens there later needs it, too; the standard library and tokio set it.
+        // The later listener needs SO_REUSEADDR too; the standard library and tokio set it.
         socket.set_reuseaddr(true)?;
         socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
         Ok(Self { address: socket.local_addr()?, _socket: socket })
     }
 
-    /// Its address.
+    /// Returns the reserved address.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address

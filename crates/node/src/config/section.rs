@@ -1,6 +1,6 @@
 //! The sections of a configuration, with their defaults.
 //!
-//! Names end in their unit. Rules are in [`super::validate`].
+//! Field names include their unit. Validation rules are in [`super::validate`].
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -12,16 +12,17 @@ use serde::Deserialize;
 
 use super::number::millis;
 
-/// `[node]`: who it is, and where its data is.
+/// `[node]`: member id and data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// Its member id: one of the cluster's, never used again after removal.
+    /// This coordinator's member id in the cluster. Never reused after the member is removed.
     pub id: MemberId,
-    /// The folder of its log, checkpoints and durability record. One node each.
+    /// Directory for the log, checkpoints (Raft snapshots) and durability record. Each node needs
+    /// its own.
     pub data_dir: PathBuf,
 }
 
-/// `[listen]`: the addresses it listens on.
+/// `[listen]`: listen addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listen {
     /// gRPC for clients. Default 127.0.0.1:710N for member N.
@@ -33,8 +34,8 @@ pub struct Listen {
 }
 
 impl Listen {
-    /// The default addresses of a member. A member above 99 has no ports of its own in that
-    /// scheme: any free ones.
+    /// Returns the default addresses of a member. Ids above 99 do not fit the port scheme and get
+    /// port 0 (any free port).
     #[must_use]
     pub fn of(id: MemberId) -> Self {
         let port = |base: u16| match u16::try_from(id.get()) {
@@ -45,7 +46,7 @@ impl Listen {
         Self { client: at(7100), peer: at(7200), metrics: at(7300) }
     }
 
-    /// Any free ports on loopback.
+    /// Returns loopback addresses with port 0, so that the OS picks free ports.
     #[must_use]
     pub fn any_port() -> Self {
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -53,8 +54,8 @@ impl Listen {
     }
 }
 
-/// `[advertise]`: where others reach it. Default: what `cluster.initial_members` says of this
-/// member.
+/// `[advertise]`: the addresses at which clients and peers reach this member. Default: its entry in
+/// `cluster.initial_members`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Advertise {
@@ -64,16 +65,16 @@ pub struct Advertise {
     pub peer: Option<String>,
 }
 
-/// `[cluster]`: the cluster that it belongs to.
+/// `[cluster]`: cluster name and initial membership.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Cluster {
-    /// The cluster's name: members of differently named clusters refuse each other.
+    /// The cluster name. Members reject peers with a different cluster name.
     pub name: Name,
-    /// The members that form the cluster when none exists yet. The same on all of them.
+    /// The members that bootstrap a new cluster. Must be the same on all of them.
     pub initial_members: Vec<Member>,
-    /// Peer addresses of members of a cluster that exists, host:port: for a coordinator that was
-    /// added with `quorate member add`, instead of `initial_members`.
+    /// Peer addresses (host:port) of members of an existing cluster. Set this instead of
+    /// `initial_members` on a coordinator that was added with `quorate member add`.
     pub join: Vec<String>,
 }
 
@@ -85,8 +86,9 @@ impl Default for Cluster {
 }
 
 impl Cluster {
-    /// The peer addresses at which a member asks to be let in: `join`, or, for one that is not
-    /// among the initial members, theirs. Empty: it forms the cluster with the others.
+    /// Returns the peer addresses to send a join request to: `join`, or those of the initial
+    /// members if `me` is not among them. Empty if `me` is an initial member, which bootstraps the
+    /// cluster instead.
     pub(crate) fn entrances(&self, me: MemberId) -> Vec<String> {
         if self.initial_members.iter().any(|member| member.id == me) {
             return Vec::new();
@@ -94,7 +96,7 @@ impl Cluster {
         self.peers().into_iter().map(|(_, address)| address).collect()
     }
 
-    /// All peer addresses, with the member's id where it is there.
+    /// Returns all configured peer addresses, each with its member id if known.
     pub(crate) fn peers(&self) -> Vec<(Option<MemberId>, String)> {
         let join = self.join.iter().map(|address| (None, address.clone()));
         let initial = self.initial_members.iter();
@@ -102,15 +104,15 @@ impl Cluster {
     }
 }
 
-/// One row of `cluster.initial_members`.
+/// One entry of `cluster.initial_members`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Member {
-    /// Its id, from 1.
+    /// Member id, at least 1.
     pub id: MemberId,
-    /// Where its peers reach it, host:port.
+    /// Peer address, host:port.
     pub peer: String,
-    /// Where clients reach it, host:port.
+    /// Client address, host:port.
     pub client: String,
 }
 
@@ -118,23 +120,24 @@ pub struct Member {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Raft {
-    /// How often a leader tells that it leads, milliseconds.
+    /// Interval between the leader's heartbeats, in milliseconds.
     #[serde(deserialize_with = "millis")]
     pub heartbeat_ms: u64,
     /// The shortest election timeout, milliseconds, and the default of
     /// [`silence_ms_max`](super::ServerConfig::silence_ms_max). At least three heartbeats.
     #[serde(deserialize_with = "millis")]
     pub election_ms_min: u64,
-    /// The longest election timeout, milliseconds. Each timeout is drawn anew between the two.
+    /// The longest election timeout, in milliseconds. Each timeout is drawn at random between the
+    /// minimum and this.
     #[serde(deserialize_with = "millis")]
     pub election_ms_max: u64,
-    /// Most log entries in one replication message.
+    /// Maximum number of log entries in one replication message.
     pub payload_entries_max: u64,
-    /// Most bytes in one replication message; a single larger entry goes alone.
+    /// Maximum bytes in one replication message. A larger entry is sent on its own.
     pub payload_bytes_max: u64,
-    /// Most commands that one log entry carries.
+    /// Maximum number of commands in one log entry.
     pub batch_commands_max: usize,
-    /// Most bytes of commands that one log entry carries; a single larger command goes alone.
+    /// Maximum bytes of commands in one log entry. A larger command gets an entry of its own.
     pub batch_bytes_max: usize,
     /// Number of log entries after which a checkpoint is made. Grows in proportion to a state above 64 MiB.
     pub checkpoint_entries: u64,
@@ -144,7 +147,7 @@ pub struct Raft {
     pub kept_entries: u64,
     /// Number of log entries purged at a time.
     pub purge_entries: u64,
-    /// Timeout of an install of a checkpoint in which nothing moves, milliseconds.
+    /// Idle timeout for installing a checkpoint, in milliseconds.
     #[serde(deserialize_with = "millis")]
     pub install_idle_ms_max: u64,
 }
@@ -168,37 +171,41 @@ impl Default for Raft {
     }
 }
 
-/// `[limits]`: what clients may ask for at most. Limits that all members must agree on are
-/// settings, not configuration.
+/// `[limits]`: per-member limits on client requests. Limits that all members must agree on are
+/// cluster settings, not configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// Largest request, bytes. One that describes a network may be eight times as large.
+    /// Maximum request size in bytes. A request that describes a network may be eight times as
+    /// large.
     pub request_bytes_max: usize,
-    /// Largest answer that lists records in pages, bytes, framing included; `more` is set when records
-    /// are left out. A single larger record goes alone.
+    /// Maximum size of a paginated response in bytes, including framing. `more` is set when records
+    /// are left out. A larger record is returned on its own.
     pub response_bytes_max: usize,
-    /// Writes that may wait in one lane of this member; beyond that, one is shed as OVERLOADED.
+    /// Maximum number of writes queued in one lane of this member. Further writes are shed as
+    /// OVERLOADED.
     pub proposals_max: usize,
-    /// Change streams on this member; one more is refused as LIMIT_EXCEEDED.
+    /// Maximum number of change streams on this member. Further ones are rejected as
+    /// LIMIT_EXCEEDED.
     pub watchers_max: usize,
-    /// Backups that this member makes at a time; one more is refused as LIMIT_EXCEEDED.
+    /// Maximum number of concurrent backups on this member. Further ones are rejected as
+    /// LIMIT_EXCEEDED.
     pub snapshots_max: usize,
-    /// Timeout of a backup of which nothing is taken, milliseconds.
+    /// Idle timeout for a backup whose client stops reading, in milliseconds.
     #[serde(deserialize_with = "millis")]
     pub snapshot_idle_ms_max: u64,
-    /// Plans and questions about placement that this member works on at a time; further ones wait until
-    /// their deadline, and are then refused as OVERLOADED.
+    /// Maximum number of concurrent plans and placement queries on this member. Further ones wait
+    /// until their deadline, and are then rejected as OVERLOADED.
     pub plans_max: usize,
-    /// Concurrent calls on one client connection; one more waits a little, and is refused as
-    /// LIMIT_EXCEEDED when no other ends.
+    /// Maximum number of concurrent calls on one client connection. A further call waits briefly
+    /// for a slot, and is then rejected as LIMIT_EXCEEDED.
     pub connection_streams_max: u32,
-    /// Concurrent client connections; further ones are closed.
+    /// Maximum number of client connections. Further ones are closed.
     pub connections_max: usize,
     /// The deadline of a request that sets none, milliseconds.
     #[serde(deserialize_with = "millis")]
     pub deadline_ms_default: u64,
-    /// The longest deadline a request may set, milliseconds; a longer one is cut to it.
+    /// The longest deadline a request may set, in milliseconds. Longer ones are clamped.
     #[serde(deserialize_with = "millis")]
     pub deadline_ms_max: u64,
 }
@@ -225,9 +232,10 @@ impl Default for Limits {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Storage {
-    /// Memory that the store's page cache may use, bytes, for log and checkpoints each.
+    /// Page cache size in bytes, for the log and for checkpoints each.
     pub cache_bytes: u64,
-    /// Log entries kept in memory, so that apply and replication do not read the disk, bytes.
+    /// Maximum bytes of recent log entries cached in memory, so that apply and replication do not
+    /// read the disk.
     pub tail_bytes_max: usize,
 }
 
@@ -237,13 +245,13 @@ impl Default for Storage {
     }
 }
 
-/// `[log]`: what is logged, to standard error.
+/// `[log]`: logging to standard error.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Log {
     /// A filter in `tracing`'s syntax: `info`, or `info,quorate_node=debug`.
     pub filter: String,
-    /// How lines look.
+    /// Format of log lines.
     pub format: LogFormat,
 }
 
@@ -253,14 +261,14 @@ impl Default for Log {
     }
 }
 
-/// `[health]`: where alerts are told besides the change stream and the metrics. What is checked, and how
-/// often, are settings in the same section.
+/// `[health]`: the alert webhook, which reports alerts in addition to the change stream and
+/// metrics. Which checks run, and how often, are cluster settings in the same section.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Health {
-    /// Where this coordinator, leading, posts alerts that are raised or cleared:
-    /// `http://host:port/path`. Empty: nowhere.
+    /// URL to which this coordinator posts raised and cleared alerts while it is the leader:
+    /// `http://host:port/path`. Empty disables the webhook.
     pub webhook_url: String,
-    /// How long one try to post may take, milliseconds.
+    /// Timeout of one delivery attempt, in milliseconds.
     pub webhook_timeout_ms: u64,
 }
 
@@ -279,8 +287,8 @@ impl Default for Health {
     }
 }
 
-/// `[metrics]`: how many time series a scrape has. What is beyond is summed up under one label, or left
-/// out; `quorate_metrics_left_out` says how much.
+/// `[metrics]`: cardinality limits. Series beyond a limit are aggregated under one label or
+/// omitted; `quorate_metrics_left_out` reports how many.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Metrics {
@@ -298,12 +306,12 @@ impl Default for Metrics {
     }
 }
 
-/// How log lines look.
+/// Format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// A JSON object a line.
+    /// One JSON object per line.
     Json,
 }

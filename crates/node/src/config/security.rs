@@ -1,4 +1,4 @@
-//! `[security]`: how connections are secured, and who may connect.
+//! `[security]`: TLS and authentication.
 
 use std::path::{Path, PathBuf};
 
@@ -11,22 +11,23 @@ use serde::Deserialize;
 
 use super::{ConfigError, ServerConfig, home, validate::Check};
 
-/// `[security]`. Without it, everything is plain.
+/// `[security]`: TLS and authentication. Without this section, all connections are plaintext.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct Security {
-    /// What is accepted. None: nothing was chosen, which is as `plain`.
+    /// Which connections are accepted. `None` (not configured) behaves like `plain`.
     pub mode: Option<SecurityMode>,
-    /// The certificates of the authorities that are trusted, PEM.
+    /// PEM file with the trusted CA certificates.
     pub ca: PathBuf,
-    /// This coordinator's certificate, PEM.
+    /// PEM file with this coordinator's certificate.
     pub certificate: PathBuf,
-    /// The key of that certificate, PEM.
+    /// PEM file with the private key of that certificate.
     pub key: PathBuf,
-    /// The names in the certificates of all coordinators: nobody else may connect as one.
+    /// The certificate names of all coordinators. Only these may connect as peers.
     pub members: Vec<String>,
-    /// The account that may do everything, whatever roles it has: who gives others theirs. Empty: none.
+    /// The superuser account, which has all permissions regardless of its roles and assigns roles
+    /// to others. Empty: none.
     pub admin: String,
     /// Which field of a client's certificate is its account name.
     pub name_from: NameSource,
@@ -51,21 +52,21 @@ pub enum NameSource {
     Email,
 }
 
-/// What a coordinator accepts.
+/// Which connections a coordinator accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum SecurityMode {
-    /// Connections without TLS.
+    /// Plaintext only.
     Plain,
-    /// With TLS and without, while a cluster changes from one to the other.
+    /// Both TLS and plaintext, for migrating a cluster from one to the other.
     Both,
-    /// Connections with TLS.
+    /// TLS only.
     Tls,
 }
 
 impl Security {
-    /// What is accepted.
+    /// Returns which connections are accepted.
     #[must_use]
     pub fn mode(&self) -> Mode {
         match self.mode {
@@ -75,13 +76,13 @@ impl Security {
         }
     }
 
-    /// The account that may do everything.
+    /// Returns the superuser account, if one is configured.
     #[must_use]
     pub fn admin(&self) -> Option<AccountName> {
         AccountName::new(&self.admin).ok()
     }
 
-    /// Where the credentials are. None: there are none.
+    /// Returns the paths of the CA, certificate and key files, or `None` in plaintext mode.
     #[must_use]
     pub fn files(&self) -> Option<Files> {
         let own = Some((self.certificate.clone(), self.key.clone()));
@@ -98,7 +99,7 @@ impl Security {
         }
     }
 
-    /// With the paths that begin with `~/` below the home directory.
+    /// Expands a leading `~/` in each path.
     pub(super) fn at_home(self, home: Option<&str>) -> Result<Self, ConfigError> {
         let at = |field, path: &Path| home::expand(field, path, home);
         Ok(Self {
@@ -133,8 +134,8 @@ impl Security {
 }
 
 impl ServerConfig {
-    /// Reads the certificate files, and checks that a cluster can form with them. Also returns warnings.
-    /// None: there is no TLS. Blocks.
+    /// Loads the certificate files and checks that a cluster can form with them. Also returns
+    /// warnings. Returns `None` without TLS. Does blocking I/O.
     pub(crate) fn open_certificates(&self) -> Result<Option<(Members, Vec<String>)>, TlsError> {
         let Some(files) = self.security.files() else { return Ok(None) };
         let names = (&self.security.members[..], self.security.naming());

@@ -20,7 +20,7 @@ pub struct Seeds {
 }
 
 impl Seeds {
-    /// The addresses, sorted and without duplicates.
+    /// Returns the addresses, sorted and deduplicated.
     pub(crate) fn distinct(&self) -> Vec<String> {
         self.addresses.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect()
     }

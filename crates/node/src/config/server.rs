@@ -1,5 +1,5 @@
-//! What a coordinator with sockets is told: a [`Config`], and what came after the first release, whose structs
-//! stay as they were.
+//! Configuration of a coordinator that serves on sockets: a [`Config`], whose structs are frozen
+//! since the first release, plus the options added since.
 
 use std::path::{Path, PathBuf};
 
@@ -22,19 +22,20 @@ use super::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServerConfig {
-    /// Everything else.
+    /// The base configuration.
     pub config: Config,
-    /// How connections are secured.
+    /// TLS and authentication.
     pub security: Security,
-    /// Who may use the page and calls over HTTP.
+    /// Access to the web UI and the HTTP API.
     pub http: Http,
     /// `listen.etcd`: whether the client address also serves etcd's v3 API. Needs the cargo feature `etcd`.
     pub etcd: bool,
     /// `limits.etcd_write_bytes_max`: the largest write through etcd's API, at most `limits.request_bytes_max`.
     /// None: 1.5 MiB, as in etcd.
     pub etcd_write_bytes_max: Option<usize>,
-    /// `raft.silence_ms_max`: how long a leader may be silent before its followers ask for votes, milliseconds.
-    /// From three heartbeats to `raft.election_ms_min`, which it is when None.
+    /// `raft.silence_ms_max`: how long followers wait without hearing from the leader before they
+    /// request votes, in milliseconds. Ranges from three heartbeats to `raft.election_ms_min`,
+    /// which is the default for `None`.
     pub silence_ms_max: Option<u64>,
     /// `[health.webhook_request]`: headers, credentials and retry policy of the alert webhook.
     pub webhook_request: RequestOptions,
@@ -58,7 +59,8 @@ impl EtcdLimits {
         self.write_bytes_max.unwrap_or(quorate_etcd_api::request::WRITE_BYTES_DEFAULT)
     }
 
-    /// The largest message that is read. As in etcd, there is room above the largest write.
+    /// Returns the maximum size of a decoded message. As in etcd, it leaves headroom above the
+    /// largest write.
     pub(crate) fn message_bytes_max(self) -> usize {
         self.write_bytes_max() + (512 << 10)
     }
@@ -90,10 +92,11 @@ impl ServerConfig {
         Self { seeds, ..Config { listen: Listen::of(MemberId(1)), ..config }.into() }
     }
 
-    /// Reads a configuration from TOML, lays variables such as `QUORATE_DATA_DIR` over it, and checks the result.
+    /// Parses a TOML configuration, applies overrides such as `QUORATE_DATA_DIR`, and validates the
+    /// result.
     ///
     /// # Errors
-    /// [`ConfigError`], naming field or variable, and rule.
+    /// Fails with a [`ConfigError`] that names the field or variable and the violated rule.
     pub fn from_toml_with(
         text: &str,
         variables: impl IntoIterator<Item = (String, String)>,
@@ -124,23 +127,23 @@ impl ServerConfig {
         Ok(server)
     }
 
-    /// Reads a file, lays this process's environment over it, and checks the result.
+    /// Reads a file, applies overrides from the process environment, and validates the result.
     ///
     /// # Errors
-    /// [`ConfigError`]
+    /// Fails with a [`ConfigError`] if the file is unreadable or the configuration is invalid.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         Self::from_toml_with(&super::text_of(path)?, environment::variables()?)
     }
 
-    /// None: it does not serve etcd's API.
+    /// Returns `None` if etcd's API is disabled.
     pub(crate) fn etcd_limits(&self) -> Option<EtcdLimits> {
         self.etcd.then_some(EtcdLimits { write_bytes_max: self.etcd_write_bytes_max })
     }
 
-    /// Checks every rule.
+    /// Validates the configuration.
     ///
     /// # Errors
-    /// [`ConfigError::Invalid`] with everything that is wrong.
+    /// Fails with [`ConfigError::Invalid`], which lists every violated rule.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let mut problems = validate::problems(&self.config, self.seeds.as_ref());
         let mut check = validate::Check::default();

@@ -1,4 +1,4 @@
-//! The rules that a configuration must keep.
+//! Validation rules for a configuration.
 
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive};
 
@@ -6,14 +6,14 @@ use quorate_http::{Endpoint, RequestOptions, redact_url};
 
 use super::{Config, Seeds, section::Member};
 
-/// A field that breaks a rule.
+/// A field that violates a validation rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// The field, as a path: `raft.heartbeat_ms`.
     pub field: String,
-    /// The rule.
+    /// The violated rule, worded to follow "must be".
     pub rule: String,
-    /// What the field has.
+    /// The field's actual value.
     pub value: String,
 }
 
@@ -23,12 +23,12 @@ impl fmt::Display for Problem {
     }
 }
 
-/// All problems, a line each.
+/// Formats the problems, one per line.
 pub(super) fn list(problems: &[Problem]) -> String {
     problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
-/// Everything that is wrong with a configuration, in the order of its fields.
+/// Returns all problems of a configuration, in field order.
 pub(super) fn problems(config: &Config, seeds: Option<&Seeds>) -> Vec<Problem> {
     let mut check = Check::default();
     let has_id = config.node.id.get() > 0;
@@ -51,7 +51,7 @@ pub(super) fn problems(config: &Config, seeds: Option<&Seeds>) -> Vec<Problem> {
     check.problems
 }
 
-/// Collects what is wrong.
+/// Collector of validation problems.
 #[derive(Default)]
 pub(super) struct Check {
     pub(super) problems: Vec<Problem>,
@@ -86,7 +86,7 @@ impl Check {
     }
 }
 
-/// Whether a text is host:port with a port above 0.
+/// Returns whether `text` is host:port with a port above 0.
 pub(crate) fn is_address(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty()
@@ -223,7 +223,7 @@ fn metrics(config: &Config, check: &mut Check) {
     check.within("metrics.resources_max", wide(metrics.resources_max), 0..=1_000);
 }
 
-/// Whether a text is an HTTP or HTTPS URL.
+/// Returns whether `text` is an HTTP or HTTPS URL.
 fn is_webhook(text: &str) -> bool {
     let origin = redact_url(text);
     origin.starts_with("http") && !origin.ends_with(":0")

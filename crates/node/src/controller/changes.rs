@@ -1,21 +1,20 @@
-//! What has changed since somebody looked. Pure.
+//! Iteration over the changes since a given revision. Pure.
 
 use quorate_core::{Key, Record, Revision, State};
 
-/// A record that changed, as it was and as it is.
+/// A changed record with its previous and new value.
 pub(super) struct Changed<'a> {
-    /// Which.
     pub(super) key: &'a Key,
-    /// None: it is new.
+    /// `None` if the record was created.
     pub(super) before: Option<&'a Record>,
-    /// None: it is gone.
+    /// `None` if the record was deleted.
     pub(super) after: Option<&'a Record>,
-    /// When, by the state's clock, milliseconds since 1970.
+    /// Time of the change on the state's clock, in Unix milliseconds.
     pub(super) time_ms: u64,
 }
 
-/// Everything that changed after a revision, in its order. None: that is not known any more, and all there is
-/// has to be looked at.
+/// Returns all changes after `seen`, in order. Returns `None` if the history does not cover them,
+/// in which case the caller must rescan the state.
 pub(super) fn since(state: &State, seen: Revision) -> Option<impl Iterator<Item = Changed<'_>>> {
     let from = seen.next();
     let known = from >= state.history().oldest() && state.revision() >= seen;

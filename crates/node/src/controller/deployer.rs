@@ -1,4 +1,4 @@
-//! Carries out pending definitions. `network::deployment` decides each step.
+//! Deploys pending network definitions. `network::deployment` decides each step.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -21,12 +21,13 @@ const SETTLE_MS: u64 = 1_000;
 /// How long a forced deployment waits for workers to stop.
 const FORCED_STOP_MS: u64 = 5_000;
 
-/// See the module.
+/// The controller that drives deployments of running networks.
 #[derive(Debug, Default)]
 pub(super) struct Deployer {
     /// The networks that have a deployment.
     active: BTreeMap<Name, Seen>,
-    /// The switches of the last plan.
+    /// The switch commands of the last plan, each with its network and the revision at which the
+    /// definition was accepted.
     switches: Vec<(Command, Name, Revision)>,
 }
 

@@ -1,4 +1,5 @@
-//! Under even load nothing moves, whoever leads: what a new leader decides follows from the state alone.
+//! Tests that leader changes move nothing under even load: a new leader's decisions depend only on
+//! the state.
 
 use std::{fmt::Debug, sync::Arc};
 
@@ -18,7 +19,7 @@ use super::{
 };
 
 const LEADERS: u64 = 100;
-/// How often each of them looks, and how much time passes meanwhile: more than any rest after a change.
+/// Reconcile passes per leader, and the time between them, which exceeds every cooldown.
 const LOOKS: u64 = 5;
 const LOOK_MS: u64 = 900_000;
 const PARTITIONS: u32 = 12;

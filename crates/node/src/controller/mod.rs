@@ -1,13 +1,13 @@
-//! Controllers: what the leader does without being asked.
+//! Controllers: the leader's background reconcile loops.
 //!
-//! Each is a `Controller` in a file or folder of its own, which decides; `runner`
-//! runs them all. What a controller remembers of the state follows the history (`changes`), so that a look
-//! costs what has changed.
+//! Each is a `Controller` in its own file or folder and only makes decisions; `runner` runs them
+//! all. A controller updates its cached view from the history (`changes`), so the cost of a
+//! reconcile pass depends only on the changes.
 //!
-//! Invariants: only the leader acts, once it has applied an entry of its own term, and what it
-//! decides is never forwarded; a controller holds no truth, all that it knows follows from the
-//! state, so that a new leader goes on where the old one stopped, and moves nothing because it is
-//! new. Apply checks every decision again: one that the state has overtaken changes nothing.
+//! Invariants: only the leader acts, once it has applied an entry of its own term, and its commands
+//! are never forwarded. A controller holds no authoritative data: everything derives from the
+//! state, so a new leader resumes where the old one stopped, and a leader change alone moves
+//! nothing. Apply validates every decision again, so a stale one changes nothing.
 //!
 //! To add one: implement the trait, name it in `ControllerName`, and start it in `start`.
 

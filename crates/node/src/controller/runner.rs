@@ -1,4 +1,4 @@
-//! What every controller is, and what runs it.
+//! The `Controller` trait and the loop that runs a controller.
 //!
 //! ```text
 //! time is up, or something changed --> leads? --> follow --> held back? --> plan (beside consensus)
@@ -6,12 +6,13 @@
 //!                                  count <-- learn <-- propose here, one by one <'
 //! ```
 //!
-//! A controller decides; everything else is here: when it looks, whether this coordinator leads, what the
-//! settings say against it, and what becomes of its commands.
+//! A controller only decides. The runner does the rest: it schedules reconcile passes, checks
+//! leadership and the settings that pause the controller, proposes its commands and reports their
+//! outcomes.
 //!
-//! Invariants: a new leader's controller knows nothing but the state, and when its revisions were made. A periodic one plans for the
-//! first time when this coordinator has led for one interval. What is refused or has no outcome is planned
-//! again at a later look.
+//! Invariants: on a new leader, a controller knows only the state and the times of its revisions. A
+//! periodic controller first plans after this coordinator has led for one interval. Commands that
+//! are rejected or have an unknown outcome are planned again in a later pass.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -29,124 +30,126 @@ use crate::{
     periodic::Periodic,
 };
 
-/// A proposal without an outcome is given up after this time.
+/// Timeout of a proposal.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The shortest rest after a command that came to nothing.
+/// Minimum pause after a command that failed or changed nothing.
 const BACKOFF: Duration = Duration::from_millis(200);
 
-/// A controller. Its default knows nothing, as that of a new leader.
+/// A reconcile loop's decision logic. `Default` is the empty state that it has on a new leader.
 pub(super) trait Controller: Default + Send + Sync + 'static {
-    /// Which one it is.
+    /// The name under which its activity is counted.
     const NAME: ControllerName;
-    /// When it looks.
+    /// When reconcile passes run.
     const PACE: Pace;
-    /// How often it plans at one look, when each plan comes too late.
+    /// Maximum number of plans in one pass, if each is rejected as stale.
     const PLANS_MAX: usize = 1;
     /// Whether it assists another controller of the same name. Only that one reports passes and holds.
     const ASSISTS: bool = false;
 
-    /// Its name in the history and in logs.
+    /// Returns the controller's name for the history and logs.
     fn label() -> &'static str {
         Self::NAME.as_str()
     }
 
-    /// What the settings say against acting.
+    /// Returns why the settings pause this controller, if they do.
     fn held(settings: &Settings) -> Option<HoldReason>;
 
-    /// Forgets what it learned as the leader. Called in each new term, and at each pass while another leads.
+    /// Discards state gathered as the leader. Called in each new term, and in each pass while
+    /// another member leads.
     fn reset(self, _state: &State) -> Self {
         Self::default()
     }
 
-    /// Takes in what has changed, also while it is held back. Cheap. False: there is nothing to plan.
+    /// Catches up with changes to the state, even while paused. Must be cheap. Returns false if
+    /// there is nothing to plan.
     fn follow(&mut self, _state: &State, _now: Now) -> bool {
         true
     }
 
-    /// Plans what is to be done. Pure, and may take a while.
+    /// Computes the commands to propose. Pure, and may be slow.
     fn plan(&mut self, state: &State, strategies: &Strategies, now: Now) -> Plan;
 
-    /// Learns what came of a command, from the newest state. Gives what is to be tried instead.
+    /// Receives a command's outcome along with the latest state. Returns fallback commands to try
+    /// instead.
     fn learn(&mut self, _state: &State, _command: &Command, _outcome: &Outcome) -> Vec<Act> {
         Vec::new()
     }
 
-    /// After what time it must look although nothing changes.
+    /// Returns the delay after which a pass must run even if nothing changes.
     fn due(&self, _state: &State, _now: Now) -> Option<Duration> {
         None
     }
 
-    /// How many records it waits for.
+    /// Returns the number of records that the controller is waiting on.
     fn waiting(&self) -> usize {
         0
     }
 }
 
-/// When a controller looks.
+/// The schedule of a controller's reconcile passes.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Pace {
     /// Periodically, with this interval in milliseconds.
     Every(fn(&Settings) -> u64),
-    /// When something has changed, with a rest of this many milliseconds after each look: what arrives in a
-    /// burst is planned together.
+    /// On every change, with a pause of this many milliseconds after each pass, so that a burst is
+    /// planned together.
     OnChange(fn(&Settings) -> u64),
 }
 
-/// The time of a look.
+/// The time of a reconcile pass.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Now {
-    /// Milliseconds of a clock that does not go back.
+    /// Milliseconds on a monotonic clock.
     pub(super) elapsed_ms: u64,
-    /// Milliseconds since 1970.
+    /// Unix time in milliseconds.
     pub(super) unix_ms: u64,
 }
 
-/// What is to be done, in this order, or what in the state holds the controller back.
+/// The actions to take in order, or the condition in the state that pauses the controller.
 pub(super) type Plan = Result<Vec<Act>, HoldReason>;
 
-/// What a controller wants to do.
+/// A command that a controller wants to propose.
 #[derive(Debug, Clone)]
 pub(super) struct Act {
-    /// The command.
     pub(super) command: Command,
-    /// Why, in words, for the history.
+    /// Human-readable reason, recorded in the history.
     pub(super) reason: String,
-    /// What it counts as when it is done.
+    /// How to count the command in metrics once it is applied.
     pub(super) tally: Tally,
 }
 
-/// How often a command did what, by [`ControllerName::actions`].
+/// How to derive a command's action counts, labelled as in [`ControllerName::actions`].
 #[derive(Debug, Clone)]
 pub(super) enum Tally {
-    /// As planned.
+    /// Fixed counts, known at planning time.
     Planned(Vec<(&'static str, u64)>),
     /// One action for each change that the reply counts.
     Changes(&'static str),
-    /// By the event that it made.
+    /// Derived from the event that the command produced.
     Event(fn(&Event) -> Vec<&'static str>),
 }
 
-/// What came of a command.
+/// The outcome of a proposed command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It was applied, with this number of changes. 0: the state had overtaken it.
+    /// Applied with this number of changes. 0 means that the command was stale.
     Done(u32),
-    /// It was refused, by a limit or because the state had changed.
+    /// Rejected by a limit or because the state had changed.
     Refused(Reason),
-    /// Nothing is known of it.
+    /// The proposal got no response and may or may not have been applied.
     Unknown,
 }
 
-/// When to look again.
+/// When to run the next reconcile pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// When something has changed, or after this time.
+    /// On the next change, or after this delay.
     Wait(Option<Duration>),
-    /// After the usual rest: there may be more to do.
+    /// After the usual pause, since there may be more to do.
     Again,
-    /// After a longer rest: something came to nothing.
+    /// After a backoff, because a command failed or changed nothing.
     Retry,
-    /// At once: the plan came too late.
+    /// Immediately, because the plan was stale.
     Replan,
 }
 
@@ -170,9 +173,9 @@ struct Runner<C> {
     coordinator: Coordinator,
     clock: Arc<dyn Clock>,
     started: Instant,
-    /// The term in which it looked last.
+    /// The term led at the last pass. `None` if this coordinator was not the leader.
     term: Option<Term>,
-    /// None: it has yet to look, or is planning.
+    /// `None` before the first pass and while planning.
     controller: Option<C>,
 }
 
@@ -237,7 +240,7 @@ impl<C: Controller> Runner<C> {
             let planned = controller.plan(&state, &strategies, now);
             (controller, planned, followed + began.elapsed())
         };
-        // That it panicked was reported where it happened.
+        // A panic was already reported where it was caught.
         let planned = self.coordinator.planner().run(plan).await;
         let Ok((mut controller, planned, took)) = planned else { return Next::Retry };
         self.coordinator.activity().note(C::NAME, |counts| counts.planned += took);
@@ -251,7 +254,7 @@ impl<C: Controller> Runner<C> {
         next
     }
 
-    /// Proposes commands one by one. One that is refused keeps no other back.
+    /// Proposes the commands one at a time. A rejected command does not block the rest.
     async fn carry_out(&self, controller: &mut C, acts: Vec<Act>) -> Next {
         let mut next = Next::Again;
         let mut acts = VecDeque::from(acts);
@@ -263,7 +266,7 @@ impl<C: Controller> Runner<C> {
             let instead = controller.learn(state, &request.command, &outcome);
             match outcome {
                 Outcome::Refused(Reason::StalePlan) => next = Next::Replan,
-                // Fewer of them may be taken, and are planned soon.
+                // No backoff: a smaller batch may be accepted, and is planned next.
                 Outcome::Refused(_) if items(&request.command) > 1 => {}
                 Outcome::Done(0) | Outcome::Refused(_) | Outcome::Unknown => next = Next::Retry,
                 Outcome::Done(_) => {}
@@ -325,7 +328,7 @@ impl<C: Controller> Runner<C> {
         if C::ASSISTS {
             return;
         }
-        // Whoever looks at every change looks at nothing while another leads.
+        // Change-driven controllers count no passes while another member leads.
         let is_look = self.term.is_some() || matches!(C::PACE, Pace::Every(_));
         self.coordinator.activity().note(C::NAME, |counts| {
             counts.looks += u64::from(is_look);
@@ -334,7 +337,7 @@ impl<C: Controller> Runner<C> {
     }
 }
 
-/// What holds a controller back that rests while the cluster is maintained.
+/// Returns the hold reason of a controller that pauses during maintenance.
 pub(super) fn held(settings: &Settings, enabled: u64) -> Option<HoldReason> {
     match (settings.maintenance, enabled) {
         (1, _) => Some(HoldReason::Maintenance),
@@ -343,7 +346,7 @@ pub(super) fn held(settings: &Settings, enabled: u64) -> Option<HoldReason> {
     }
 }
 
-/// How many items one command may have: fewer after too many were refused.
+/// Adaptive batch size: halved after a rejection, doubled after a success, up to `MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Batch<const MAX: usize>(usize);
 
@@ -354,13 +357,14 @@ impl<const MAX: usize> Default for Batch<MAX> {
 }
 
 impl<const MAX: usize> Batch<MAX> {
-    /// The number of items, when each changes at most `changes` records.
+    /// Returns the batch size for items that each change at most `changes` records.
     pub(super) fn size(self, settings: &Settings, changes: usize) -> usize {
         let max = usize::try_from(settings.command_changes_max).unwrap_or(usize::MAX);
         self.0.min(max / changes).max(1)
     }
 
-    /// Learns what came of a command. What refuses one of many items is a limit, such as its bytes.
+    /// Adapts the size to an outcome. A rejected batch is taken to have hit a limit, such as its
+    /// size in bytes.
     pub(super) fn learn(&mut self, command: &Command, outcome: &Outcome) {
         match outcome {
             Outcome::Done(_) => self.0 = (self.0 * 2).min(MAX),
@@ -370,7 +374,7 @@ impl<const MAX: usize> Batch<MAX> {
     }
 }
 
-/// How many items a command is about.
+/// Returns the number of items in a batch command.
 pub(super) fn items(command: &Command) -> usize {
     match command {
         Command::AssignPartitions { grants } => grants.len(),

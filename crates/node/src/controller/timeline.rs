@@ -1,8 +1,10 @@
-//! When revisions were made, also those that key traffic has pushed out of the history. Pure.
+//! Maps revisions to times, including revisions that key-value traffic has pushed out of the
+//! history. Pure.
 //!
-//! Every member samples the revision and the time of the state. A revision that the history has lost is
-//! dated by the first sample at or after it. Invariant: that is never too early, so a cooldown may grow
-//! but never shrinks. A member that has just started dates such revisions by the oldest event it has.
+//! Every member samples the revision and the time of the state. A compacted revision gets the time
+//! of the first sample at or after it. Invariant: that is never too early, so a cooldown may grow
+//! but never shrinks. A member that has just started uses the time of its oldest event for such
+//! revisions.
 
 use std::collections::VecDeque;
 
@@ -11,7 +13,7 @@ use quorate_core::{Revision, State};
 /// The number of samples that are kept per cooldown.
 const SAMPLES: u64 = 100;
 
-/// See the module.
+/// Samples of (revision, time), used to date compacted revisions.
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
     /// Revisions with a time at which they existed, in the order of the revisions.
@@ -39,7 +41,7 @@ impl Timeline {
         }
     }
 
-    /// When a revision was made at the latest, in milliseconds since 1970.
+    /// Returns an upper bound on the time of a revision, in Unix milliseconds.
     pub(super) fn time_ms(&self, state: &State, revision: Revision) -> u64 {
         if let Some(event) = state.history().get(revision) {
             return event.time_ms;
@@ -49,7 +51,7 @@ impl Timeline {
     }
 }
 
-/// The earliest revision whose time the state knows.
+/// Returns the earliest revision whose time is in the state, with that time.
 fn oldest(state: &State) -> (Revision, u64) {
     let event = state.history().get(state.history().oldest());
     event.map_or((state.revision(), state.time_ms()), |event| (event.revision, event.time_ms))

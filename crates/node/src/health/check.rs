@@ -1,4 +1,4 @@
-//! What a health check is: a name, a pace, and findings.
+//! The `HealthCheck` trait and its schedule, context and findings.
 
 use std::{collections::BTreeMap, fmt, path::Path, sync::Arc, time::Duration};
 
@@ -9,10 +9,10 @@ use quorate_storage::Mark;
 use super::{builtin, member_marks::MemberMarks};
 use crate::{members::MemberInfo, security::Security};
 
-/// How long a member has for its answer.
+/// Maximum time to wait for a member's state marks.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Looks for something that is not as it should be.
+/// A periodic check whose findings raise alerts.
 ///
 /// ```
 /// use quorate_node::{
@@ -38,58 +38,58 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// ```
 #[async_trait]
 pub trait HealthCheck: Send + Sync {
-    /// Its name, in the ids of its alerts. No other check has it.
+    /// Returns the check's unique name, which is part of its alert ids.
     fn name(&self) -> Name;
 
-    /// Who runs it.
+    /// Returns which coordinators run the check. Default: the leader.
     fn scope(&self) -> Scope {
         Scope::Cluster
     }
 
-    /// How often it runs, and how often it must find the same. Default: what the settings say.
+    /// Returns the check's interval, timeout and thresholds. Default: the cluster settings.
     fn pace(&self, settings: &Settings) -> Pace {
         Pace::of(settings)
     }
 
-    /// Looks. What is not among the findings is as it should be.
+    /// Runs the check. A subject without a finding counts as healthy.
     ///
     /// # Errors
-    /// Why it cannot be said: nothing is raised or cleared then.
+    /// Fails if the result cannot be determined. No alert is raised or cleared then.
     async fn check(&self, context: &HealthContext) -> Result<Findings, String>;
 
-    /// Does what [`Recovery::Custom`] stands for, before the alert about this subject is raised.
+    /// Runs the [`Recovery::Custom`] action for `subject`, before its alert is raised.
     ///
     /// # Errors
-    /// Why it failed, for the log. It is not tried again for the same alert.
+    /// An error is logged. The action is not retried for the same alert.
     async fn recover(&self, _context: &HealthContext, _subject: &str) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// Who runs a check.
+/// Which coordinators run a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     /// The leader, for the whole cluster.
     Cluster,
-    /// Each coordinator, about itself: the only subject is its member id.
+    /// Every coordinator, for itself. The only subject is its member id.
     Member,
 }
 
-/// How often a check runs, and how often it must find the same.
+/// A check's schedule, and its thresholds for raising and clearing alerts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
     /// The time from one run to the next.
     pub interval: Duration,
-    /// A run that takes longer has failed to answer.
+    /// Timeout of one run.
     pub timeout: Duration,
-    /// Number of findings in a row that raise an alert; at least 1.
+    /// Number of consecutive runs with a finding that raise its alert; at least 1.
     pub failures: u64,
-    /// Number of runs in a row without the finding that clear it; at least 1.
+    /// Number of consecutive runs without the finding that clear its alert; at least 1.
     pub successes: u64,
 }
 
 impl Pace {
-    /// What the settings say.
+    /// Returns the pace defined by the cluster settings.
     #[must_use]
     pub fn of(settings: &Settings) -> Self {
         Self {
@@ -101,42 +101,42 @@ impl Pace {
     }
 }
 
-/// What a check found, by subject: a worker's name, a partition's id, or what the check is about.
+/// A check's findings by subject, such as a worker name or a partition id.
 pub type Findings = BTreeMap<String, Finding>;
 
-/// Something that is not as it should be.
+/// A problem found by a health check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// How much it matters.
+    /// The severity of the resulting alert.
     pub severity: Severity,
-    /// What is wrong, for people. Cut at 512 bytes.
+    /// Human-readable description, truncated to 512 bytes.
     pub message: String,
-    /// What was measured, in the check's unit. 0 where nothing is.
+    /// The measured value in the check's unit, or 0 if there is none.
     pub value: u64,
-    /// What to do before the alert is raised.
+    /// The action to take before the alert is raised.
     pub recovery: Recovery,
 }
 
 impl Finding {
-    /// Without a measured value, and nothing to be done.
+    /// Creates a finding without a measured value or recovery action.
     #[must_use]
     pub fn new(severity: Severity, message: impl Into<String>) -> Self {
         Self { severity, message: message.into(), value: 0, recovery: Recovery::None }
     }
 }
 
-/// What to do about a finding. At most one action in `health_recovery_interval_ms`.
+/// The recovery action for a finding. At most one action runs per `health_recovery_interval_ms`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Recovery {
-    /// Nothing.
+    /// No action.
     None,
     /// Drain this worker.
     DrainWorker(Name),
-    /// [`HealthCheck::recover`].
+    /// Call [`HealthCheck::recover`].
     Custom,
 }
 
-/// What a check sees.
+/// The input of a health check.
 #[derive(Debug, Clone)]
 pub struct HealthContext {
     pub(super) state: State,
@@ -149,69 +149,71 @@ pub struct HealthContext {
 }
 
 impl HealthContext {
-    /// The newest state that this coordinator has applied.
+    /// Returns the latest state that this coordinator has applied.
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// This coordinator's clock, milliseconds since 1970.
+    /// Returns this coordinator's clock, in Unix milliseconds.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
-    /// This coordinator.
+    /// Returns this coordinator's member id.
     #[must_use]
     pub fn member(&self) -> MemberId {
         self.member
     }
 
-    /// The members of the cluster.
+    /// Returns the members of the cluster.
     #[must_use]
     pub fn members(&self) -> &[MemberInfo] {
         &self.members
     }
 
-    /// Members whom this leader has not heard for the largest election timeout.
+    /// Returns the members that this leader has not heard from within the longest election timeout.
     #[must_use]
     pub fn unheard(&self) -> &[MemberId] {
         &self.unheard
     }
 
-    /// Asks the members what their states were after some log entries, and are now. Those that do not
-    /// answer within a second, or half of what a check may take, are left out.
+    /// Fetches each member's state hashes, at selected log indexes and now. Omits members that do
+    /// not respond within a second, or half the check timeout if that is shorter.
     pub async fn marks(&self) -> BTreeMap<MemberId, Vec<Mark>> {
         let half = Duration::from_millis(self.state.settings().health_check_ms_max / 2);
         self.marks.of(&self.members, half.min(PATIENCE)).await
     }
 }
 
-/// The checks of a coordinator. The same on every member: whoever leads runs them.
+/// A coordinator's set of health checks. Should be the same on every member, since any of them may
+/// become the leader that runs them.
 #[derive(Clone, Default)]
 pub struct Checks(Vec<Arc<dyn HealthCheck>>);
 
 impl Checks {
-    /// None.
+    /// Returns an empty set.
     #[must_use]
     pub fn none() -> Self {
         Self::default()
     }
 
-    /// Those built in, for a coordinator with this data directory.
+    /// Returns the built-in checks for a coordinator with this data directory.
     #[must_use]
     pub fn builtin(data_dir: &Path) -> Self {
         Self(builtin::all(data_dir))
     }
 
-    /// With those of a coordinator that has sockets: how connections are secured, and what etcd's clients need.
+    /// Adds the checks of a coordinator that serves on sockets: TLS, and the history length that
+    /// etcd's clients need.
     #[must_use]
     pub(crate) fn with_server(self, security: &Security, serves_etcd: bool) -> Self {
         let checks = self.with(builtin::ConnectionSecurity(security.clone()));
         if serves_etcd { checks.with(builtin::HistoryShort::default()) } else { checks }
     }
 
-    /// With one more. It takes the place of one with the same name.
+    /// Adds a check, replacing any with the same name.
     #[must_use]
     pub fn with(mut self, check: impl HealthCheck + 'static) -> Self {
         self.0.retain(|known| known.name() != check.name());

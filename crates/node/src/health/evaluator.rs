@@ -1,7 +1,8 @@
-//! When findings are an alert, and when no longer: pure.
+//! Turns findings into raised and cleared alerts. Pure.
 //!
-//! Invariants: an alert is raised after enough findings in a row and cleared after enough runs
-//! without one; whoever begins to evaluate counts from nothing, and leaves what is raised until then.
+//! Invariants: an alert is raised after enough consecutive findings, and cleared after enough
+//! consecutive runs without one. A new evaluator counts from zero and leaves active alerts in place
+//! until then.
 
 use std::collections::BTreeMap;
 
@@ -9,45 +10,46 @@ use quorate_core::{AlertContent, AlertId, Name, Severity};
 
 use super::check::{Finding, Findings, Pace, Recovery};
 
-/// Counts what one check finds.
+/// Tracks the consecutive results of one check.
 #[derive(Debug, Default)]
 pub(super) struct Evaluator {
     counts: BTreeMap<AlertId, Count>,
 }
 
-/// How often in a row.
+/// Consecutive failures and successes of one alert.
 #[derive(Debug, Default)]
 struct Count {
     failures: u64,
     successes: u64,
-    /// Whether something was done about it, or is to be: once for an alert, also when it cannot be raised.
+    /// Whether recovery was run or scheduled. It runs once per alert, even if the alert cannot be
+    /// raised.
     acted: bool,
-    /// What is still to be done about it.
+    /// A recovery action postponed to the next run.
     deferred: Option<Recovery>,
     /// The last message, without its numbers.
     cause: Option<String>,
 }
 
-/// What follows from a run of a check.
+/// The actions that result from one run of a check.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Verdict {
-    /// What to do first: a leader that fails before it raises the alert leaves none, so that the next
-    /// leader acts again.
+    /// Recovery actions, to run first: if the leader fails before raising the alert, the next
+    /// leader runs them again.
     pub(super) recover: Vec<(AlertId, Recovery, String)>,
-    /// Alerts to raise, or whose severity or cause changed. Another number in a message is not another
-    /// cause, so that a measurement that varies writes nothing.
+    /// Alerts to raise, or whose severity or cause changed. A changed number in the message is not
+    /// a new cause, so a fluctuating measurement causes no writes.
     pub(super) raise: Vec<(AlertId, AlertContent)>,
     /// Alerts to clear.
     pub(super) clear: Vec<AlertId>,
 }
 
 impl Evaluator {
-    /// Forgets what was counted.
+    /// Resets all counts.
     pub(super) fn reset(&mut self) {
         self.counts.clear();
     }
 
-    /// Evaluates a run. `standing`: the alerts of this check that are raised.
+    /// Evaluates a run. `standing` holds the check's active alerts.
     pub(super) fn evaluate(
         &mut self,
         check: &Name,
@@ -96,7 +98,7 @@ impl Evaluator {
         verdict
     }
 
-    /// What had to be done must wait until the next run.
+    /// Postpones a recovery action to the next run.
     pub(super) fn defer(&mut self, id: &AlertId, recovery: Recovery) {
         if let Some(count) = self.counts.get_mut(id) {
             count.deferred = Some(recovery);

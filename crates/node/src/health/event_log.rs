@@ -1,4 +1,4 @@
-//! Logs what happens in the cluster: the leader does, for each event that it applies.
+//! Logs cluster events. The leader logs each event that it applies.
 
 use quorate_core::{State, notice};
 use tokio_util::sync::CancellationToken;

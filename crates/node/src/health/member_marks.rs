@@ -1,7 +1,7 @@
-//! What the states of all members were after some log entries, for the check that compares them.
+//! Collects the state marks (hashes) of all members for the divergence check.
 //!
-//! Each member keeps what its state was after the same log entries, so that those that are never seen
-//! at one entry have some in common. A member that does not answer in time is left out.
+//! All members record marks at the same log indexes, so they can be compared even if they are never
+//! observed at the same index. A member that does not respond in time is omitted.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,18 +11,19 @@ use quorate_storage::Mark;
 
 use crate::{coordinator::Coordinator, members::MemberInfo, other_members::OtherMembers};
 
-/// Asks the members. A clone shares the connections; the default asks nobody.
+/// Client for the members' state marks. Clones share the connections. The default value queries no
+/// member.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MemberMarks(Option<OtherMembers>);
 
 impl MemberMarks {
-    /// Asks the members of this coordinator's cluster.
+    /// Creates a client for the members of this coordinator's cluster.
     pub(super) fn new(coordinator: &Coordinator) -> Self {
         Self(Some(OtherMembers::new(coordinator)))
     }
 
-    /// What all of these members that take part say of their states within this time, this coordinator
-    /// among them.
+    /// Returns the marks of this coordinator and of the participating `members` that respond within
+    /// `patience`.
     pub(super) async fn of(
         &self,
         members: &[MemberInfo],

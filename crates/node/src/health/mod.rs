@@ -1,4 +1,4 @@
-//! Health checks, the alerts that follow from them, and the log of events.
+//! Health checks, the alerts they raise, and the event log.
 //!
 //! ```text
 //! every check's interval: state, members --check--> findings --evaluate--> recover, raise, clear
@@ -6,17 +6,17 @@
 //!                                              alerts in the log <-- SetAlerts
 //! ```
 //!
-//! Owns the health checks ([`HealthCheck`], of which an embedder adds its own to [`Checks`]), when
-//! something is an alert and when no longer, the log of what happens (`event_log`), and posting alerts
-//! to where the configuration says (`webhook`).
+//! Contains the health checks ([`HealthCheck`]; embedders add their own to [`Checks`]), the rules
+//! for raising and clearing alerts, the event log (`event_log`) and the alert webhook (`webhook`).
 //!
-//! Invariants: what concerns the cluster is checked by the leader alone; each coordinator checks
-//! its own machine. A check that fails to answer proves nothing: it neither raises nor clears. A
-//! new leader counts afresh, and the alerts that it finds stay until their checks have passed as
-//! often as they must, so that nothing is raised or cleared because the leader changed. Alerts are
-//! in the log, so what holds is in the state and not here.
+//! Invariants: only the leader runs cluster-wide checks; each coordinator checks its own machine. A
+//! check that fails or times out neither raises nor clears an alert. A new leader counts from zero
+//! and keeps existing alerts until their checks have passed often enough, so a leader change raises
+//! and clears nothing. Alerts are replicated through the log, so the state is authoritative, not
+//! this module.
 //!
-//! What it does not do: repair. A check may name a recovery action; none of those built in does.
+//! This module does not repair anything. A check may request a recovery action, but no built-in
+//! check does.
 
 mod builtin;
 mod check;
@@ -40,7 +40,7 @@ pub use crate::compat::{CheckSeen, HealthSeen, Told, WebhookSeen};
 use crate::{clock::Clock, coordinator::Coordinator, tasks::Tasks};
 pub(crate) use webhook::Hook;
 
-/// Starts what checks and tells of this coordinator's cluster, until `stop`.
+/// Starts the health checks, the event log and the webhook. They run until `stop`.
 pub(crate) fn start(
     coordinator: &Coordinator,
     (checks, clock): (Checks, Arc<dyn Clock>),

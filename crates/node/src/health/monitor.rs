@@ -1,8 +1,8 @@
-//! Runs the checks when they are due, and writes what follows from them.
+//! Runs the checks when they are due, and proposes the resulting alert changes.
 //!
-//! Checks that are due together run together, each in a task of its own: one that hangs or panics
-//! takes no other along. What they find is evaluated and proposed in one command for the cluster, by
-//! the leader to itself, and in one for the own machine, through the leader.
+//! Due checks run concurrently, each in its own task, so one that hangs or panics does not affect
+//! the others. Cluster-wide results go in one command that the leader proposes locally. Results for
+//! the local machine go in another, which is forwarded to the leader.
 
 use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -25,13 +25,13 @@ use crate::{
 
 /// Timeout of a proposal: the next run proposes again.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How often settings are looked at.
+/// Maximum interval between passes, so that changed settings are noticed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The rest between two looks, whatever is due: what cannot run now is tried again.
+/// Minimum pause between passes, even if a check is due. Checks that cannot run now are retried.
 const REST_MIN: Duration = Duration::from_millis(50);
 /// Maximum number of alerts that one command raises.
 const RAISED_MAX: usize = 1_000;
-/// Who raises alerts, as the history has it.
+/// The origin label of alert changes in the history.
 const LABEL: &str = "health";
 
 /// Runs until `stop`.
@@ -49,7 +49,7 @@ pub(super) async fn run(
     };
     let checks: Vec<_> = checks.iter().map(due).collect();
     if checks.is_empty() {
-        // To end before it is asked to would stop the coordinator.
+        // Exiting before `stop` would shut down the coordinator.
         return stop.cancelled().await;
     }
     let orphans = Orphans { last: now, evaluator: Evaluator::default() };
@@ -72,7 +72,7 @@ pub(super) async fn run(
     }
 }
 
-/// A check with what is known of it.
+/// A check with its last run time and evaluator.
 struct Due {
     check: Arc<dyn HealthCheck>,
     last: Instant,
@@ -90,9 +90,9 @@ struct Monitor {
     clock: Arc<dyn Clock>,
     checks: Vec<Due>,
     orphans: Orphans,
-    /// Asks the members of their states.
+    /// Client for the members' state marks.
     marks: MemberMarks,
-    /// The term in which it evaluated last; None: it does not lead.
+    /// The term led at the last pass. `None` if this coordinator was not the leader.
     term: Option<Term>,
     /// When the last recovery action began.
     recovered: Option<Instant>,
@@ -101,7 +101,7 @@ struct Monitor {
 type Standing = BTreeMap<AlertId, Severity>;
 
 impl Monitor {
-    /// When the next check is due.
+    /// Returns when the next check is due.
     fn next(&self) -> Instant {
         let view = self.coordinator.view();
         let settings = view.state.settings();
@@ -115,7 +115,8 @@ impl Monitor {
         due.min().unwrap_or_else(|| Instant::now() + LOOK_EVERY)
     }
 
-    /// Whether nothing is checked: it is switched off, or nobody would hear of it.
+    /// Returns whether checks are paused: they are disabled, or this coordinator is out of contact
+    /// and could not report alerts.
     fn is_held(&self, state: &State) -> bool {
         state.settings().health_enabled == 0 || !*self.coordinator.in_contact().borrow()
     }
@@ -177,7 +178,7 @@ impl Monitor {
         }
     }
 
-    /// Evaluates the run of a check, and does what is to be done before an alert is raised.
+    /// Evaluates one run of a check, and runs recovery actions before their alerts are raised.
     async fn evaluate(
         &mut self,
         at: usize,
@@ -214,7 +215,7 @@ impl Monitor {
         verdict
     }
 
-    /// Clears alerts of checks that there are no more, and of members that there are no more.
+    /// Returns the alerts to clear because their check or member no longer exists.
     fn evaluate_orphans(&mut self, context: &HealthContext) -> Vec<AlertId> {
         let scopes: BTreeMap<Name, Scope> =
             self.checks.iter().map(|due| (due.check.name(), due.check.scope())).collect();
@@ -230,7 +231,8 @@ impl Monitor {
         self.orphans.evaluator.evaluate(&any, Findings::new(), &standing, pace).clear
     }
 
-    /// Acts, unless something else was done a moment ago. False: later.
+    /// Runs a recovery action. Returns false if it must be deferred because another ran within
+    /// `health_recovery_interval_ms`.
     async fn recover(
         &mut self,
         at: usize,
@@ -270,7 +272,7 @@ impl Monitor {
         true
     }
 
-    /// Writes the alerts; what cannot be written is found again by the next run.
+    /// Proposes the alert changes. If that fails, the next run finds them again.
     async fn propose(&self, verdict: Verdict, scope: Scope) {
         let Verdict { mut raise, clear, .. } = verdict;
         let view = self.coordinator.view();
@@ -306,7 +308,7 @@ impl Monitor {
     }
 }
 
-/// Runs a check in a task of its own, within its time; how long it took.
+/// Runs a check in its own task, with its timeout. Returns the result and the duration.
 async fn ran(
     check: Arc<dyn HealthCheck>,
     context: Arc<HealthContext>,
@@ -329,19 +331,20 @@ async fn ran(
     (found, began.elapsed())
 }
 
-/// The alerts that are raised.
+/// Returns the active alerts that match `wanted`.
 fn standing(state: &State, wanted: impl Fn(&AlertId) -> bool) -> Standing {
     let alerts = state.alerts().map(|(id, alert)| (id, alert.severity));
     alerts.filter(|(id, _)| wanted(id)).collect()
 }
 
-/// How many more alerts may be raised.
+/// Returns how many more alerts fit under `alerts_max`.
 fn room(state: &State, standing: usize, cleared: usize) -> usize {
     let max = usize::try_from(state.settings().alerts_max).unwrap_or(usize::MAX);
     (max + cleared).saturating_sub(standing)
 }
 
-/// Keeps those that matter most; how many new ones were dropped.
+/// Keeps the `room` most severe new alerts, and all updates to active ones. Returns how many were
+/// dropped.
 fn bounded(raise: &mut Vec<(AlertId, AlertContent)>, standing: &Standing, room: usize) -> usize {
     raise.sort_by_key(|(_, raised)| std::cmp::Reverse(raised.severity));
     let before = raise.len();
@@ -353,7 +356,7 @@ fn bounded(raise: &mut Vec<(AlertId, AlertContent)>, standing: &Standing, room: 
     before - raise.len()
 }
 
-/// A reason that the state takes: at most a kibibyte.
+/// Truncates `text` to fit the state's limit of 1 KiB for a reason.
 fn reason(text: &str) -> String {
     text.chars().take(250).collect()
 }

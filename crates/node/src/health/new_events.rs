@@ -1,22 +1,22 @@
-//! The events since the last look, while this coordinator leads.
+//! A cursor over the events applied while this coordinator leads.
 //!
-//! Invariants: whoever begins to lead begins with what is applied from then on, so that one revision
-//! is new for one coordinator, but for the moment in which leadership passes; no event is new
-//! twice; what is older than the history goes unseen.
+//! Invariants: a new leader starts with the events applied from then on, so each revision is seen
+//! by one coordinator, except during a leader change. No event is returned twice. Events already
+//! compacted from the history are skipped.
 
 use std::sync::Arc;
 
 use quorate_core::{Event, Revision, State};
 
-/// Up to which revision events were seen.
+/// Tracks the last revision whose events were returned.
 #[derive(Debug, Default)]
 pub(super) struct EventCursor {
-    /// None: it does not lead.
+    /// `None` while this coordinator is not the leader.
     seen: Option<Revision>,
 }
 
 impl EventCursor {
-    /// The events since the last look, while leading.
+    /// Returns the events since the last call, or none if this coordinator is not the leader.
     pub(super) fn of<'a>(
         &mut self,
         state: &'a State,

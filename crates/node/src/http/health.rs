@@ -1,11 +1,11 @@
-//! What `/health` says: one JSON object.
+//! The JSON body of `/health`.
 
 use crate::{
     coordinator::{Coordinator, Role},
     service::is_serving,
 };
 
-/// The health of a coordinator; None: it has not joined its cluster yet.
+/// Renders a coordinator's health. `coordinator` is `None` until it has joined its cluster.
 pub(super) fn of(coordinator: Option<&Coordinator>) -> String {
     let Some(coordinator) = coordinator else {
         return "{\"status\":\"joining\",\"serving\":false}\n".to_owned();

@@ -1,9 +1,11 @@
 //! Accepts and serves HTTP/1 and HTTP/2 connections, with or without TLS.
 //!
-//! A browser puts the calls and streams of all its tabs on one HTTP/2 connection, so a connection gets limits like those
-//! of a gRPC client. `axum::serve` cannot set them. Must not know any route.
+//! A browser puts the calls and streams of all its tabs on one HTTP/2 connection, so a connection
+//! gets limits like those of a gRPC client. `axum::serve` cannot set them. Must not depend on any
+//! route.
 //!
-//! Beyond the number that the file descriptor limit allows, the oldest connection is closed. So a probe always gets in.
+//! When there are more connections than the file descriptor limit allows, the oldest is closed, so
+//! a probe can always connect.
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 

@@ -1,12 +1,12 @@
-//! The HTTP server for people, probes, Prometheus and programs without gRPC.
+//! The HTTP server for the web UI, probes, Prometheus and programs without gRPC.
 //!
 //! - `/` is the web UI; `/v1/...` are the calls of the gRPC interface, as JSON.
-//! - `/live` answers 200 as long as the process does.
-//! - `/ready` and `/health` answer 200 only while this coordinator can serve clients, else 503;
-//!   `/health` says more, as JSON.
+//! - `/live` returns 200 as long as the process responds.
+//! - `/ready` and `/health` return 200 only while this coordinator can serve clients,
+//!   otherwise 503. `/health` adds details as JSON.
 //!
-//! It answers before the coordinator has joined its cluster, so that a start that waits for other
-//! members can be watched. Must not know what the metrics mean.
+//! The server runs before the coordinator has joined its cluster, so that a startup that waits for
+//! other members can be monitored. Must not interpret the metrics.
 
 mod data;
 mod health;
@@ -47,30 +47,30 @@ use crate::{
     },
 };
 
-/// Prometheus's text format.
+/// Content type of Prometheus's text format.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// What the server shows. A clone is a handle to the same.
+/// The data behind the metrics and health endpoints. Clones share it.
 #[derive(Clone)]
 pub struct Shown {
-    /// What is counted.
+    /// The metrics served at `/metrics`.
     pub metrics: Metrics,
     /// The coordinator, once it has joined its cluster.
     pub coordinator: Arc<OnceLock<Coordinator>>,
 }
 
 impl Shown {
-    /// Shows these metrics, and no coordinator yet.
+    /// Creates the server state with these metrics and no coordinator yet.
     #[must_use]
     pub fn new(metrics: Metrics) -> Self {
         Self { metrics, coordinator: Arc::default() }
     }
 }
 
-/// Serves until `shutdown`.
+/// Serves metrics and probes until `shutdown`.
 ///
 /// # Errors
-/// When the listener fails.
+/// Fails if the listener fails.
 pub async fn serve(
     listener: TcpListener,
     shown: Shown,
@@ -79,18 +79,19 @@ pub async fn serve(
     axum::serve(listener, routes(shown)).with_graceful_shutdown(shutdown.cancelled_owned()).await
 }
 
-/// What is served beside metrics and probes.
+/// State of the full server: metrics and probes, plus the web UI and the API.
 #[derive(Clone)]
 pub(crate) struct Site {
     /// Metrics and health.
     pub(crate) shown: Shown,
-    /// The calls, once this coordinator has joined its cluster.
+    /// The API gateway, set once this coordinator has joined its cluster.
     pub(crate) gateway: Arc<OnceLock<Gateway>>,
-    /// Who may use them.
+    /// Access rules for the web UI and the API.
     pub(crate) rules: Arc<Rules>,
 }
 
-/// As [`serve`], with optional TLS, the web UI and the API. `limits` has the concurrent calls of a connection.
+/// Like [`serve`], with optional TLS, the web UI and the API. `limits` holds the maximum concurrent
+/// calls per connection and the resource budgets.
 pub(crate) async fn serve_site(
     listener: TcpListener,
     door: (Acceptor, Gate),
@@ -151,7 +152,7 @@ async fn call(
     response.unwrap_or_else(|status| refuse(&status))
 }
 
-/// Lets in who may see what is asked for. Whether this coordinator lives and is ready is no secret.
+/// Authenticates and authorizes requests for metrics and health. `/live` and `/ready` are public.
 async fn admit(
     State(shown): State<Shown>,
     ConnectInfo(other): ConnectInfo<OtherSide>,
@@ -181,7 +182,7 @@ fn check(shown: &Shown, visitor: &Visitor, headers: &HeaderMap) -> Result<(), St
             let needs = [Need::of_area(Right::Read, Area::Members)];
             identity.check(&coordinator.view().state, &needs)
         }
-        // Accounts are part of the state, which is not there yet.
+        // Accounts are stored in the state, which is not available yet.
         None if visitor.gate.is_open || visitor.account().is_some() => Ok(()),
         None => Err(Status::unauthenticated(
             "this coordinator is waiting for its cluster and cannot verify tokens yet: use a client certificate",
@@ -189,7 +190,7 @@ fn check(shown: &Shown, visitor: &Visitor, headers: &HeaderMap) -> Result<(), St
     }
 }
 
-/// The routes, for a server of an embedder's own.
+/// Returns the metrics and probe routes, for an embedder's own server.
 pub fn routes(shown: Shown) -> Router {
     Router::new()
         .route("/metrics", get(metrics))

@@ -1,6 +1,6 @@
 //! The files of the web UI, which are compiled in. They use only relative URLs, so a proxy can serve them at any path.
 //!
-//! The content security policy allows no other script, so none can come in with names, keys and values.
+//! The content security policy allows no other script, so names, keys and values cannot inject one.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::Site;
 use crate::service::connection_limit::OtherSide;
 
-/// How long the page waits for where the other coordinators have theirs.
+/// Timeout for fetching the other coordinators' web UI addresses.
 const PAGES_MAX: Duration = Duration::from_secs(1);
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -22,7 +22,7 @@ const CSS: &str = "text/css; charset=utf-8";
 const ICON: &str = "image/svg+xml";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// The files of the page, by name.
+/// Embeds the web UI's files as (name, content type, text).
 macro_rules! files {
     ($($name:literal: $kind:expr,)*) => {
         const FILES: &[(&str, &str, &str)] =
@@ -52,7 +52,8 @@ files! {
     "table.js": SCRIPT,
 }
 
-/// The HTML document. Its policy allows failover to the other coordinators, which are not revealed to an unauthenticated client.
+/// Serves the HTML document. Its policy allows failover to the other coordinators, which are not
+/// revealed to an unauthenticated client.
 pub(super) async fn index(
     State(site): State<Site>,
     ConnectInfo(OtherSide { visitor, .. }): ConnectInfo<OtherSide>,
@@ -70,7 +71,7 @@ pub(super) async fn index(
     (policy, served("index.html")).into_response()
 }
 
-/// One of its files.
+/// Serves a static file of the web UI.
 pub(super) async fn file(Path(name): Path<String>) -> Response {
     served(&name)
 }
@@ -81,7 +82,7 @@ fn served(name: &str) -> Response {
     };
     let headers: [(HeaderName, &str); 4] = [
         (header::CONTENT_TYPE, kind),
-        // A coordinator of another release has other files.
+        // A coordinator of another release serves different files.
         (header::CACHE_CONTROL, "no-cache"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),

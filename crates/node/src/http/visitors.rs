@@ -1,7 +1,8 @@
-//! Who may use the web UI and the API, in addition to metrics and probes.
+//! Access rules for the web UI and the API. They do not apply to metrics and probes.
 //!
-//! A browser sends requests for any page that it shows, also to addresses that only its own machine reaches. So requests
-//! from a foreign origin are refused, and so are those for a foreign host name (DNS rebinding).
+//! A browser sends requests on behalf of any page it shows, even to addresses that only its own
+//! machine can reach. So cross-origin requests are rejected, and so are requests for an unknown
+//! host name (DNS rebinding).
 
 use axum::http::{HeaderMap, Uri, uri::Authority};
 use quorate_proto::{ErrorDetails, Reason};
@@ -9,22 +10,22 @@ use tonic::Status;
 
 use crate::identity::Visitor;
 
-/// What the configuration says of visitors.
+/// The configured HTTP access rules.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Rules {
-    /// Whether only this machine reaches the address.
+    /// Whether the address is reachable only from this machine.
     pub(crate) is_local: bool,
-    /// Whether who reaches the address may use everything.
+    /// Whether any client that reaches the address may use the web UI and the API.
     pub(crate) is_open: bool,
-    /// Names by which this coordinator is reached.
+    /// Host names under which this coordinator is reached.
     pub(crate) names: Vec<String>,
 }
 
 impl Rules {
-    /// Whether a request may be served. Authentication and permissions are checked later.
+    /// Checks whether a request may be served. Authentication and permissions are checked later.
     ///
     /// # Errors
-    /// Says why not, and what to do about it.
+    /// Fails with a status that gives the reason and the remedy.
     pub(super) fn check(
         &self,
         visitor: &Visitor,
@@ -63,7 +64,7 @@ impl Rules {
         }
     }
 
-    /// Whether the browser sent the request to `origin` itself, which may be a proxy.
+    /// Returns whether the browser sent the request to `origin` itself, which may be a proxy.
     ///
     /// A foreign page cannot forge the headers used here: `Sec-Fetch-Site` is the browser's own, and the others need a
     /// CORS preflight, which is never granted.
@@ -102,7 +103,7 @@ impl Rules {
     }
 }
 
-/// The name in a host with or without its port.
+/// Returns the lowercase host name without the port.
 pub(crate) fn name_of(host: &str) -> Option<String> {
     let authority: Authority = host.parse().ok()?;
     Some(authority.host().to_ascii_lowercase())

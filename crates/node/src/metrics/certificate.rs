@@ -1,4 +1,4 @@
-//! This coordinator's certificate.
+//! Metrics of this coordinator's TLS certificate.
 
 use std::time::UNIX_EPOCH;
 
@@ -15,14 +15,13 @@ const UNTIL: (&str, &str) = (
     "When this coordinator's certificate or one of its CAs expires, in seconds since 1970.",
 );
 
-/// Shows when a certificate ends.
+/// Exports the certificate's expiry time, lifetime and reload status.
 pub(crate) struct CertificateCollector {
     security: Security,
     desc: Desc,
 }
 
 impl CertificateCollector {
-    /// Shows these.
     pub(crate) fn new(security: Security) -> Self {
         Self { security, desc: desc(UNTIL.0, UNTIL.1) }
     }

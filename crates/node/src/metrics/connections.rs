@@ -1,4 +1,4 @@
-//! Connections on the client address.
+//! Metrics of connections on the client address.
 
 use prometheus::{IntCounter, IntGauge, Registry};
 
@@ -7,9 +7,9 @@ use super::register;
 /// Counters of client connections.
 #[derive(Debug, Clone)]
 pub struct ConnectionMetrics {
-    /// Open ones.
+    /// Currently open connections.
     pub open: IntGauge,
-    /// Those that were closed at once because there were too many.
+    /// Connections closed immediately because of `limits.connections_max`.
     pub refused: IntCounter,
 }
 

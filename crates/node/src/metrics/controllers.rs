@@ -1,11 +1,12 @@
-//! What the leader's controllers did, and what holds them back.
+//! Metrics of the leader's controllers: their actions and hold reasons.
 
 use prometheus::proto::MetricFamily;
 
 use super::family::{counter, counters, float, gauge, gauge_sample, gauges, times};
 use crate::activity::{Activity, ControllerCounts, ControllerName};
 
-/// All controllers in numbers, but for the assigner: what it does shows in `quorate_partitions`.
+/// Returns the metrics of all controllers. The assigner has only its planning time here; its work
+/// shows in `quorate_partitions`.
 pub(super) fn families(activity: &Activity) -> Vec<MetricFamily> {
     let counted = ControllerName::ALL.into_iter().filter(|it| *it != ControllerName::Assigner);
     let counted = counted
@@ -60,7 +61,7 @@ fn of_controller(controller: ControllerName, counts: &ControllerCounts) -> Vec<M
     families
 }
 
-/// What a controller did: one counter with a label for what, or a counter for each action.
+/// Returns a controller's action counts, as one labelled counter or as one counter per action.
 fn actions(controller: ControllerName, name: &str, counts: &ControllerCounts) -> Vec<MetricFamily> {
     let count = |action| counts.done.get(action).copied().unwrap_or(0);
     let (metric, label, help) = match controller {

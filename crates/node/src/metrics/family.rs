@@ -1,4 +1,4 @@
-//! Metric families made from numbers that somebody else keeps.
+//! Builders for metric families whose values are stored elsewhere.
 
 use std::time::Duration;
 
@@ -10,29 +10,29 @@ use prometheus::{
 /// Labels of one sample.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// A number as Prometheus wants it: exact up to 2^53, which is far beyond what is counted here.
+/// Converts to Prometheus's float. Exact up to 2^53, far beyond any count here.
 #[expect(clippy::cast_precision_loss, reason = "metrics are floats")]
 pub(super) fn float(number: u64) -> f64 {
     number as f64
 }
 
-/// What a collector is registered under: its first metric.
+/// Builds the descriptor that a collector is registered under, from its first metric.
 pub(super) fn desc(name: &str, help: &str) -> Desc {
     Desc::new(name.to_owned(), help.to_owned(), Vec::new(), Default::default())
         .expect("names are literals that keep Prometheus's rules")
 }
 
-/// A gauge without labels.
+/// Builds a gauge without labels.
 pub(super) fn gauge(name: &str, help: &str, value: f64) -> MetricFamily {
     gauges(name, help, vec![gauge_sample(&[], value)])
 }
 
-/// A gauge with labels: one sample for each.
+/// Builds a gauge from labelled samples.
 pub(super) fn gauges(name: &str, help: &str, samples: Vec<Metric>) -> MetricFamily {
     family(name, help, MetricType::GAUGE, samples)
 }
 
-/// One sample of a gauge.
+/// Builds one sample of a gauge.
 pub(super) fn gauge_sample(labels: Labels<'_>, value: f64) -> Metric {
     let mut gauge = Gauge::default();
     gauge.set_value(value);
@@ -41,12 +41,12 @@ pub(super) fn gauge_sample(labels: Labels<'_>, value: f64) -> Metric {
     metric
 }
 
-/// A counter without labels.
+/// Builds a counter without labels.
 pub(super) fn counter(name: &str, help: &str, value: u64) -> MetricFamily {
     family(name, help, MetricType::COUNTER, vec![counter_sample(&[], float(value))])
 }
 
-/// A counter with labels: one sample for each.
+/// Builds a counter with one sample per label set.
 pub(super) fn counters<'a>(
     name: &str,
     help: &str,
@@ -56,7 +56,7 @@ pub(super) fn counters<'a>(
     family(name, help, MetricType::COUNTER, samples.into_iter().map(sample).collect())
 }
 
-/// A counter of time, in seconds, with labels: one sample for each.
+/// Builds a counter of seconds with one sample per label set.
 pub(super) fn times<'a>(
     name: &str,
     help: &str,
@@ -74,8 +74,8 @@ fn counter_sample(labels: Labels<'_>, value: f64) -> Metric {
     metric
 }
 
-/// A histogram without labels. `counts`: observations per bucket, not cumulative, one for each
-/// bound and one for what lies above all.
+/// Builds a histogram without labels. `counts` holds the non-cumulative observations per bucket:
+/// one for each bound, and a last one for values above all bounds.
 pub(super) fn histogram(
     name: &str,
     help: &str,

@@ -1,5 +1,4 @@
-//! The events that this coordinator logged while it led, what its health checks found, and which alerts are
-//! raised.
+//! Metrics of logged events, health check results and active alerts.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +8,8 @@ use quorate_core::{Alert, Kind, NoticeKind, Record, Severity, State};
 use super::family::{counter, counters, float, gauge_sample, gauges};
 use crate::activity::{CheckCounts, HealthCounts};
 
-/// Events by type: all of them, so that a rate is there from the start. Checks by name.
+/// Returns the event, check and webhook metrics. Every event type is exported, even at 0, so that
+/// rates exist from the start.
 pub(super) fn families(health: &HealthCounts) -> Vec<MetricFamily> {
     let labels: Vec<_> = NoticeKind::ALL.iter().map(|kind| [("type", kind.as_str())]).collect();
     let count = |kind| health.events.get(kind).copied().unwrap_or(0);
@@ -20,7 +20,7 @@ pub(super) fn families(health: &HealthCounts) -> Vec<MetricFamily> {
     };
     let checks: Vec<_> =
         health.checks.iter().flat_map(|(name, runs)| results((name.as_str(), runs))).collect();
-    // Of one that did not run yet there is nothing to say.
+    // A check that has not run yet has no duration.
     let took = health
         .checks
         .iter()
@@ -65,8 +65,8 @@ pub(super) fn families(health: &HealthCounts) -> Vec<MetricFamily> {
     ]
 }
 
-/// Alerts that are raised, by check and severity: 0 from the start for each check of this
-/// coordinator, and as many series as there are checks.
+/// Counts active alerts by check and severity. Each of this coordinator's checks is exported from
+/// the start, at 0. Cardinality is bounded by the number of checks.
 pub(super) fn alerts(state: &State, health: &HealthCounts) -> MetricFamily {
     let known = health.checks.keys();
     let known = known.flat_map(|check| Severity::ALL.map(|it| ((check.to_string(), it), 0)));

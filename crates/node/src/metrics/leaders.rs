@@ -1,4 +1,4 @@
-//! Changes of leader, as this coordinator sees them.
+//! Metrics of leader changes, as seen by this coordinator.
 
 use prometheus::{IntCounter, Registry};
 use tokio_util::sync::CancellationToken;
@@ -6,12 +6,12 @@ use tokio_util::sync::CancellationToken;
 use super::register;
 use crate::coordinator::Coordinator;
 
-/// Counters of leadership.
+/// Counters of leader changes.
 #[derive(Debug, Clone)]
 pub struct LeaderMetrics {
-    /// Leaders that came, the first one included.
+    /// Number of new leaders seen, including the first.
     pub changes: IntCounter,
-    /// Leaders that were lost before another was known.
+    /// Number of times the leader was lost before a new one was known.
     pub lost: IntCounter,
 }
 
@@ -30,7 +30,7 @@ impl LeaderMetrics {
         }
     }
 
-    /// Counts until `shutdown`.
+    /// Counts leader changes until `shutdown`.
     pub async fn follow(self, coordinator: Coordinator, shutdown: CancellationToken) {
         let mut known = None;
         loop {

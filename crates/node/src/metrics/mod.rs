@@ -1,8 +1,8 @@
-//! What a coordinator counts, for Prometheus.
+//! A coordinator's Prometheus metrics.
 //!
-//! Owns one registry per coordinator (several may live in a process, so nothing is global), the
-//! names of the metrics and how they are rendered. What the state or the status knows is not
-//! counted again: it is read when somebody scrapes ([`StateCollector`], [`StorageCollector`]).
+//! Defines the metric names and their rendering. Each coordinator has its own registry, since a
+//! process may hold several. Values already in the state or the status are not counted again but
+//! read at scrape time ([`StateCollector`], `StorageCollector`).
 //!
 //! Must not know about HTTP.
 
@@ -59,7 +59,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Registers everything that is counted.
+    /// Creates a registry with all counters registered.
     #[must_use]
     pub fn new() -> Self {
         let registry = Registry::new();
@@ -75,24 +75,24 @@ impl Metrics {
         }
     }
 
-    /// Adds whatever another part of the node has to show, such as [`StateCollector`].
+    /// Registers an additional collector, such as [`StateCollector`].
     ///
     /// # Errors
-    /// When it has a metric whose name is taken.
+    /// Fails if one of its metric names is already registered.
     pub fn add(&self, collector: impl Collector + 'static) -> Result<(), prometheus::Error> {
         self.registry.register(Box::new(collector))
     }
 
-    /// The registry, for metrics of an embedder's own.
+    /// Returns the registry, so that an embedder can add its own metrics.
     #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    /// Everything in Prometheus's text format.
+    /// Renders all metrics in Prometheus's text format.
     ///
     /// # Errors
-    /// When a metric cannot be rendered.
+    /// Fails if a metric cannot be encoded.
     pub fn render(&self) -> Result<String, prometheus::Error> {
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text)?;
@@ -106,7 +106,7 @@ impl Default for Metrics {
     }
 }
 
-/// Adds a metric of this module to the registry it was made for.
+/// Registers a built-in metric and returns it. Panics on an invalid or duplicate name.
 fn register<C: Collector + Clone + 'static>(
     registry: &Registry,
     metric: prometheus::Result<C>,

@@ -1,7 +1,8 @@
-//! What pools have, and what of it is granted.
+//! Metrics of the capacity and usage of pools.
 //!
-//! Invariant: labels are bounded. Pools beyond the first by name are summed up under one name, and of
-//! each pool the first resources by name are shown; how many were left out is counted.
+//! Invariant: label cardinality is bounded. Only the first pools by name get their own series, and
+//! the rest are summed under one label. Each pool shows only its first resources by name. The
+//! omitted ones are counted.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +15,13 @@ use super::{
 };
 use crate::config::Metrics as Limits;
 
-/// What pools there are.
+/// Per-pool totals for a scrape.
 #[derive(Debug, Default)]
 pub(super) struct Pools {
     pools: BTreeMap<String, PerPool>,
-    /// Pools that have no series of their own.
+    /// Number of pools without series of their own.
     pub(super) left_out: u64,
-    /// Resources of pools that have none.
+    /// Number of pool resources without series.
     pub(super) resources_left_out: u64,
 }
 
@@ -57,17 +58,17 @@ impl Pools {
         pools
     }
 
-    /// What is granted, by pool and resource.
+    /// Returns the granted amounts by pool and resource.
     pub(super) fn usage(&self) -> Vec<Metric> {
         self.amounts(|amount| amount.granted)
     }
 
-    /// What there is, by pool and resource.
+    /// Returns the capacity by pool and resource.
     pub(super) fn capacity(&self) -> Vec<Metric> {
         self.amounts(|amount| amount.capacity)
     }
 
-    /// How many allocations there are, by pool and state.
+    /// Returns the number of allocations by pool and state.
     pub(super) fn allocations(&self) -> Vec<Metric> {
         let samples = self.pools.iter().flat_map(|(name, pool)| {
             [("granted", pool.granted), ("waiting", pool.waiting)].map(|(state, count)| {
@@ -90,7 +91,7 @@ impl Pools {
 }
 
 impl PerPool {
-    /// Adds a pool; how many of its resources are left out.
+    /// Adds a pool to the totals. Returns how many of its resources were omitted.
     fn add(&mut self, pool: &Pool, in_use: &PoolUse, resources_max: usize) -> u64 {
         self.granted += in_use.grants;
         self.waiting += in_use.allocations - in_use.grants;

@@ -1,4 +1,5 @@
-//! What the process uses of its machine: memory, file descriptors and disk. What the system does not report has no series.
+//! Metrics of the process's memory, file descriptors and disk. Values that the OS does not report
+//! have no series.
 
 use std::{path::PathBuf, sync::Arc, thread, time::Duration};
 
@@ -34,7 +35,7 @@ impl ResourceCollector {
         Self { data_dir, disk: Arc::default(), desc: desc(FREE.0, FREE.1) }
     }
 
-    /// The newest reading. A disk that hangs blocks one thread, and delays only the first scrape.
+    /// Returns the latest reading. A hung disk blocks one thread, and delays only the first scrape.
     fn disk_space(&self) -> Option<DiskSpace> {
         let mut probe = self.disk.0.lock();
         if !probe.is_running {

@@ -1,4 +1,4 @@
-//! Calls on the client address: how many, with which code, how long.
+//! Metrics of RPCs on the client address: count, status code and latency.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -91,7 +91,7 @@ const METHODS: [&str; 73] = [
     "/quorate.v1.SenderService/Check",
 ];
 
-/// Counters of calls. A clone shares them; every call makes some.
+/// RPC counters and latency histograms. Clones share them, and every call makes a few clones.
 #[derive(Debug, Clone)]
 pub struct RpcMetrics {
     requests: IntCounterVec,
@@ -142,7 +142,7 @@ impl RpcMetrics {
         Self { methods: Arc::default(), other, requests, seconds }.with_methods(METHODS)
     }
 
-    /// The same counters, for a layer that serves these methods.
+    /// Returns a handle to the same counters for a layer that serves the methods at `paths`.
     pub(crate) fn with_methods(self, paths: impl IntoIterator<Item = &'static str>) -> Self {
         let method = |path: &'static str| {
             let name = path.strip_prefix("/quorate.v1.").unwrap_or(&path[1..]);
@@ -151,7 +151,7 @@ impl RpcMetrics {
         Self { methods: Arc::new(paths.into_iter().map(method).collect()), ..self }
     }
 
-    /// Counts an answer to a call of the method at `path`.
+    /// Records the status code and latency of a call to the method at `path`.
     pub fn answered(&self, path: &str, code: Code, took: Duration) {
         let method = self.methods.get(path).unwrap_or(&self.other);
         method.seconds.observe(took.as_secs_f64());

@@ -1,4 +1,4 @@
-//! Keep-alives of sessions, as this coordinator's clients send them.
+//! Metrics of the session keep-alives that this coordinator's clients send.
 
 use prometheus::{IntCounter, IntGauge, Registry};
 
@@ -7,13 +7,13 @@ use super::register;
 /// Counters of keep-alives.
 #[derive(Debug, Clone)]
 pub struct SessionMetrics {
-    /// Open streams of keep-alives.
+    /// Open keep-alive streams.
     pub streams: IntGauge,
-    /// Requests that were answered.
+    /// Keep-alive requests served.
     pub requests: IntCounter,
-    /// Keep-alives that were answered, one for each session in a request.
+    /// Keep-alives served, one for each session in a request.
     pub keep_alives: IntCounter,
-    /// Streams that were ended because this coordinator could not tell.
+    /// Streams ended because this coordinator had no leader or quorum, or shut down.
     pub ended: IntCounter,
 }
 

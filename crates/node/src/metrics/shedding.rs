@@ -14,10 +14,10 @@ use crate::identity::Identity;
 /// The minimum time between two log lines about one resource.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-/// What was exhausted.
+/// The exhausted resource that caused a request to be shed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Resource {
-    /// The memory for requests that are received or wait.
+    /// The memory budget for requests that are being received or are queued.
     RequestMemory,
     /// A queue of writes, here or on the leader.
     WriteQueue,
@@ -50,11 +50,11 @@ impl Resource {
     }
 }
 
-/// See the module. A clone is another handle.
+/// Counts and logs shed requests. Clones share the counters.
 #[derive(Debug, Clone)]
 pub(crate) struct Shedding {
     shed: IntCounterVec,
-    /// By resource: when it was last logged.
+    /// When each resource was last logged.
     logged: Arc<Mutex<[Option<Instant>; 4]>>,
 }
 
@@ -70,7 +70,8 @@ impl Shedding {
         Self { shed, logged: Arc::default() }
     }
 
-    /// Counts a request that was shed. The log names its caller: fair queueing sheds from the heaviest.
+    /// Counts a shed request. The log names its caller, because fair queueing sheds from the
+    /// heaviest one.
     pub(crate) fn count(&self, resource: Resource, caller: &Identity) {
         let counter = self.shed.with_label_values(&[resource.label()]);
         counter.inc();

@@ -1,9 +1,9 @@
-//! What the status and the state know, read when somebody scrapes.
+//! Metrics read from the coordinator's status and state at scrape time.
 //!
-//! Invariants: labels are bounded, since networks and pools beyond the first by name are summed up
-//! under one, resources beyond the first are left out, and what was left out is counted; what needs
-//! a look at every partition is looked up again only when the state has changed, and at most once in
-//! [`FRESH_FOR`].
+//! Invariants: label cardinality is bounded. Networks and pools beyond the first by name are summed
+//! under one label, resources beyond the first are omitted, and the omitted ones are counted.
+//! Values that need a scan of all partitions are recomputed only if the state has changed, and at
+//! most once per [`FRESH_FOR`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,7 +33,7 @@ use crate::{
     coordinator::{Coordinator, Role, Status},
 };
 
-/// The label of what is summed up. No name is like it.
+/// The label of aggregated series. It is not a valid name, so it cannot collide with one.
 pub(super) const OTHERS: &str = "(others)";
 const FRESH_FOR: Duration = Duration::from_secs(1);
 const TERM: (&str, &str) = ("quorate_term", "Raft term.");
@@ -46,14 +46,14 @@ pub struct StateCollector {
     seen: Mutex<Seen>,
 }
 
-/// What was seen at earlier scrapes.
+/// The tally cached from an earlier scrape.
 #[derive(Default)]
 struct Seen {
     tally: Option<(Instant, Revision, Tally)>,
 }
 
 impl StateCollector {
-    /// Exports this coordinator, within these limits.
+    /// Creates a collector for `coordinator` with these cardinality limits.
     #[must_use]
     pub fn new(coordinator: Coordinator, limits: Limits) -> Self {
         Self { coordinator, limits, desc: desc(TERM.0, TERM.1), seen: Mutex::default() }
@@ -196,19 +196,19 @@ fn store(state: &State) -> Vec<MetricFamily> {
     ]
 }
 
-/// What partitions, connections and workers there are.
+/// Aggregates over all partitions, connections, workers and pools.
 #[derive(Debug, Default)]
 struct Tally {
     networks: BTreeMap<String, PerNetwork>,
     workers: BTreeMap<WorkerState, u64>,
     demand: Resources,
     capacity: Resources,
-    /// Of these two, what is shown.
+    /// The resources of `demand` and `capacity` that are exported.
     resources: BTreeSet<Name>,
     pools: Pools,
-    /// Networks that have no series of their own.
+    /// Number of networks without series of their own.
     networks_left_out: u64,
-    /// Resources of partitions and workers that have none.
+    /// Number of partition and worker resources without series.
     resources_left_out: u64,
 }
 
@@ -218,7 +218,7 @@ struct PerNetwork {
     states: BTreeMap<PartitionState, u64>,
     load_ppm_sum: u64,
     load_ppm_max: u64,
-    /// By state; None: pending.
+    /// Connection counts by state. `None` is pending.
     connections: BTreeMap<Option<ConnectionState>, u64>,
 }
 
@@ -264,14 +264,14 @@ impl Tally {
     fn workers(&mut self, state: &State) {
         for (_, worker) in state.all::<Worker>() {
             *self.workers.entry(worker.state).or_default() += 1;
-            // One that is down gives nothing.
+            // A worker that is down contributes no capacity.
             if worker.state != WorkerState::Down {
                 self.capacity.add(&worker.capacity, 1);
             }
         }
     }
 
-    /// The same of what is needed as of what is given.
+    /// Picks the resources to export, the same ones for demand and capacity.
     fn choose_resources(&mut self, max: usize) {
         let all: BTreeSet<&Name> =
             self.demand.iter().chain(self.capacity.iter()).map(|(name, _)| name).collect();
@@ -371,13 +371,13 @@ impl Tally {
     }
 }
 
-/// What partitions and connections there are, without the memory of earlier scrapes.
+/// Returns the tally's metrics with default limits, bypassing the cache.
 #[cfg(test)]
 pub(super) fn tally_families(state: &State) -> Vec<MetricFamily> {
     tally_within(state, &Limits::default())
 }
 
-/// The same within other limits.
+/// Like `tally_families`, with the given limits.
 #[cfg(test)]
 pub(super) fn tally_within(state: &State, limits: &Limits) -> Vec<MetricFamily> {
     Tally::of(state, limits).families()

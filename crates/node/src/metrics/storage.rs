@@ -1,4 +1,4 @@
-//! What storage counts, exported.
+//! Exports the storage layer's counters to Prometheus.
 
 use std::sync::{
     Arc,
@@ -18,14 +18,14 @@ const BARRIER: (&str, &str) = (
     "Time to make new log entries durable (fdatasync), in seconds.",
 );
 
-/// Exports a storage's metrics.
+/// Prometheus collector for the storage layer's metrics.
 pub struct StorageCollector {
     storage: Arc<quorate_storage::Metrics>,
     desc: Desc,
 }
 
 impl StorageCollector {
-    /// Exports these.
+    /// Creates a collector that reads `storage` at each scrape.
     #[must_use]
     pub fn new(storage: Arc<quorate_storage::Metrics>) -> Self {
         Self { storage, desc: desc(BARRIER.0, BARRIER.1) }

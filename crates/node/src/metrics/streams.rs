@@ -1,4 +1,4 @@
-//! Change streams: how many there are and what they carry.
+//! Metrics of change streams and their traffic.
 
 use prometheus::{IntCounter, IntGauge, Registry};
 
@@ -9,21 +9,21 @@ use super::register;
 pub struct StreamMetrics {
     /// Open streams.
     pub watchers: IntGauge,
-    /// Changes sent, counted once for each subscriber that they went to.
+    /// Changes sent, counted once per subscriber.
     pub changes: IntCounter,
     /// Messages sent.
     pub messages: IntCounter,
     /// Bytes of messages sent.
     pub bytes: IntCounter,
-    /// Messages put together; the rest of those sent were shared.
+    /// Messages encoded. The other messages sent reused another subscriber's encoding.
     pub encoded: IntCounter,
-    /// Subscribers that lost history and got a new snapshot.
+    /// Subscribers that fell behind the history and got a new snapshot.
     pub resyncs: IntCounter,
-    /// Subscribers that lost history and were told so.
+    /// Subscribers that fell behind the history and were ended with an error.
     pub compacted: IntCounter,
     /// Streams that were ended because this coordinator lost contact or stopped.
     pub ended: IntCounter,
-    /// Streams that were refused because there were too many.
+    /// Streams rejected because of `limits.watchers_max`.
     pub refused: IntCounter,
 }
 

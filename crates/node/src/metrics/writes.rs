@@ -1,19 +1,20 @@
-//! Writes that this coordinator's clients asked for.
+//! Metrics of writes from this coordinator's clients.
 
 use prometheus::{IntCounterVec, IntGauge, Opts, Registry};
 use quorate_proto::Reason;
 
 use super::register;
 
-/// Why a write may have no outcome. Counted from the start, so that a rate is there from the first.
+/// The reasons for which a write can fail without an outcome. Exported from the start, so that
+/// their rates exist.
 const REASONS: [Reason; 3] = [Reason::NoQuorum, Reason::Overloaded, Reason::LimitExceeded];
 
 /// Counters of writes.
 #[derive(Debug, Clone)]
 pub struct WriteMetrics {
-    /// Writes that wait for their outcome.
+    /// Writes in flight.
     pub pending: IntGauge,
-    /// Writes that had no outcome, by reason.
+    /// Writes that failed without an outcome, by reason. Rejected writes are not counted.
     pub failed: IntCounterVec,
 }
 

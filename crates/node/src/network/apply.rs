@@ -1,4 +1,4 @@
-//! Applying a network, with another plan when the first one came too late.
+//! Applies a network definition, and plans again if the plan turns out stale.
 
 use std::sync::Arc;
 
@@ -19,61 +19,63 @@ use crate::{
     planner::{NoPlan, PLANS_MAX, Planner},
 };
 
-/// A network that is now stored as it was described.
+/// The result of a successful apply: the stored network matches the description.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum AppliedNetwork {
-    /// By a command; the numbers are of the network that it made.
+    /// A command was committed. `numbers` describes the resulting network.
     Committed {
-        /// Created or updated; unchanged if somebody else applied the same in the meantime.
+        /// Created or updated, or unchanged if a concurrent apply stored the same description
+        /// first.
         outcome: ApplyOutcome,
-        /// Where it was committed.
+        /// The command's log position and outcome.
         committed: Committed,
-        /// The network.
+        /// Summary figures of the resulting network.
         numbers: NetworkNumbers,
     },
-    /// It was so before, in this view.
+    /// The network already matched the description, so no command was proposed.
     Unchanged {
-        /// Where it was seen.
+        /// The view in which it matched.
         view: Arc<View>,
-        /// The network.
+        /// Summary figures of the existing network.
         numbers: NetworkNumbers,
     },
 }
 
-/// A network was not applied, or it is not known whether it was.
+/// The network was not applied, or the outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ApplyError<E> {
-    /// It never will be: it breaks a rule, or others changed it each time while it was planned.
+    /// Definitely not applied: the description breaks a rule, or concurrent changes made every plan
+    /// stale.
     #[error(transparent)]
     Rejected(Rejection),
-    /// It was not planned: there was no time for it, or the strategy has a bug.
+    /// Planning failed: the deadline passed, or the strategy has a bug.
     #[error(transparent)]
     NoPlan(#[from] NoPlan),
-    /// No answer to a read or a proposal; that error says what became of it.
+    /// A read or proposal got no response. The inner error says whether it may have been applied.
     #[error("no response: {0}")]
     Unanswered(E),
 }
 
-/// A network as somebody wants it.
+/// The desired state of a network, as passed to an apply.
 #[derive(Debug, Clone)]
 pub struct Wanted<'a> {
-    /// Its name.
+    /// The network's name.
     pub name: Name,
-    /// What it should be.
+    /// The desired spec.
     pub spec: NetworkSpec,
-    /// The request, if it may be a repeat: what came of it then is the answer.
+    /// The call id, if the request may be a retry. A retry returns the original outcome.
     pub call: Option<&'a Call>,
-    /// Until when it may wait to be planned.
+    /// Deadline for waiting on the planner.
     pub deadline: Instant,
 }
 
-/// Applies a network: plans on what `read` gives, which must be linearizable, and hands the
-/// command to `propose`. When the plan is stale, plans again; at most [`PLANS_MAX`] times.
+/// Applies a network: plans on the view from `read`, which must be linearizable, and passes the
+/// command to `propose`. A stale plan is recomputed, up to [`PLANS_MAX`] plans in total.
 ///
 /// # Errors
-/// [`ApplyError`]. Nothing was changed unless it came from `propose`.
+/// Fails with an [`ApplyError`]. Nothing was changed unless the error came from `propose`.
 pub async fn apply_network<E, R, P>(
     planner: &Planner,
     wanted: Wanted<'_>,
@@ -148,7 +150,8 @@ where
     }
 }
 
-/// What an apply did to the spec, the resulting generation, and whether the options changed.
+/// Extracts an apply's effect on the spec, the resulting generation, and whether the options
+/// changed.
 fn effect(reply: &Reply) -> Option<(ApplyOutcome, Generation, bool)> {
     match *reply {
         Reply::ApplyNetwork { outcome, generation } => Some((outcome, generation, false)),

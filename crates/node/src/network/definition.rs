@@ -1,4 +1,4 @@
-//! From a spec and its options to the one command that applies both. Pure.
+//! Plans the single command that applies a spec together with its options. Pure.
 
 use quorate_core::{
     ApplyNetwork, Command, Key, Name, NetworkSpec, Record, Rejection, State,
@@ -10,7 +10,7 @@ use quorate_plan::Strategies;
 
 use super::planned::{Planned, asked_for, places, plan_with_options, stored};
 
-/// A network's options. Only a direct write of the entry can make them invalid.
+/// Reads a network's stored options. Only a direct write of the entry can make them invalid.
 pub(crate) fn stored_options(state: &State, name: &Name) -> serde_json::Result<NetworkOptions> {
     match state.get(&Key::entry(options_key(name))).map(|record| &record.value) {
         Some(Record::Entry(entry)) => NetworkOptions::decode(&entry.value),
@@ -48,7 +48,7 @@ pub(crate) fn plan_definition(
     Ok(Planned::Change(command, numbers))
 }
 
-/// The plan that leaves an existing network as it is.
+/// Returns a plan that leaves an existing network unchanged.
 fn current(state: &State, name: &Name) -> ApplyNetwork {
     let (modified, network) = stored(state, name).expect("an unchanged network exists");
     let spec = network.spec.clone();

@@ -1,8 +1,8 @@
-//! Which partitions wait for an owner, and who could be it. Pure.
+//! The assigner's index of unassigned partitions and candidate workers. Pure.
 //!
-//! Follows the state change by change, so that a look costs what has changed and not what there
-//! is. All of it but one hint can be had from the state again: from whom a partition was asked
-//! back, for anybody else.
+//! Updated incrementally, so that the cost of a reconcile pass depends on the changes and not on
+//! the size of the state. It can be rebuilt from the state, except for one hint: the worker that
+//! was asked to release a partition, which the next grant should avoid.
 
 use std::collections::BTreeMap;
 
@@ -14,34 +14,35 @@ use quorate_plan::cluster::{Candidate, ClusterView, Wish, grant};
 
 use crate::controller::changes::{self, Changed};
 
-/// See the module.
+/// Incremental index of unassigned partitions and the workers that could own them.
 #[derive(Debug)]
 pub(super) struct Ledger {
-    /// Everything up to this revision is in it.
+    /// The last revision included in the index.
     seen: Revision,
     /// The partitions without an owner.
     waiting: BTreeMap<PartitionId, Wish>,
-    /// The workers that take partitions.
+    /// The workers that accept partitions.
     active: BTreeMap<Name, SessionId>,
-    /// How many partitions each worker owns; those that are to be released too.
+    /// Number of partitions that each worker owns, including those being released.
     owned: BTreeMap<Name, u64>,
-    /// Who has what, for placement. None: that has to be looked at anew when something is granted.
+    /// Cached input for placement. `None` if it must be rebuilt before the next grant.
     view: Option<ClusterView>,
-    /// What was looked for in vain. None: what is waiting, or who is there, has changed since.
+    /// The last attempt that granted nothing. `None` if a worker or partition has changed since.
     tried: Option<Tried>,
 }
 
-/// A look in vain.
+/// The inputs of a pass that granted nothing, kept to avoid repeating it.
 #[derive(Debug)]
 struct Tried {
-    /// Who could have been granted more.
+    /// The candidate workers and their remaining capacity.
     candidates: BTreeMap<Name, Candidate>,
-    /// The bytes that all that waits would take at most: nobody needs room for more.
+    /// Upper bound on the bytes that all waiting partitions need. Capacity above this is
+    /// irrelevant.
     bytes: u64,
 }
 
 impl Ledger {
-    /// Looks at everything.
+    /// Builds the index with a full scan of the state.
     pub(super) fn of(state: &State) -> Self {
         let mut ledger = Self {
             seen: state.revision(),
@@ -59,7 +60,8 @@ impl Ledger {
         ledger
     }
 
-    /// Looks at what has changed, or at everything when that is not known any more.
+    /// Applies the changes since `seen`, or rebuilds the index if they are no longer in the
+    /// history.
     pub(super) fn follow(&mut self, state: &State) {
         let Some(changes) = changes::since(state, self.seen) else {
             *self = Self::of(state);
@@ -76,13 +78,13 @@ impl Ledger {
         self.seen = state.revision();
     }
 
-    /// Whether anything waits, and anybody takes partitions.
+    /// Returns whether a partition is unassigned and a worker accepts partitions.
     pub(super) fn has_work(&self) -> bool {
         !self.waiting.is_empty() && !self.active.is_empty()
     }
 
-    /// What should be granted next, in the state that was followed last. A glance when that was in vain and
-    /// nothing has changed.
+    /// Computes the next grants. `state` must be the one last passed to `follow`. Returns early if
+    /// the last attempt granted nothing and its inputs are unchanged.
     pub(super) fn grants(&mut self, state: &State) -> Vec<Grant> {
         if !self.has_work() {
             return Vec::new();
@@ -110,7 +112,7 @@ impl Ledger {
         grants
     }
 
-    /// What the records of all that waits would take, whoever gets them.
+    /// Returns an upper bound on the record bytes of all waiting partitions, for any owner.
     fn bytes_wanted(&self, state: &State) -> u64 {
         let Some((worker, session)) = self.active.iter().max_by_key(|it| it.0.as_str().len())
         else {
@@ -128,7 +130,7 @@ impl Ledger {
         let settings = state.settings();
         let candidates = self.active.iter().map(|(name, session)| {
             let owned = self.owned.get(name).copied().unwrap_or(0);
-            // A session ends at one revision, so what it may hold, of all kinds, is bounded.
+            // A session ends in a single revision, so its records of all kinds are limited.
             let held = state.bound_to(*session).map_or(0, |held| held.len() as u64);
             let room = settings.worker_partitions_max.saturating_sub(owned);
             let room = room.min(settings.session_records_max.saturating_sub(held));
@@ -192,7 +194,7 @@ impl Ledger {
     }
 }
 
-/// What was tried follows from nothing.
+/// Ignores the caches `view` and `tried`.
 #[cfg(test)]
 impl PartialEq for Ledger {
     fn eq(&self, other: &Self) -> bool {
@@ -201,7 +203,7 @@ impl PartialEq for Ledger {
     }
 }
 
-/// Leaves nobody more room in bytes than this.
+/// Caps each candidate's remaining bytes at `bytes`.
 fn limit(candidates: &mut BTreeMap<Name, Candidate>, bytes: u64) {
     candidates.values_mut().for_each(|it| it.bytes_left = it.bytes_left.min(bytes));
 }
@@ -215,12 +217,12 @@ fn partition(record: &Record) -> Option<&Partition> {
 
 #[cfg(test)]
 impl Ledger {
-    /// Forgets what cannot be had from the state again.
+    /// Clears the hints that cannot be rebuilt from the state.
     pub(super) fn forget_hints(&mut self) {
         self.waiting.values_mut().for_each(|wish| wish.avoid = None);
     }
 
-    /// Whether any worker takes partitions.
+    /// Returns whether any worker accepts partitions.
     pub(super) fn has_takers(&self) -> bool {
         !self.active.is_empty()
     }

@@ -1,6 +1,7 @@
-//! Grants partitions that nobody owns to workers that take them.
+//! Grants unassigned partitions to workers that accept them.
 //!
-//! Looks when something has changed. A write that concerns neither workers nor partitions costs it a glance.
+//! Reconciles on every change. Writes that affect neither workers nor partitions cost almost
+//! nothing.
 
 mod ledger;
 #[cfg(test)]
@@ -15,13 +16,14 @@ use crate::activity::{ControllerName, HoldReason};
 
 /// Maximum number of grants in one command.
 const GRANTS_MAX: usize = 1_000;
-/// The rest between two looks, milliseconds: what arrives in a burst is granted together, and evenly.
+/// Pause between reconcile passes, in milliseconds, so that a burst of partitions is granted
+/// together and spread evenly.
 const REST_MS: u64 = 10;
 
-/// See the module.
+/// The controller that grants unassigned partitions.
 #[derive(Debug, Default)]
 pub(super) struct Assigner {
-    /// None: it has yet to look.
+    /// `None` before the first reconcile pass.
     ledger: Option<Ledger>,
     batch: Batch<GRANTS_MAX>,
 }
@@ -42,7 +44,7 @@ impl Controller for Assigner {
 
     fn plan(&mut self, state: &State, _: &Strategies, _: Now) -> Plan {
         let grants = self.ledger.as_mut().map(|ledger| ledger.grants(state)).unwrap_or_default();
-        // Those that do not fit any more when they are applied are left out there.
+        // Apply skips grants that are no longer valid.
         let act = |grants: &[_]| Act {
             command: Command::AssignPartitions { grants: grants.to_vec() },
             reason: String::new(),

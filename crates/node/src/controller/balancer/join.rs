@@ -1,7 +1,7 @@
 //! Gives workers that joined their share as soon as they are due, regardless of cooldowns and move budgets.
 //!
-//! Plans only while a worker is due ([`Joins`]), and then only after workers or owners have changed. Any other
-//! write costs it one read of the event.
+//! Plans only while a worker is due ([`Joins`]), and then only after workers or owners have
+//! changed. Any other write costs one read of its event.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ const REST_MS: u64 = 50;
 /// Maximum number of moves that the reason of a command describes.
 const DESCRIBED_MAX: usize = 4;
 
-/// See the module.
+/// The controller that moves partitions to newly joined workers.
 #[derive(Debug, Default)]
 pub(in crate::controller) struct JoinBalancer {
     joins: Joins,

@@ -21,7 +21,8 @@ use crate::activity::ControllerName;
 const INTERVAL_MS_MAX: u64 = 1_000;
 /// How long a worker stays due. Covers an election, and the next steps of a rolling restart.
 const OPEN_MS: u64 = 30_000;
-/// After it has been due for this long, a load report ends that: following loads needs the cooldown.
+/// Once a worker has been due for this long, a load report ends its due period: balancing by load
+/// needs the cooldown.
 const SETTLE_MS: u64 = 3_000;
 /// How long joins and departures are remembered.
 const MEMORY_MS: u64 = 600_000;
@@ -34,10 +35,11 @@ const UNSTABLE_POINTS: u32 = 4;
 const BACKOFF_MS_MIN: u64 = 8_000;
 const BACKOFF_MS_MAX: u64 = 300_000;
 
-/// See the module.
+/// Tracks recent worker joins and departures, to decide when each joined worker is due for its
+/// share.
 #[derive(Debug, Default)]
 pub(super) struct Joins {
-    /// Everything up to this revision was read.
+    /// The last revision that was read.
     seen: Revision,
     /// Active workers that joined within [`MEMORY_MS`].
     joins: BTreeMap<Name, Join>,
@@ -52,7 +54,7 @@ pub(super) struct Joins {
 #[derive(Debug)]
 struct Join {
     at_ms: u64,
-    /// Of the departures before it.
+    /// Penalty points of the worker's departures before this join.
     points: u32,
     /// When balancing was last switched on or off since. A join during maintenance is served afterwards.
     switched_ms: u64,
@@ -61,7 +63,8 @@ struct Join {
 }
 
 impl Joins {
-    /// Reads the new events. Returns whether they may have changed what a worker's share is, or who has it.
+    /// Reads the new events. Returns whether they may have changed a worker's share or a
+    /// partition's owner.
     pub(super) fn follow(&mut self, state: &State, now_ms: u64) -> bool {
         let from = self.seen.next().max(state.history().oldest());
         let mut changed = from > self.seen.next();
@@ -84,7 +87,7 @@ impl Joins {
         changed
     }
 
-    /// The workers that need special treatment now.
+    /// Classifies the recently joined workers as expected, unstable or due.
     pub(super) fn joiners(&self, state: &State, now_ms: u64) -> Joiners {
         let mut joiners = Joiners::default();
         joiners.pinned.extend(self.pinned.keys().cloned());
@@ -104,7 +107,7 @@ impl Joins {
         joiners
     }
 
-    /// Milliseconds until the next worker is due.
+    /// Returns the milliseconds until the next worker is due.
     pub(super) fn next_due_ms(&self, state: &State, now_ms: u64) -> Option<u64> {
         let delays = self.delays(state).into_iter();
         let left =
@@ -112,7 +115,7 @@ impl Joins {
         left.filter(|left_ms| *left_ms > 0).min()
     }
 
-    /// How long after its join each worker is due.
+    /// Returns how long after its join each worker is due, in milliseconds.
     fn delays(&self, state: &State) -> Vec<(&Name, &Join, u64)> {
         let settings = state.settings();
         if !serves_joins(settings) {
@@ -129,8 +132,8 @@ impl Joins {
         self.joins.iter().map(|(name, join)| (name, join, delay_ms(name, join))).collect()
     }
 
-    /// The fewest points among active workers with the same components. Restarts that they all share, as in
-    /// repeated deployments or an outage of the coordinators, count against none of them.
+    /// Returns the fewest points among active workers with the same components. Restarts that they
+    /// all share, as in repeated deployments or a coordinator outage, count against none of them.
     fn baselines<'a>(&self, state: &'a State) -> BTreeMap<Vec<&'a str>, u32> {
         let mut baselines = BTreeMap::new();
         for (name, worker) in state.all::<Worker>().filter(|(_, worker)| is_active(worker)) {
@@ -198,7 +201,7 @@ impl Joins {
         }
     }
 
-    /// Notes an operator's move, to a given worker or to any other.
+    /// Records a manual move by an operator, with or without a target worker.
     fn read_partition(
         &mut self,
         id: PartitionId,
@@ -217,7 +220,7 @@ impl Joins {
     }
 }
 
-/// Whether workers that join get their share promptly.
+/// Returns whether joining workers get their share promptly.
 pub(super) fn serves_joins(settings: &Settings) -> bool {
     settings.balance_interval_ms <= INTERVAL_MS_MAX
 }

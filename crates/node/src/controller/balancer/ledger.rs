@@ -1,6 +1,7 @@
-//! The cluster as the balancer sees it, kept up with its state: a look costs what has changed. Pure.
+//! The balancer's view of the cluster, updated incrementally so that the cost of a reconcile pass
+//! depends only on the changes. Pure.
 //!
-//! All of it can be had from the state and the time again.
+//! It can be rebuilt entirely from the state and the current time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,34 +10,34 @@ use quorate_plan::cluster::{ClusterError, ClusterView};
 
 use crate::controller::{changes, timeline::Timeline};
 
-/// See the module.
+/// The balancer's cluster view, plus the partitions that are being released or may be in cooldown.
 #[derive(Debug)]
 pub(super) struct Ledger {
-    /// Everything up to this revision is in it.
+    /// The last revision included in the view.
     seen: Revision,
     view: ClusterView,
-    /// What is to be released.
+    /// Partitions that are being released.
     releasing: BTreeSet<PartitionId>,
-    /// Of the other partitions, those that may have been granted lately, by the revision of their epoch.
+    /// The other partitions that may still be in cooldown, keyed by the revision of their epoch.
     grants: BTreeMap<Revision, Cohort>,
-    /// Where each of them is in `grants`.
+    /// Reverse index of `grants`.
     granted_at: BTreeMap<PartitionId, Revision>,
 }
 
-/// Partitions that were granted at one revision, or got or lost processes: both begin an epoch, and after
-/// both their load is yet to be seen. Their cooldown ends at the same time.
+/// Partitions whose epoch began at the same revision, by a grant or by gaining or losing processes.
+/// In both cases their load has not been observed yet. Their cooldown ends at the same time.
 #[derive(Debug, Default)]
 struct Cohort {
     partitions: BTreeSet<PartitionId>,
-    /// What the view says of them.
+    /// Whether the view currently marks them as in cooldown.
     rests: bool,
 }
 
 impl Ledger {
-    /// Looks at everything.
+    /// Builds the ledger with a full scan of the state.
     ///
     /// # Errors
-    /// None for a state whose invariants hold.
+    /// Fails only if the state violates its invariants.
     fn of(state: &State) -> Result<Self, ClusterError> {
         let view = ClusterView::of(state)?;
         let (releasing, grants, granted_at) = Default::default();
@@ -45,7 +46,8 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// Looks at what has changed since, or at everything when more has than can be followed.
+    /// Updates `known` with the changes since its revision, or rebuilds it if they cannot be
+    /// applied incrementally.
     ///
     /// # Errors
     /// As [`Ledger::of`].
@@ -64,30 +66,30 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// The cluster.
     pub(super) fn view(&mut self) -> &mut ClusterView {
         &mut self.view
     }
 
-    /// How many partitions there are, and how many are to be released.
+    /// Returns the total number of partitions and the number being released.
     pub(super) fn counts(&self) -> (u64, u64) {
         (self.view.partitions().len() as u64, self.releasing.len() as u64)
     }
 
-    /// Lets rest what was granted lately. Returns how many stay for no other reason.
+    /// Marks recently granted partitions as in cooldown. Returns how many the cooldown holds in
+    /// place.
     pub(super) fn rest(&mut self, state: &State, timeline: &Timeline, now_ms: u64) -> u64 {
         let cooldown_ms = state.settings().balance_cooldown_ms;
         let mut resting = 0;
         let Self { view, grants, granted_at, .. } = self;
         grants.retain(|revision, cohort| {
-            // A grant from far in the future counts as long ago: a clock was wrong then.
+            // A grant timestamped far in the future counts as old: the clock was wrong then.
             let granted_ms = timeline.time_ms(state, *revision);
             let rests = now_ms.abs_diff(granted_ms) < cooldown_ms;
             if std::mem::replace(&mut cohort.rests, rests) != rests {
                 cohort.partitions.iter().for_each(|id| view.rest(id, rests));
             }
             resting += if rests { cohort.partitions.len() as u64 } else { 0 };
-            // One from the future rests when its time has come.
+            // Keep a cohort with a future timestamp: its cooldown applies when that time comes.
             let may_rest = now_ms < granted_ms.saturating_add(cooldown_ms);
             if !may_rest {
                 cohort.partitions.iter().for_each(|id| _ = granted_at.remove(id));
@@ -97,7 +99,7 @@ impl Ledger {
         resting
     }
 
-    /// Takes in a partition that the view has just read from the state.
+    /// Indexes a partition that the view has just read from the state.
     fn take(&mut self, id: PartitionId, partition: Option<&Partition>) {
         self.releasing.remove(&id);
         if let Some(cohort) = self.granted_at.remove(&id).and_then(|at| self.grants.get_mut(&at)) {

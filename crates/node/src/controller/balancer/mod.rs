@@ -1,15 +1,15 @@
-//! Moves partitions to workers that suit them better: asks their owners to release them.
+//! Moves partitions to better-suited workers by asking their owners to release them.
 //!
 //! ```text
 //! every balance_interval_ms: state -> moves (pure) -> MovePartitions { moves, basis }
 //!                                                       owner releases -> assigner grants, to the target
 //! ```
 //!
-//! A plan is made on one state and refused when what it relies on has changed since: then it is planned
-//! again, a few times. When a look found nothing to do, the next ones cost a glance until workers,
-//! partitions, connections, settings or loads change.
+//! A plan is computed on one state and rejected if its basis has changed since; it is then
+//! recomputed a few times. After a reconcile pass with nothing to do, later passes return early
+//! until workers, partitions, connections, settings or loads change.
 //!
-//! Workers that join are served by [`JoinBalancer`], and left alone here until they are due.
+//! Joining workers are handled by [`JoinBalancer`], and get no partitions here until they are due.
 
 mod join;
 mod joins;
@@ -37,19 +37,19 @@ use crate::{
     planner::PLANS_MAX,
 };
 
-/// When a limit refuses all moves together, this number of them is tried one by one.
+/// Maximum number of moves retried one by one after a limit rejects the whole batch.
 const SINGLY_MAX: usize = 8;
 
-/// See the module.
+/// The controller that periodically rebalances partitions across workers.
 #[derive(Debug, Default)]
 pub(super) struct Balancer {
-    /// Up to this revision there is nothing to do, whatever the time.
+    /// The revision up to which there is nothing to do, however much time passes.
     settled: Option<Revision>,
-    /// None: it has yet to look.
+    /// `None` before the first reconcile pass.
     ledger: Option<Ledger>,
     joins: Joins,
     timeline: Timeline,
-    /// What was planned last.
+    /// The moves of the last plan.
     planned: Vec<PlannedMove>,
 }
 
@@ -113,7 +113,7 @@ fn act(moves: &[PlannedMove], basis: Basis) -> Act {
     }
 }
 
-/// How many moves there are of each cause, in words.
+/// Formats the number of moves per cause.
 fn reason(moves: &[PlannedMove]) -> String {
     let mut counts: BTreeMap<MoveCause, usize> = BTreeMap::new();
     moves.iter().for_each(|(.., cause)| *counts.entry(*cause).or_default() += 1);
@@ -125,7 +125,8 @@ fn reason(moves: &[PlannedMove]) -> String {
     words
 }
 
-/// Whether nothing has changed since that could move a partition. What is not known any more has.
+/// Returns whether nothing that could move a partition has changed after `since`. Returns false if
+/// the history no longer reaches back that far.
 fn is_unchanged(state: &State, since: Revision) -> bool {
     let from = since.next();
     if from < state.history().oldest() || state.revision() < since {

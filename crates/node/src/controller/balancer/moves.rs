@@ -1,8 +1,8 @@
-//! What the balancer moves, from a state and the time. Pure.
+//! Computes the balancer's moves from a state and the time. Pure.
 //!
-//! Invariants: what is moved is part of a plan that begins with where everything is, and on its way to;
-//! what is on its way counts against the budget; what was granted lately stays unless it must leave.
-//! Nothing is remembered that is not in the state, so that a change of leader changes nothing.
+//! Invariants: every move belongs to a plan that starts from the current placement, including
+//! in-flight moves; in-flight moves count against the budget; a recently granted partition stays
+//! unless it must leave. Everything is derived from the state, so a leader change has no effect.
 
 use std::collections::BTreeSet;
 
@@ -24,24 +24,25 @@ use crate::{
 /// Parts per million.
 const WHOLE_PPM: u64 = 1_000_000;
 
-/// A partition, the worker that is to have it next, and why.
+/// A partition, its target worker and the cause of the move.
 pub(crate) type PlannedMove = (PartitionId, Name, MoveCause);
 
-/// What owners are asked to release.
+/// The partitions that owners are asked to release in one pass.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MovePlan {
-    /// Empty: all is as it should be.
+    /// Empty if nothing needs to move.
     pub(crate) moves: Vec<PlannedMove>,
-    /// Where the first of them go, with the loads of the workers.
+    /// Description of the first few moves, with the workers' loads.
     pub(crate) why: String,
-    /// What they were planned on.
+    /// The state that the moves were planned on.
     pub(crate) basis: Basis,
-    /// Partitions that stay only because they were granted lately: another look may move them.
+    /// Number of partitions held in place only by the cooldown. A later pass may move them.
     pub(crate) resting: u64,
 }
 
 impl MovePlan {
-    /// What can be moved first. What waits for others is planned again when they have gone.
+    /// Takes the first wave of `plan`. Moves that depend on it are planned again once it has
+    /// completed.
     pub(crate) fn of(plan: &Plan) -> Self {
         let first = plan.waves.first().into_iter().flatten();
         let owned = first.filter(|one| one.from.is_some());
@@ -54,10 +55,10 @@ impl MovePlan {
     }
 }
 
-/// How many moves are told with their numbers.
+/// Maximum number of moves described in detail.
 const TOLD_MAX: usize = 4;
 
-/// `net/0 from a (95%) to b (20%)`.
+/// Formats a move as `net/0 from a (95%) to b (20%)`.
 fn told(plan: &Plan, one: &Move) -> String {
     let worker = |name: &Name| {
         let standing = plan.before.workers.iter().find(|it| it.worker == *name);
@@ -68,7 +69,7 @@ fn told(plan: &Plan, one: &Move) -> String {
     format!("{} from {from} to {}", one.partition, worker(&one.to))
 }
 
-/// None: no worker has it.
+/// Maps the planner's reason to a cause. Returns `None` if the partition has no owner.
 fn cause(reason: &MoveReason) -> Option<MoveCause> {
     Some(match reason {
         MoveReason::Evacuate(_) => MoveCause::Evacuate,
@@ -80,11 +81,11 @@ fn cause(reason: &MoveReason) -> Option<MoveCause> {
     })
 }
 
-/// Plans at a time, milliseconds since 1970, with what is known of an earlier state. The `excluded` workers
-/// get no partitions.
+/// Plans the moves at `now_ms` (Unix milliseconds), updating the ledger `known` from an earlier
+/// state. The `excluded` workers get no partitions.
 ///
 /// # Errors
-/// When the maximum number of partitions is being moved.
+/// Fails if the maximum number of moves is already in flight.
 pub(super) fn plan(
     known: &mut Option<Ledger>,
     state: &State,
@@ -102,7 +103,7 @@ pub(super) fn plan(
     let settings = state.settings();
     let (partitions, under_way) = ledger.counts();
     let left = policy(settings, partitions, under_way);
-    // What must leave is moved all the same.
+    // Mandatory moves happen even when the budget is used up.
     let needed = || BalancePolicy { moves: MoveScope::Needed, ..BalancePolicy::of(settings) };
     let policy = left.unwrap_or_else(needed);
     let resting = ledger.rest(state, timeline, now_ms);
@@ -114,15 +115,16 @@ pub(super) fn plan(
     Ok(plan)
 }
 
-/// Plans as the settings say, but for what holds the balancer back.
+/// Plans with the current settings, ignoring anything that pauses or delays the balancer.
 ///
 /// # Errors
-/// None for a state whose invariants hold.
+/// Fails only if the state violates its invariants.
 pub(crate) fn plan_now(state: &State) -> Result<Plan, ClusterError> {
     Ok(rebalance(&ClusterView::of(state)?, &BalancePolicy::of(state.settings())))
 }
 
-/// What may still be moved while some are on their way. None: nothing.
+/// Returns the policy with its move budget reduced by the in-flight moves, or `None` if no budget
+/// is left.
 fn policy(settings: &Settings, partitions: u64, under_way: u64) -> Option<BalancePolicy> {
     let full = BalancePolicy::of(settings);
     let of_all = |ppm: u32| partitions.saturating_mul(u64::from(ppm)) / WHOLE_PPM;

@@ -1,9 +1,9 @@
-//! Retries connections that broke, and gives up those that nobody reports.
+//! Retries broken connections, and times out those that no worker reports on.
 //!
-//! What exists, and with which owners, follows in apply, at the revision that changes it: this
-//! controller only knows how long something has lasted, which no command tells. Every step names the
-//! revision of the status that it is due for, so that apply leaves out what was overtaken. A new
-//! leader waits for everything from the start: nothing breaks because the leader changed.
+//! Apply maintains which connections exist and their owners, at the revision that changes them.
+//! This controller only tracks elapsed time, which no command carries. Every step names the
+//! revision of the status it applies to, so apply skips stale steps. A new leader restarts all
+//! timers, so a leader change breaks no connection.
 
 #[cfg(test)]
 mod tests;
@@ -18,10 +18,10 @@ use self::timers::Timers;
 use super::runner::{Act, Batch, Controller, Now, Outcome, Pace, Plan, Tally};
 use crate::activity::{ControllerName, HoldReason};
 
-/// Maximum number of steps in one command. There is one command an interval.
+/// Maximum number of steps in one command. One command is sent per interval.
 const STEPS_MAX: usize = 2_000;
 
-/// See the module.
+/// The controller that drives connection retries and timeouts.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionManager {
     timers: Timers,
@@ -38,7 +38,7 @@ impl Controller for ConnectionManager {
 
     fn follow(&mut self, state: &State, now: Now) -> bool {
         if Self::held(state.settings()).is_some() {
-            // What lasted while it was switched off does not count.
+            // Time that passes while the controller is disabled does not count.
             self.timers = Timers::default();
             return false;
         }
@@ -62,7 +62,7 @@ impl Controller for ConnectionManager {
     }
 }
 
-/// The states that connections came to.
+/// Returns the connection states that `event` wrote.
 fn new_states(event: &Event) -> Vec<&'static str> {
     let statuses =
         event.changes.iter().filter_map(|change| match &change.current.as_ref()?.value {
@@ -72,7 +72,7 @@ fn new_states(event: &Event) -> Vec<&'static str> {
     statuses.collect()
 }
 
-/// What is due how often, in words.
+/// Formats the number of steps per action.
 fn reason(steps: &[ConnectionStep]) -> String {
     let mut words = String::new();
     for (due, what) in [

@@ -1,8 +1,8 @@
-//! What is due for connections, and when. Pure: times are milliseconds of a clock that does not go back.
+//! Retry and timeout timers for connections. Pure: times are milliseconds on a monotonic clock.
 //!
-//! Follows the state change by change, so that a look costs what has changed and not what there
-//! is. A status that stays the same keeps its time, also when the history of what came between is
-//! gone.
+//! Updated incrementally, so that the cost of a reconcile pass depends on the changes and not on
+//! the size of the state. An unchanged status keeps its timer, even if the intervening history has
+//! been compacted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,35 +13,35 @@ use quorate_core::{
 
 use crate::controller::changes::{self, Changed};
 
-/// See the module.
+/// The pending timers, at most one per connection.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
-    /// Everything up to this revision is in it. None: nothing was looked at.
+    /// The last revision that was processed. `None` before the first scan.
     seen: Option<Revision>,
-    /// By connection.
+    /// Timers by connection.
     waiting: BTreeMap<ConnectionId, Waiting>,
-    /// The same, by time.
+    /// The same timers, ordered by deadline.
     queue: BTreeSet<(u64, ConnectionId)>,
 }
 
-/// What is due for one connection.
+/// The timer of one connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Waiting {
     at_ms: u64,
-    /// The revision of the status that it is due for.
+    /// The revision of the status that the timer belongs to.
     modified: Revision,
     due: ConnectionAction,
-    /// The time from when it was noticed until it is due.
+    /// Delay from first observing the status until the deadline.
     after_ms: u64,
 }
 
 impl Timers {
-    /// How many connections wait for something.
+    /// Returns the number of connections with a pending timer.
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Looks at what has changed, or at everything when that is not known.
+    /// Applies the changes since `seen`, or rescans the state if they are not available.
     pub(super) fn follow(&mut self, state: &State, now_ms: u64) {
         match self.seen.and_then(|seen| changes::since(state, seen)) {
             Some(changes) => {
@@ -63,7 +63,7 @@ impl Timers {
         known.into_iter().chain(there).for_each(|id| self.note(state, &id, now_ms));
     }
 
-    /// What is due for a connection as it is now.
+    /// Updates a connection's timer from its current status.
     fn note(&mut self, state: &State, id: &ConnectionId, now_ms: u64) {
         let next = waiting(state, id, now_ms);
         let known = self.waiting.get(id).copied();
@@ -83,7 +83,8 @@ impl Timers {
         }
     }
 
-    /// What is due now, what is due longest first. It stays due until its status has changed.
+    /// Returns up to `max` expired timers, the most overdue first. A timer stays due until its
+    /// status changes.
     pub(super) fn due(&self, now_ms: u64, max: usize) -> Vec<ConnectionStep> {
         let due = self.queue.iter().take_while(|(at_ms, _)| *at_ms <= now_ms).take(max);
         let step = |(_, id): &(u64, ConnectionId)| {
@@ -94,13 +95,14 @@ impl Timers {
     }
 }
 
-/// What a connection waits for that is seen now for the first time.
+/// Returns the timer for a connection whose current status is first observed at `now_ms`, if it
+/// needs one.
 fn waiting(state: &State, id: &ConnectionId, now_ms: u64) -> Option<Waiting> {
     let record = state.get(&Key::connection_status(id))?;
     let Record::ConnectionStatus(status) = &record.value else { return None };
     let policy = &state.connection(id)?.policy;
     let (due, after_ms) = match status.state {
-        // Nobody has ever said anything of it: there may be nobody who does.
+        // No worker has ever reported on this connection, and perhaps none will.
         ConnectionState::Connecting if status.attempts == 0 && status.error.is_empty() => {
             return None;
         }
@@ -116,7 +118,7 @@ fn waiting(state: &State, id: &ConnectionId, now_ms: u64) -> Option<Waiting> {
 
 #[cfg(test)]
 impl Timers {
-    /// What is waited for, without the times.
+    /// Returns the pending timers without their deadlines.
     pub(super) fn parts(&self) -> Vec<(ConnectionId, Revision, ConnectionAction)> {
         assert_eq!(self.queue.len(), self.waiting.len());
         let all = self.waiting.iter();

@@ -1,4 +1,4 @@
-//! Workers that run what the state says, and report what they see.
+//! Simulated workers that run their assigned partitions and report load and throughput.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -22,12 +22,12 @@ use crate::{
 
 const WORKERS: [&str; 3] = ["a", "b", "c"];
 const CORES: u64 = 16;
-/// How long a process takes to start elsewhere, in seconds.
+/// Time to start a process after a move, in seconds.
 const START_S: u64 = 3;
 /// How often workers report, in seconds.
 const REPORT_S: u64 = 5;
 
-/// Where a process runs, and as what.
+/// A process's partition, worker and instance count.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Place {
     partition: Option<PartitionId>,
@@ -38,17 +38,17 @@ struct Place {
 pub(super) struct Cluster {
     pub(super) state: State,
     pub(super) flow: Flow,
-    /// Up to where it is known what is to run.
+    /// The revision at which `places` was last updated.
     followed: Option<Revision>,
     places: [Place; STAGES.len()],
-    /// From when on each process works.
+    /// The second from which each process is running.
     ready: [u64; STAGES.len()],
-    /// What each had done at the last report. None: it ran otherwise then.
+    /// Each process's counters at the last report. `None` if its `Place` has changed since.
     reported: [Option<Done>; STAGES.len()],
 }
 
 impl Cluster {
-    /// A new cluster of three workers, and a network in one partition.
+    /// Creates a cluster of three workers, with a network in one partition.
     pub(super) fn new() -> Self {
         let mut state = empty_state();
         let settings = InitialSettings::default().of_new_cluster().command();
@@ -75,7 +75,7 @@ impl Cluster {
         done.expect("what workers say is accepted");
     }
 
-    /// Lets a second pass. Gives how many instances run.
+    /// Simulates one second. Returns the number of running instances.
     pub(super) fn second(&mut self, load: &Load, second: u64) -> u32 {
         if self.followed != Some(self.state.revision()) {
             self.release(second);
@@ -95,7 +95,7 @@ impl Cluster {
         powers.iter().map(|power| power.instances).sum()
     }
 
-    /// Workers give back what they are asked for.
+    /// Releases the partitions that workers were asked to release.
     fn release(&mut self, second: u64) {
         let asked = self.state.all::<Partition>().filter_map(|(id, partition)| {
             let is_asked =
@@ -107,7 +107,7 @@ impl Cluster {
         }
     }
 
-    /// Runs what is assigned.
+    /// Updates `places` from the current assignment.
     fn follow(&mut self, second: u64) {
         let mut places: BTreeMap<String, Place> = BTreeMap::new();
         for (id, partition) in self.state.all::<Partition>() {
@@ -165,11 +165,11 @@ impl Cluster {
         self.run(second, &Command::ReportThroughput { seen });
     }
 
-    /// What a worker tells of a process.
+    /// Builds a worker's throughput report for one process.
     fn seen(&self, at: usize, before: Done, now: Done) -> ProcessThroughput {
         let handled = (now.handled - before.handled) as u64;
         let interval_us = (REPORT_S * 1_000_000) as f64;
-        // A source that waits for room has up to twice as much.
+        // A source under backpressure reports an offered rate of up to twice what it handled.
         let free_us = (interval_us - (now.held_us - before.held_us)).max(interval_us / 2.0);
         let offered = (handled as f64 * interval_us / free_us) as u64;
         let sent = STAGES.get(at + 1).map(|(next, _)| EdgeThroughput {

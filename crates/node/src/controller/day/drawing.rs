@@ -1,4 +1,5 @@
-//! The courses as a drawing: a panel for each load, with the instances that it needs and those that run.
+//! Renders the simulation as SVG: one panel per load, with the instances needed and the instances
+//! running.
 
 use std::fmt::Write as _;
 

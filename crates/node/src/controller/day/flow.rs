@@ -1,45 +1,47 @@
-//! Four processes in a row, second by second. Nothing is lost: what finds no room waits before the first of them.
+//! A pipeline of four processes, simulated in steps of one second. No message is lost: under
+//! backpressure, messages queue before the first process.
 
 use super::load::Load;
 
-/// A process: its name, and what a message costs it in microseconds.
+/// Each process's name and cost per message in microseconds.
 pub(super) const STAGES: [(&str, f64); 4] =
     [("read", 1_000.0), ("parse", 4_000.0), ("count", 3_000.0), ("store", 1_000.0)];
-/// The one that costs more when it gets slow, and the one that needs messages of one key in order.
+/// Indices of the stage whose cost rises in the slowdown scenario, and of the stage that needs
+/// per-key ordering.
 const SLOW: usize = 1;
 const KEYED: usize = 2;
-/// How many messages may wait for a process that is not the first.
+/// Queue capacity of every process except the first.
 const QUEUE_MAX: f64 = 5_000.0;
 const SECOND_US: f64 = 1_000_000.0;
-/// The share of its time that an instance is to work.
+/// Target utilization of an instance.
 const TARGET: f64 = 0.7;
 
-/// What runs of a process.
+/// The processing capacity of one process.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Power {
     pub(super) instances: u32,
-    /// 0: it is being started.
+    /// Relative speed. 0 while the process is starting.
     pub(super) speed: f64,
 }
 
-/// What a process has done.
+/// Cumulative counters of one process.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Done {
     pub(super) handled: f64,
     pub(super) busy_us: f64,
-    /// How long it had something to hand on and no room for it.
+    /// Time spent blocked by backpressure.
     pub(super) held_us: f64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Flow {
-    /// What waits for each process.
+    /// Queue length of each process.
     pub(super) waiting: [f64; STAGES.len()],
     pub(super) done: [Done; STAGES.len()],
 }
 
 impl Flow {
-    /// Lets a second pass.
+    /// Simulates one second.
     pub(super) fn run(&mut self, load: &Load, second: u64, powers: &[Power; STAGES.len()]) {
         self.waiting[0] += (load.rate)(second);
         for at in (0..STAGES.len()).rev() {
@@ -50,7 +52,7 @@ impl Flow {
             let cost_us = cost_us(load, second, at) / speed;
             let mut can = f64::from(instances) * SECOND_US / cost_us;
             if at == KEYED && load.hot > 0.0 {
-                // One instance has all messages of the key.
+                // A single instance receives all messages of the hot key.
                 can = can.min(SECOND_US / cost_us / load.hot);
             }
             let room = self.waiting.get(at + 1).map_or(f64::INFINITY, |queue| QUEUE_MAX - queue);
@@ -67,7 +69,7 @@ impl Flow {
         }
     }
 
-    /// How long a message that comes now will wait, in seconds, at the rate at which they come.
+    /// Estimates the queueing delay of a new message in seconds, at the current arrival rate.
     pub(super) fn delay_s(&self, load: &Load, second: u64) -> f64 {
         self.waiting.iter().sum::<f64>() / (load.rate)(second)
     }
@@ -77,7 +79,7 @@ fn cost_us(load: &Load, second: u64, stage: usize) -> f64 {
     STAGES[stage].1 * if stage == SLOW { (load.cost)(second) } else { 1.0 }
 }
 
-/// How many instances each process needs at a rate, on workers of this speed.
+/// Returns how many instances each process needs at `rate`, on workers of the given `speed`.
 pub(super) fn needed(load: &Load, second: u64, rate: f64, speed: f64) -> [u32; STAGES.len()] {
     std::array::from_fn(|at| {
         let instances = rate * cost_us(load, second, at) / SECOND_US / speed / TARGET;

@@ -1,4 +1,4 @@
-//! The leader's controllers, on a state and a clock of the test.
+//! Runs the leader's controllers against the test's state and simulated clock.
 
 use quorate_core::{Command, Reply, Stamp, State, Term, apply};
 use quorate_plan::Strategies;
@@ -11,13 +11,13 @@ use crate::controller::{
     scaler::Scaler,
 };
 
-/// Milliseconds since 1970 at the beginning.
+/// Start of the simulation, in Unix milliseconds.
 const BEGAN_MS: u64 = 1_700_000_000_000;
 
-/// What was changed, by what a caller notices of it.
+/// Counts of the controllers' changes, grouped by their visible effect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Changes {
-    /// Processes that got another number of instances.
+    /// Changes of a process's instance count.
     pub(super) scaled: u32,
     /// Partitions that were split or merged, or moved.
     pub(super) moved: u32,
@@ -37,7 +37,7 @@ pub(super) fn stamp(second: u64) -> Stamp {
 }
 
 impl Leader {
-    /// Lets those look whose time has come.
+    /// Runs a reconcile pass of each controller that is due.
     pub(super) fn look(&mut self, state: &mut State, second: u64) {
         let changes = &mut self.changes;
         look(&mut self.assigner, state, second, changes);

@@ -1,4 +1,4 @@
-//! What a network is offered over time.
+//! Load scenarios: the input offered to a network over time.
 
 /// Passengers of New York's taxis on 1 July 2014, by half hours. Data: New York City Taxi and Limousine Commission, as counted
 /// for the Numenta Anomaly Benchmark.
@@ -10,22 +10,22 @@ const TAXI_PASSENGERS: [u32; 48] = [
 ];
 const HALF_HOUR_S: u64 = 1_800;
 const HOUR_S: u64 = 3_600;
-/// Messages a second when little happens, and when much does.
+/// The low and the high message rate, per second.
 const FEW: f64 = 200.0;
 const MANY: f64 = 2_000.0;
 
-/// A course of events.
+/// A load scenario.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Load {
     pub(super) name: &'static str,
     pub(super) seconds: u64,
-    /// Messages a second, at a second.
+    /// Messages per second, as a function of the time in seconds.
     pub(super) rate: fn(u64) -> f64,
-    /// How much more a message costs the second process, at a second.
+    /// Cost multiplier of the second process, as a function of the time in seconds.
     pub(super) cost: fn(u64) -> f64,
-    /// Which part of all messages has one key.
+    /// Fraction of all messages that share one hot key.
     pub(super) hot: f64,
-    /// How fast the first worker is beside the others.
+    /// Speed of the first worker relative to the others.
     pub(super) speed: f64,
 }
 
@@ -41,7 +41,7 @@ pub(super) const LOADS: [Load; 6] = [
     Load { name: "a worker half as fast", rate: |second| step(second) / 2.0, speed: 0.5, ..EVEN },
 ];
 
-/// The recorded day, in a straight line from half hour to half hour.
+/// The recorded day, interpolated linearly between half hours.
 fn day(second: u64) -> f64 {
     let at = (second / HALF_HOUR_S) as usize;
     let value = |at: usize| f64::from(TAXI_PASSENGERS[at % TAXI_PASSENGERS.len()]);
@@ -49,7 +49,7 @@ fn day(second: u64) -> f64 {
     (value(at) + (value(at + 1) - value(at)) * part) * MANY / 27_598.0
 }
 
-/// Ten times as much within a minute, for an hour.
+/// Ramps up tenfold within a minute, and drops back after an hour.
 fn step(second: u64) -> f64 {
     match second {
         HOUR_S..7_200 => FEW + (MANY - FEW) * ((second - HOUR_S) as f64 / 60.0).min(1.0),

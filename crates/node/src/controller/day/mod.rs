@@ -1,11 +1,12 @@
-//! A network whose load changes, on simulated workers, with all controllers at the settings that new clusters begin with.
+//! Simulation of a network under varying load, with simulated workers and the controllers at the
+//! settings of a new cluster.
 //!
 //! ```text
 //! load -> workers: flow, reports -> state -> leader: assigner, scaler, partitioner, balancer -> state -> workers
 //! ```
 //!
-//! Beside it, the same load runs with fixed numbers of instances. docs/scaling.md has the table and docs/day.svg the drawing;
-//! `UPDATE_GOLDEN=1` makes both anew.
+//! For comparison, the same load also runs with fixed instance counts. The results are the table in
+//! docs/scaling.md and the chart docs/day.svg; `UPDATE_GOLDEN=1` regenerates both.
 
 #![expect(
     clippy::cast_possible_truncation,
@@ -27,20 +28,20 @@ use self::{
     load::{LOADS, Load},
 };
 
-/// Messages that wait longer are late, in seconds.
+/// A message that waits longer than this many seconds counts as late.
 const LATE_S: f64 = 10.0;
 const HOUR_S: f64 = 3_600.0;
 
-/// What came of a load.
+/// The measurements of one simulation run.
 #[derive(Debug, Default)]
 struct Course {
-    /// Instance-hours, and how many of them were more than the load needed.
+    /// Instance-hours used, and how many of them exceeded what the load needed.
     given: f64,
     spare: f64,
-    /// How long messages were late, and the longest that one waited, in seconds.
+    /// Total time during which messages were late, and the longest delay, in seconds.
     late_s: u32,
     longest_s: f64,
-    /// Instances that ran, that were needed, and how long messages waited: minute by minute.
+    /// Per minute: instances running, instances needed and message delay.
     minutes: Vec<(u32, u32, f64)>,
 }
 
@@ -58,7 +59,7 @@ impl Course {
     }
 }
 
-/// The course with the leader's controllers.
+/// Simulates `load` with the leader's controllers.
 fn followed(load: &Load) -> (Course, Changes) {
     let (mut cluster, mut leader, mut course) =
         (Cluster::new(), Leader::default(), Course::default());
@@ -71,7 +72,7 @@ fn followed(load: &Load) -> (Course, Changes) {
     (course, leader.changes)
 }
 
-/// The course with as many instances as this rate needs, all the time.
+/// Simulates `load` with a fixed number of instances, sized for `rate`.
 fn fixed(load: &Load, rate: f64) -> Course {
     let (mut flow, mut course) = (Flow::default(), Course::default());
     let instances = needed(load, 0, rate, 1.0);
@@ -83,11 +84,11 @@ fn fixed(load: &Load, rate: f64) -> Course {
     course
 }
 
-/// Fixed sizes are tried for rates in steps of so many messages a second, up to so many steps.
+/// Step size (messages per second) and number of steps in the search for a fixed size.
 const STEP: f64 = 25.0;
 const STEPS_MAX: u32 = 256;
 
-/// The smallest rate for which a fixed size is large enough.
+/// Returns the smallest rate whose fixed size satisfies `is_enough`, by binary search.
 fn first(load: &Load, is_enough: impl Fn(&Course) -> bool) -> f64 {
     let (mut few, mut many) = (0, STEPS_MAX);
     while many - few > 1 {
@@ -100,14 +101,14 @@ fn first(load: &Load, is_enough: impl Fn(&Course) -> bool) -> f64 {
     f64::from(many) * STEP
 }
 
-/// A load with its courses.
+/// A load scenario with its autoscaled and fixed-size runs.
 struct Outcome {
     load: Load,
     followed: Course,
     changes: Changes,
-    /// The smallest fixed size with which messages are late for no longer.
+    /// The smallest fixed size whose messages are late for no longer than with autoscaling.
     as_punctual: Course,
-    /// The largest fixed size that takes no more instance-hours.
+    /// The largest fixed size that uses no more instance-hours than autoscaling.
     as_large: Course,
 }
 
@@ -121,7 +122,7 @@ impl Outcome {
     }
 }
 
-/// How the table in docs/scaling.md begins.
+/// The start of the table header in docs/scaling.md.
 const HEAD: &str = "| load | late, s |";
 
 fn table(outcomes: &[Outcome]) -> String {

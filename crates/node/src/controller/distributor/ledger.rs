@@ -1,8 +1,8 @@
-//! Which pools have to be looked at, and when which grants end. Pure.
+//! Tracks which pools need reconciling and when grants expire. Pure.
 //!
-//! Follows the state change by change, so that a look costs what has changed and not what there is. All of
-//! it but one thing can be had from the state again: since when a grant is idle. Who begins to follow
-//! counts from then on, so that nothing is taken back because the leader changed.
+//! Updated incrementally, so that the cost of a reconcile pass depends on the changes and not on
+//! the size of the state. It can be rebuilt from the state, except for the time since which a grant
+//! is idle. A new ledger restarts the idle timers, so a leader change reclaims nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,25 +14,26 @@ use quorate_plan::allocate::{GrantId, GrantOwner, Reclaim, ReclaimReason, Standi
 
 use crate::controller::changes::{self, Changed};
 
-/// See the module.
+/// Index of dirty pools and of the deadlines of revoked and idle grants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ledger {
-    /// Everything up to this revision is in it.
+    /// The last revision included in the index.
     seen: Revision,
-    /// The pools of which something may be granted.
+    /// Pools that changed and may have something to grant.
     dirty: BTreeSet<Name>,
-    /// Grants that are revoked, by when they end.
+    /// Revoked grants, ordered by the end of their grace period.
     revoking: BTreeSet<(u64, AllocationId)>,
-    /// By pool: the grants that nobody uses, by since when, milliseconds.
+    /// The idle grants of each pool.
     idle: BTreeMap<Name, Idle>,
 }
 
-/// The grants of a pool that nobody uses, by number: all were asked for, one by one.
+/// The idle grants of one pool. The allocation number identifies them, because all were requested
+/// individually.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Idle {
-    /// Since when, and which.
+    /// Pairs of (idle since, in milliseconds; allocation number), oldest first.
     order: BTreeSet<(u64, u64)>,
-    /// Which, and since when.
+    /// The same times, by allocation number.
     since: BTreeMap<u64, u64>,
 }
 
@@ -53,7 +54,7 @@ impl Idle {
 }
 
 impl Ledger {
-    /// Looks at everything, and counts idle time from now on.
+    /// Builds the index with a full scan of the state. Idle timers start at `now_ms`.
     pub(super) fn of(state: &State, now_ms: u64) -> Self {
         let mut ledger = Self {
             seen: state.revision(),
@@ -69,7 +70,8 @@ impl Ledger {
         ledger
     }
 
-    /// Looks at what has changed, or at everything when that is not known any more.
+    /// Applies the changes since `seen`, or rebuilds the index if they are no longer in the
+    /// history.
     pub(super) fn follow(&mut self, state: &State, now_ms: u64) {
         let Some(changes) = changes::since(state, self.seen) else {
             *self = Self::of(state, now_ms);
@@ -81,24 +83,24 @@ impl Ledger {
         self.seen = state.revision();
     }
 
-    /// Whether a pool is to be looked at, or a grant ends.
+    /// Returns whether a pool is dirty or a grant has expired.
     pub(super) fn has_work(&self, state: &State, now_ms: u64) -> bool {
         !self.dirty.is_empty() || !self.due(state, now_ms, 1).is_empty()
     }
 
-    /// Some pools to look at; they are looked at again when they have changed again.
+    /// Removes and returns up to `max` dirty pools. A pool becomes dirty again when it changes.
     pub(super) fn take_dirty(&mut self, max: usize) -> BTreeSet<Name> {
         let others = self.dirty.iter().nth(max).cloned();
         let others = others.map(|first| self.dirty.split_off(&first)).unwrap_or_default();
         std::mem::replace(&mut self.dirty, others)
     }
 
-    /// What was decided on a pool did not come about: it has to be looked at again.
+    /// Marks a pool dirty again because a decision on it was not applied.
     pub(super) fn look_again(&mut self, pool: &Name) {
         self.dirty.insert(pool.clone());
     }
 
-    /// The grants that end now, at most `most`.
+    /// Returns up to `most` grants that have expired.
     pub(super) fn due(&self, state: &State, now_ms: u64, most: usize) -> Vec<GrantEnd> {
         let mut ends = Vec::new();
         let over = self.revoking.iter().take_while(|(until_ms, _)| *until_ms <= now_ms);
@@ -119,8 +121,8 @@ impl Ledger {
         ends
     }
 
-    /// When to look although nothing changes: when the next grant ends, as far as it is known now, or at once
-    /// while there are pools to look at.
+    /// Returns when to reconcile even without a change: at the next known grant expiry, or
+    /// immediately (0) while a pool is dirty.
     pub(super) fn next_ms(&self, state: &State) -> Option<u64> {
         if !self.dirty.is_empty() {
             return Some(0);
@@ -144,7 +146,7 @@ impl Ledger {
             Kind::Pool => self.dirty.extend(key.id::<Pool>()),
             Kind::Allocation => self.allocation(state, key, before, after, time_ms),
             Kind::Load => self.load(state, key, after, time_ms),
-            // What it holds can be granted when it has an owner.
+            // A partition's allocations become grantable once it has an owner.
             Kind::Partition => {
                 let id = key.as_partition();
                 let held = id.iter().flat_map(|id| state.allocations_of(id));
@@ -172,7 +174,7 @@ impl Ledger {
                 self.revoking.insert((*until_ms, id.clone()));
                 self.unused(state, &id, time_ms);
             }
-            // Something waits, or less is in use.
+            // A request is waiting, or capacity was freed.
             _ => {
                 self.used(&id);
                 self.dirty.insert(id.pool);
@@ -192,7 +194,7 @@ impl Ledger {
         }
     }
 
-    /// Counts a grant as idle, unless its use is reported. What is required is in use.
+    /// Marks a grant as idle unless a load is reported for it. Required allocations are never idle.
     fn unused(&mut self, state: &State, id: &AllocationId, time_ms: u64) {
         if state.allocation(id).is_none_or(|it| it.required) {
             return;
@@ -213,7 +215,8 @@ impl Ledger {
     }
 }
 
-/// How a grant ends that is over or idle. None: it is not, or has ended.
+/// Returns the `GrantEnd` for a grant whose grace period or idle timeout has expired. Returns
+/// `None` if neither has, or the grant has already ended.
 fn ended(
     state: &State,
     id: &AllocationId,
@@ -237,13 +240,13 @@ fn ended(
     let why = match reclaimed.first()?.reason {
         ReclaimReason::GraceOver => EndReason::GraceOver,
         ReclaimReason::Idle => EndReason::Idle,
-        // Apply ends what has no owner.
+        // Apply ends grants that have no owner.
         _ => return None,
     };
     Some(GrantEnd { id: id.clone(), epoch, why })
 }
 
-/// A grant as the planner sees it, under a number: in use, and not revoked.
+/// Converts a grant to the planner's form with id `number`, as neither idle nor revoked.
 pub(super) fn standing(
     number: u64,
     allocation: &Allocation,

@@ -1,4 +1,5 @@
-//! Grants what pools have to those who wait, fairly, and takes back what is lacking or idle.
+//! Grants pool resources fairly to waiting requests, and reclaims grants that are idle or must be
+//! preempted.
 //!
 //! ```text
 //! newest state --> ledger (which pools changed, what ends now) --> shares: plan::allocate (pure)
@@ -8,15 +9,15 @@
 //!      +--------> requirements (which partitions do not have what they require) --> RequireAllocations
 //! ```
 //!
-//! Looks when something has changed or a grant ends; a write that concerns no pool costs it a glance. Apply
-//! checks again that all grants are within capacity and limits, so a decision that comes too late grants less
-//! and never too much.
+//! Reconciles on every change and when a grant expires; a write that affects no pool costs almost
+//! nothing. Apply validates capacity and limits again, so a stale decision may grant less but never
+//! too much.
 //!
-//! Where a network's policy names a pool, apply makes one allocation for each partition, of what it needs:
-//! this controller tells it for which partitions.
+//! If a network's policy names a pool, apply creates one allocation per partition for the resources
+//! it needs. This controller tells apply for which partitions.
 //!
-//! What it does not do: try again what apply left out because the owner of a partition may hold no more
-//! records, or the pool no more allocations, before something of the pool changes.
+//! Limitation: if apply skips an allocation because the partition's owner is at its record limit or
+//! the pool at its allocation limit, it is not retried until something in the pool changes.
 
 mod ledger;
 mod requirements;
@@ -37,22 +38,22 @@ use crate::activity::{ControllerName, HoldReason};
 
 /// Maximum number of allocations, or partitions, in one command.
 const BATCH_MAX: usize = 1_000;
-/// How many records change when an allocation ends: it takes what is known of its use with it.
+/// Number of records that change when an allocation ends: the allocation and its load record.
 const CHANGES_OF_END: usize = 2;
-/// How many records change with what a partition requires: what it had goes, with its load, and another
-/// allocation comes.
+/// Number of records that change with a partition's requirement: the old allocation and its load
+/// record are deleted, and a new allocation is created.
 const CHANGES_OF_REQUIREMENT: usize = 3;
-/// Maximum number of pools in one look.
+/// Maximum number of pools in one reconcile pass.
 const POOLS_MAX: usize = 100;
 
-/// See the module.
+/// The controller that grants and reclaims pool resources.
 #[derive(Debug, Default)]
 pub(super) struct Distributor {
-    /// None: it has yet to look.
+    /// `None` before the first reconcile pass.
     known: Option<(Ledger, Requirements)>,
-    /// How many allocations a command may be about.
+    /// Batch size for commands on allocations.
     allocations: Batch<BATCH_MAX>,
-    /// How many partitions a command about requirements may be about.
+    /// Batch size, in partitions, for commands on requirements.
     partitions: Batch<BATCH_MAX>,
 }
 
@@ -131,7 +132,8 @@ impl Controller for Distributor {
     }
 }
 
-/// The time of the state's clock, which this coordinator's may be behind.
+/// Returns the later of the local time and the state's clock, since this coordinator's clock may
+/// lag.
 fn time_ms(state: &State, now: Now) -> u64 {
     now.unix_ms.max(state.time_ms())
 }
@@ -142,7 +144,7 @@ fn end(ends: Vec<GrantEnd>) -> Act {
     Act { command: Command::EndAllocations { ends }, reason, tally: Tally::Changes("ended") }
 }
 
-/// Lets apply make what partitions require what it should be.
+/// Builds the command that makes apply update the required allocations of `partitions`.
 fn require(partitions: Vec<PartitionId>) -> Act {
     let networks: BTreeSet<&str> = partitions.iter().map(|id| id.network.as_str()).collect();
     let count = partitions.len();
@@ -163,7 +165,7 @@ fn revoke(pool: &Name, revocations: &[Revocation]) -> Act {
     Act { command, reason, tally: Tally::Changes("revoked") }
 }
 
-/// The first of some names, and how many others there are.
+/// Formats the first name and the number of others.
 fn first_of(names: &BTreeSet<&str>) -> String {
     let first = names.first().copied().unwrap_or_default();
     match names.len() {

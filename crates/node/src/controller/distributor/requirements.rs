@@ -1,11 +1,12 @@
-//! Which partitions do not have what they require of pools. Pure.
+//! Tracks the partitions whose pool requirements are unmet. Pure.
 //!
-//! Follows the state change by change as the ledger does, so that a look costs what has changed. All of it
-//! can be had from the state again: where everything is as it should be, whoever begins to lead finds
-//! nothing to do.
+//! Updated incrementally like the ledger, so that the cost of a reconcile pass depends only on the
+//! changes. It can be rebuilt entirely from the state: if all requirements are met, a new leader
+//! has nothing to do.
 //!
-//! Invariant: what is unmet in the state that was followed is in `unmet`, or apply was told of it: in `tried`
-//! when it was left out because the pool has no place, in `refused` when it was refused.
+//! Invariant: every partition that is unmet in the last followed state is in `unmet` or was already
+//! submitted to apply. In that case it is in `tried` if it was skipped because the pool is at its
+//! allocation limit, or in `refused` if the command was rejected.
 
 #[cfg(test)]
 mod tests;
@@ -18,22 +19,22 @@ use quorate_core::{
 
 use crate::controller::changes::{self, Changed};
 
-/// See the module.
+/// Index of the partitions with unmet pool requirements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Requirements {
-    /// Everything up to this revision is in it.
+    /// The last revision included in the index.
     seen: Revision,
-    /// The partitions of which apply is to be told.
+    /// Partitions still to be submitted to apply.
     unmet: BTreeSet<PartitionId>,
-    /// Those of which it was told, by the pool that they require something of. What is still there when
-    /// the outcome was followed was left out.
+    /// Submitted partitions, by required pool. Those still here after the command's changes were
+    /// followed were skipped by apply.
     tried: BTreeMap<Name, BTreeSet<PartitionId>>,
-    /// Those that were refused alone: by a limit of one command.
+    /// Partitions rejected even in a batch of one, by a per-command limit.
     refused: BTreeSet<PartitionId>,
 }
 
 impl Requirements {
-    /// Looks at everything that names a pool or is required.
+    /// Builds the index by scanning all networks that name a pool and all required allocations.
     pub(super) fn of(state: &State) -> Self {
         let mut all = Self {
             seen: state.revision(),
@@ -50,7 +51,8 @@ impl Requirements {
         all
     }
 
-    /// Looks at what has changed, or at everything when that is not known any more.
+    /// Applies the changes since `seen`, or rebuilds the index if they are no longer in the
+    /// history.
     pub(super) fn follow(&mut self, state: &State) {
         let Some(changes) = changes::since(state, self.seen) else {
             *self = Self::of(state);
@@ -63,7 +65,7 @@ impl Requirements {
         self.try_again(state);
     }
 
-    /// As many of those that were left out as their pools have places for now.
+    /// Requeues as many skipped partitions as their pools now have free allocation slots.
     fn try_again(&mut self, state: &State) {
         for (pool, tried) in &mut self.tried {
             let taken = state.pool_use(pool).map_or(0, |in_use| in_use.allocations);
@@ -76,12 +78,13 @@ impl Requirements {
         self.tried.retain(|_, tried| !tried.is_empty());
     }
 
-    /// The first of which apply is to be told.
+    /// Returns up to `most` partitions to submit to apply.
     pub(super) fn unmet(&self, most: usize) -> Vec<PartitionId> {
         self.unmet.iter().take(most).cloned().collect()
     }
 
-    /// Apply was told of them. What it left out waits until its pool has a place.
+    /// Records that `partitions` were submitted. Any that apply skipped wait until their pool has a
+    /// free slot.
     pub(super) fn tried(&mut self, state: &State, partitions: &[PartitionId]) {
         for id in partitions {
             self.unmet.remove(id);
@@ -91,7 +94,8 @@ impl Requirements {
         }
     }
 
-    /// One that was refused alone. It waits until a setting changes.
+    /// Records a partition that was rejected in a batch of one. It is retried when a setting
+    /// changes.
     pub(super) fn refused(&mut self, partitions: &[PartitionId]) {
         for id in partitions {
             self.unmet.remove(id);
@@ -117,7 +121,7 @@ impl Requirements {
                 let ids = [before, after].map(required_by);
                 ids.into_iter().flatten().for_each(|id| self.look_at(state, id));
             }
-            // How much a command may change.
+            // The limit on changes per command may have changed.
             Kind::Setting => self.unmet.append(&mut self.refused),
             _ => {}
         }
@@ -144,7 +148,7 @@ impl Requirements {
     }
 }
 
-/// The partition that requires an allocation.
+/// Returns the partition that holds the allocation, if the allocation is a required one.
 fn required_by(record: Option<&Record>) -> Option<&PartitionId> {
     let Some(Record::Allocation(allocation)) = record else { return None };
     match &allocation.holder {
@@ -153,7 +157,7 @@ fn required_by(record: Option<&Record>) -> Option<&PartitionId> {
     }
 }
 
-/// The pool and the tenant that a network names.
+/// Returns the pool and tenant named in a network's policy.
 fn source(record: Option<&Record>) -> Option<(&Name, &Name)> {
     match record {
         Some(Record::Network(network)) => network.spec.policy.source(),

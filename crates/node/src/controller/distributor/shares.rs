@@ -1,4 +1,4 @@
-//! What is granted of a pool, and what is revoked, from a state and the time. Pure.
+//! Computes a pool's grants and revocations from a state and the time. Pure.
 
 use std::{fmt::Write as _, sync::Arc};
 
@@ -13,18 +13,19 @@ use quorate_plan::allocate::{
 
 use super::ledger::standing;
 
-/// What the tenants of a pool get, and what they must give back.
+/// The grants and revocations decided for one pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Shares {
-    /// What is granted, in this order.
+    /// The allocations to grant, in order.
     pub(super) grants: Vec<AllocationId>,
-    /// On what ground, in words.
+    /// Human-readable reason for the grants.
     pub(super) grounds: String,
-    /// What is revoked.
+    /// The grants to preempt.
     pub(super) revocations: Vec<Revocation>,
 }
 
-/// Decides on all that waits for a pool. What a partition holds waits for its owner first.
+/// Decides on all waiting requests of a pool. A request held by a partition is considered only once
+/// the partition has an owner.
 pub(super) fn decide(state: &State, name: &Name, now_ms: u64) -> Result<Shares, AllocationError> {
     let Some(pool) = state.pool(name) else { return Ok(Shares::default()) };
     let found = allocations(state, name);
@@ -51,7 +52,7 @@ pub(super) fn decide(state: &State, name: &Name, now_ms: u64) -> Result<Shares, 
 
 type Found = (AllocationId, Arc<Allocation>);
 
-/// All of a pool, by id: the planner knows each by its place.
+/// Returns all allocations of a pool, sorted by id. The planner identifies each by its index.
 fn allocations(state: &State, pool: &Name) -> Vec<Found> {
     let range = KeyRange::of_pool(pool);
     let found = state.range(&range).filter_map(|(key, record)| match &record.value {
@@ -118,7 +119,7 @@ fn decision(found: &[Found], plan: &AllocationPlan) -> Shares {
     }
 }
 
-/// How many grants there are on each ground, in words.
+/// Formats the number of grants per basis (guarantee or fair share).
 fn grounds(plan: &AllocationPlan) -> String {
     let mut words = String::new();
     for (basis, ground) in

@@ -1,9 +1,10 @@
-//! Removes what nobody else will: workers that are down for long, and targets of partitions that are gone.
+//! Garbage-collects workers that have been down for a long time, and partition targets that name a
+//! worker that no longer exists.
 //!
-//! Everything else that belongs to a record goes with it when it goes: the loads of a worker and of a
-//! partition, the partitions and connections of a network, all that a session holds. So there is no more to
-//! do. How long a worker has been down is known since this coordinator leads: a new leader begins to
-//! count anew. What was done once is not found again; a worker that has come back meanwhile stays.
+//! Nothing else needs collecting, because dependent records are deleted with their parent: the
+//! loads of a worker or partition, the partitions and connections of a network, everything a
+//! session holds. Downtime is measured only while this coordinator leads, so a new leader restarts
+//! the timers. Passes are idempotent, and a worker that has come back in the meantime stays.
 
 #[cfg(test)]
 mod tests;
@@ -20,14 +21,15 @@ use super::runner::{Act, Controller, Now, Pace, Plan, Tally};
 
 use crate::activity::{ControllerName, HoldReason};
 
-/// Maximum number of workers, and of targets, that are removed at a look.
+/// Maximum number of workers, and of targets, removed in one reconcile pass.
 const REMOVED_MAX: usize = 100;
 
-/// See the module.
+/// The controller that garbage-collects stale workers and partition targets.
 #[derive(Debug, Default)]
 pub(super) struct Janitor {
-    /// Since when workers have been down, in milliseconds of this coordinator's clock, and by which change:
-    /// one that came back and is lost again is down anew.
+    /// For each down worker: since when, in milliseconds on this coordinator's clock, and the
+    /// revision that marked it down. A new revision restarts the timer, as when a worker came back
+    /// and was lost again.
     down: BTreeMap<Name, (u64, Revision)>,
 }
 
@@ -66,7 +68,7 @@ impl Controller for Janitor {
     }
 }
 
-/// Partitions are to wait for nobody who is not there.
+/// Clears partition targets that name a worker that no longer exists.
 fn forget_targets(state: &State, workers: &BTreeSet<Name>) -> Option<Act> {
     let waiting = state.records_of(Kind::Partition).filter_map(|(key, record)| {
         let Record::Partition(partition) = &record.value else { return None };

@@ -1,13 +1,15 @@
-//! Splits partitions that are too large, and merges those that are too small: one change of one network at a
-//! look.
+//! Splits partitions that are too large and merges those that are too small. Each reconcile pass
+//! makes at most one change to one network.
 //!
-//! A partition is too large when it takes more of its worker than `split_load_ppm_above` ([`sizes`]), or when it has more
-//! processes than `split_processes_above`. It is divided into as many as that takes, as far as there are workers for them.
+//! A partition is too large if it uses more of its worker than `split_load_ppm_above` ([`sizes`]),
+//! or has more processes than `split_processes_above`. It is split into as many parts as needed,
+//! limited by the workers available for them.
 //!
-//! What was split is merged again when two partitions have had together at most half of what would be split, for
-//! [`CALM_TIMES`] `split_cooldown_ms`: never to fewer than the network's author asked for.
-//! `merge_load_ppm_below` merges any two that have less load than that. What was split is not merged by the same load, nor the
-//! other way round. A network whose description or partitions changed within `split_cooldown_ms` is left alone.
+//! A split is undone once two partitions together have stayed at or below half the split threshold
+//! for [`CALM_TIMES`] times `split_cooldown_ms`, but never to fewer partitions than the network's
+//! author asked for. `merge_load_ppm_below` merges any two that each have less load than that. The
+//! thresholds have hysteresis: the same load never both splits and merges. A network whose
+//! definition or partitions changed within `split_cooldown_ms` is skipped.
 
 mod sizes;
 #[cfg(test)]
@@ -31,25 +33,29 @@ use crate::{
     network::{Reshape, plan_reshape_by_load},
 };
 
-/// Maximum number of partitions, and of pairs, that are tried at a look: constraints may forbid some.
+/// Maximum number of splits, and of merges, tried in one pass. Constraints may forbid some.
 const TRIED_MAX: usize = 8;
 
-/// An hour by default, so that what comes back every half hour splits nothing again and again.
+/// Cooldown periods of low load before a split is undone. An hour by default, so that a burst every
+/// half hour does not cause repeated splits.
 const CALM_TIMES: u64 = 6;
 
-/// See the module.
+/// The controller that splits and merges partitions.
 #[derive(Debug, Default)]
 pub(super) struct Partitioner {
-    /// How many looks in a row found only what is forbidden: the next one tries others.
+    /// Number of consecutive passes in which every candidate was forbidden. The next pass tries
+    /// other candidates.
     in_vain: usize,
-    /// What was measured to be too large at the last look: a moment of load splits nothing.
+    /// Partitions measured as too large in the last pass. A split needs two passes in a row, so a
+    /// brief spike causes none.
     large: BTreeSet<PartitionId>,
-    /// Since when a network has had partitions that could be merged again, in milliseconds of [`Now::elapsed_ms`].
+    /// Since when each network has had partitions that could be merged back, in milliseconds of
+    /// [`Now::elapsed_ms`].
     calm: BTreeMap<Name, u64>,
     timeline: Timeline,
 }
 
-/// Something that could be done, and why.
+/// A candidate split or merge, with its metric label and reason.
 type Wanted = (Reshape, &'static str, String);
 
 impl Controller for Partitioner {
@@ -103,7 +109,7 @@ impl Controller for Partitioner {
 }
 
 impl Partitioner {
-    /// What is too large, that which is furthest above its limit first.
+    /// Returns the candidate splits, starting with the partition furthest above its limit.
     fn splits(&mut self, state: &State, networks: &BTreeMap<Name, Vec<Size>>) -> Vec<Wanted> {
         let settings = state.settings();
         let free = free_workers(state, settings.split_load_ppm_above);
@@ -123,7 +129,7 @@ impl Partitioner {
                 let most = usize::try_from(it.processes).unwrap_or(usize::MAX).min(free + 1);
                 into = u32::try_from(parts.min(most).max(2)).unwrap_or(2);
             }
-            // What belongs together may leave room for fewer.
+            // Affinity constraints may allow only fewer parts.
             let fewer = (into > 2).then_some(2);
             splits.extend([Some(into), fewer].into_iter().flatten().map(|into| {
                 (Reshape::Split { id: it.id.clone(), into }, "split", excess.reason.clone())
@@ -132,7 +138,7 @@ impl Partitioner {
         splits
     }
 
-    /// What the leader has split, and needs no longer.
+    /// Returns candidate merges that undo automatic splits that are no longer needed.
     fn merges_back(
         &mut self,
         state: &State,
@@ -149,7 +155,7 @@ impl Partitioner {
             }
             let pairs = pairs(settings, sizes, settings.split_load_ppm_above / 2);
             let since = before.get(name).copied();
-            // What has just changed is not known to be busy.
+            // A partition that just changed has no load yet, which must not reset the timer.
             let is_unknown = since.is_some() && sizes.iter().any(|it| it.load.is_none());
             if pairs.is_empty() && !is_unknown {
                 continue;
@@ -164,29 +170,30 @@ impl Partitioner {
     }
 }
 
-/// Begins further on with each look in vain, so that what is always forbidden keeps nothing else back.
+/// Rotates the candidates further after each failed pass, so that permanently forbidden ones do not
+/// starve the rest.
 fn turned<T>(mut all: Vec<T>, in_vain: usize) -> impl Iterator<Item = T> {
     let by = (in_vain * TRIED_MAX) % all.len().max(1);
     all.rotate_left(by);
     all.into_iter()
 }
 
-/// Whether a network changed within the cooldown. A change from far in the future counts as long ago: a
-/// clock was wrong then.
+/// Returns whether a network changed within the cooldown. A change timestamped far in the future
+/// counts as old: the clock was wrong then.
 fn rests(state: &State, timeline: &Timeline, name: &Name, unix_ms: u64) -> bool {
     let changed_ms = state.get(&Key::network(name)).map(|it| timeline.time_ms(state, it.modified));
     changed_ms.is_some_and(|at| unix_ms.abs_diff(at) < state.settings().split_cooldown_ms)
 }
 
-/// By how much a partition is too large.
+/// How far a partition exceeds its size limit.
 struct Excess {
-    /// In parts per million of what it may have.
+    /// Its size in parts per million of the limit.
     ppm: u64,
     is_measured: bool,
     reason: String,
 }
 
-/// None: it is not.
+/// Returns how far a partition exceeds its limits, or `None` if it does not or cannot be split.
 fn excess(settings: &Settings, it: &Size) -> Option<Excess> {
     if it.processes < 2 {
         return None;
@@ -213,7 +220,8 @@ fn excess(settings: &Settings, it: &Size) -> Option<Excess> {
     load.into_iter().chain(many).max_by_key(|excess| excess.ppm)
 }
 
-/// Pairs of a network that may be merged, as both have less load than `below`: those with the least load first.
+/// Returns the mergeable pairs of a network's partitions that both have less load than `below`,
+/// least loaded first.
 fn pairs(settings: &Settings, sizes: &[Size], below: u64) -> Vec<Wanted> {
     let small = sizes.iter().filter_map(|it| {
         let load = it.load.as_ref()?.ppm;

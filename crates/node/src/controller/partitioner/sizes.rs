@@ -1,8 +1,8 @@
-//! How large partitions are, for the workers that have them. Pure.
+//! Computes the size of partitions relative to their workers. Pure.
 //!
-//! Where it was measured what processes do, a partition is as large as the part of its worker that it takes: of the worker's
-//! time, and of each resource that the worker declares, with as many instances as its load asks for. Elsewhere its observed load
-//! counts.
+//! If throughput was measured, a partition's size is its largest share of its worker: of the
+//! worker's time, or of any resource the worker declares, at the instance counts that its load
+//! calls for. Otherwise its reported load is used.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -16,18 +16,18 @@ use crate::{
     network::has_own_partition,
 };
 
-/// A partition, as far as it matters here.
+/// The properties of a partition that matter for splitting and merging.
 #[derive(Debug, Clone)]
 pub(super) struct Size {
     pub(super) id: PartitionId,
     pub(super) processes: u64,
-    /// Whether a shard has added it.
+    /// Whether the partition was added for a shard of a process.
     pub(super) is_shard: bool,
-    /// None: it was not observed since it changed last.
+    /// `None` if no load was observed since the partition last changed.
     pub(super) load: Option<SeenLoad>,
 }
 
-/// How much a partition was seen to take.
+/// The observed load of a partition.
 #[derive(Debug, Clone)]
 pub(super) struct SeenLoad {
     /// In parts per million.
@@ -37,21 +37,23 @@ pub(super) struct SeenLoad {
 
 #[derive(Debug, Clone)]
 enum Of {
-    /// Of what its owner says it can take.
+    /// Relative to the partition's capacity, as reported by its owner.
     Itself,
-    /// Of its worker's time.
+    /// Relative to its worker's time.
     Time(Name),
-    /// Of what its worker has of a resource.
+    /// Relative to its worker's capacity for a resource.
     Resource(Name, Name),
 }
 
 impl SeenLoad {
-    /// Whether it follows from what processes did: then another worker must have room for a part of it.
+    /// Returns whether the load derives from measured throughput. If so, a split needs another
+    /// worker with spare capacity.
     pub(super) fn is_measured(&self) -> bool {
         !matches!(self.of, Of::Itself)
     }
 
-    /// Above what a partition is too large. It may have all that its worker declares.
+    /// Returns the load above which the partition is too large. It may use 100% of a resource that
+    /// its worker declares.
     pub(super) fn limit_ppm(&self, settings: &Settings) -> u64 {
         match self.of {
             Of::Itself | Of::Time(_) => settings.split_load_ppm_above,
@@ -73,7 +75,7 @@ impl fmt::Display for SeenLoad {
     }
 }
 
-/// The partitions of the networks that `is_wanted` takes, by network.
+/// Returns the partition sizes of the networks that match `is_wanted`, by network.
 pub(super) fn sizes(state: &State, is_wanted: impl Fn(&Name) -> bool) -> BTreeMap<Name, Vec<Size>> {
     let busy = busy(state);
     let mut networks = BTreeMap::new();
@@ -111,7 +113,7 @@ fn seen_load(
     let of_itself = observed.map(|ppm| SeenLoad { ppm, of: Of::Itself });
     let seen = throughput(state, id, partition, changed);
     let (Some(seen), Some(owner)) = (seen, &partition.owner) else {
-        // What was measured before it changed says that it will be measured again.
+        // A measurement from before the change means a new one will come, so wait for it.
         return of_itself.filter(|_| state.get(&Key::throughput(id)).is_none());
     };
     let worker = &owner.worker;
@@ -136,13 +138,13 @@ fn share(part: u64, whole: u64, of: u64) -> u64 {
     u64::try_from(share).unwrap_or(u64::MAX)
 }
 
-/// How long processes worked, in microseconds a second.
+/// Returns the total busy time of the processes, in microseconds per second.
 fn busy_of(seen: &Throughput) -> u64 {
     let busy = seen.processes.iter().map(|it| it.rate_milli(it.busy_us) / 1_000);
     busy.fold(0, u64::saturating_add)
 }
 
-/// The same of all that workers have.
+/// Sums `busy_of` over each worker's partitions.
 fn busy(state: &State) -> BTreeMap<Name, u64> {
     let mut busy: BTreeMap<Name, u64> = BTreeMap::new();
     for (id, seen) in state.all::<Throughput>() {
@@ -159,7 +161,8 @@ fn worker_load(state: &State, worker: &Name) -> Option<u64> {
     Load::of(&record.value).map(|load| load.load_ppm)
 }
 
-/// How many workers are at most half as busy, and half as full, as what is split: they have room for a part.
+/// Counts the active workers with capacity for a split-off part: their load and resource use are at
+/// most half the split threshold.
 pub(super) fn free_workers(state: &State, split_above_ppm: u64) -> usize {
     let half = split_above_ppm / 2;
     let is_free = |(name, worker): &(Name, &Worker)| {

@@ -1,4 +1,4 @@
-//! How many instances there should be in a network, from a state. Pure.
+//! Computes the desired instance counts of a network's processes from a state. Pure.
 
 use std::collections::BTreeMap;
 
@@ -19,22 +19,23 @@ use super::{
 };
 use crate::controller::runner::{Act, Tally};
 
-/// How long the reason for a change may become with that of another process.
+/// Length limit for appending further processes' explanations to a command's reason.
 const REASON_BYTES_MAX: usize = 900;
 
-/// A network as it should be scaled.
+/// The scaling decisions for one network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ScalePlan {
-    /// The processes whose bounds leave a choice, by partition and id.
+    /// Decisions for the processes whose parallelism bounds allow scaling, sorted by partition and
+    /// id.
     pub(crate) decisions: Vec<ProcessScaling>,
-    /// What does it. None: everything is as it should be.
+    /// The command that applies the decisions. `None` if nothing changes.
     pub(crate) command: Option<Command>,
-    /// For the next look.
+    /// Scaling history to carry into the next pass.
     pub(crate) history: ScaleHistory,
 }
 
 impl ScalePlan {
-    /// What is to be done, if anything.
+    /// Returns the action to propose, if any.
     pub(super) fn act(&self) -> Option<Act> {
         let command = self.command.clone()?;
         let changed = || self.decisions.iter().filter(|it| it.wanted != it.parallelism);
@@ -53,7 +54,7 @@ impl ScalePlan {
     }
 }
 
-/// As the settings say.
+/// Builds the scaling policy from the cluster settings.
 pub(super) fn policy(settings: &Settings) -> ScalePolicy {
     let small = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
     ScalePolicy {
@@ -69,11 +70,11 @@ pub(super) fn policy(settings: &Settings) -> ScalePolicy {
     }
 }
 
-/// What is to be done now, without waiting until a load has been low for long enough. None: there is no such
-/// network.
+/// Plans immediately, ignoring the scale-down stabilization window. Returns `None` if the network
+/// does not exist.
 ///
 /// # Errors
-/// None for a state whose invariants hold.
+/// Fails only if the state violates its invariants.
 pub(crate) fn plan_now(state: &State, name: &Name) -> Result<Option<ScalePlan>, String> {
     if state.get(&Key::network(name)).is_none() {
         return Ok(None);
@@ -85,7 +86,7 @@ pub(crate) fn plan_now(state: &State, name: &Name) -> Result<Option<ScalePlan>, 
     Ok(Some(planned.unwrap_or_else(nothing)))
 }
 
-/// Plans for one network. None: its processes leave no choice.
+/// Plans for one network. Returns `None` if it does not exist or none of its processes can scale.
 pub(super) fn plan(
     state: &State,
     name: &Name,
@@ -105,7 +106,7 @@ pub(super) fn plan(
     let chosen = scaling.decisions.iter().zip(&places).zip(&spec.processes);
     let chosen: Vec<_> = chosen.filter(|(_, process)| has_choice(process)).collect();
     let fewer = |decision: &ScaleDecision| decision.wanted < decision.parallelism;
-    // What becomes free is there for others.
+    // Scale-downs come first, so that other processes can use the freed resources.
     for ((decision, place), process) in chosen.iter().filter(|((it, _), _)| fewer(it)) {
         let freed = i64::from(decision.parallelism) - i64::from(decision.wanted);
         room.take(&sources(state, &place.id, place.owner()), &process.needs, -freed);
@@ -121,7 +122,8 @@ fn has_choice(process: &Process) -> bool {
     process.parallelism.min < process.parallelism.max
 }
 
-/// What the partitions of a network would need with as many instances as their loads ask for, whatever their workers have.
+/// Returns the resources each partition of a network would need at the recommended instance counts,
+/// ignoring worker capacity.
 pub(in crate::controller) fn needed(
     state: &State,
     name: &Name,
@@ -136,7 +138,8 @@ pub(in crate::controller) fn needed(
     Ok(needed)
 }
 
-/// How many instances the loads of a network ask for, with where its processes are.
+/// Computes the instance counts that a network's load calls for. Also returns each process's
+/// placement.
 fn decide(
     state: &State,
     name: &Name,
@@ -161,7 +164,7 @@ fn decide(
     Ok((places, scaling))
 }
 
-/// As many more as its worker and its pool have the resources for.
+/// Limits a scale-up to the resources available in the worker and the pool, and reserves them.
 fn fit(
     state: &State,
     decision: &ScaleDecision,
@@ -192,7 +195,7 @@ fn command(state: &State, name: &Name, decisions: &[ProcessScaling]) -> Option<C
     let mut changes = Vec::new();
     for it in decisions.iter().filter(|it| it.wanted != it.parallelism) {
         if partitions.last() != Some(&&it.partition) {
-            // The others are for the next look.
+            // The remaining partitions wait for the next pass.
             if partitions.len() == max {
                 break;
             }

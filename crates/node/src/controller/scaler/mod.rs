@@ -1,4 +1,5 @@
-//! Changes how many instances of processes run, by the loads that their owners observe.
+//! Autoscaling: changes the instance counts of processes based on the load that their owners
+//! report.
 //!
 //! ```text
 //! every scale_interval_ms, network by network:
@@ -7,9 +8,9 @@
 //!   or, where that is not enough -> shards -> ApplyNetwork { another number of shards, basis }
 //! ```
 //!
-//! Where owners do not report rates, the load of a partition counts as that of each of its processes. A new leader
-//! has seen nothing, and takes what runs for recommended: it waits for one stabilisation before it takes
-//! anything away.
+//! If an owner reports no rates, the partition's load is used for each of its processes. A new
+//! leader has no history and treats the current counts as recommended, so it waits one
+//! stabilization window before scaling down.
 
 mod instances;
 mod observed;
@@ -36,10 +37,10 @@ use super::runner::{Controller, Now, Pace, Plan, held};
 
 use crate::activity::{ControllerName, HoldReason};
 
-/// See the module.
+/// The autoscaling controller.
 #[derive(Debug, Default)]
 pub(super) struct Scaler {
-    /// What was recommended and what ran, by network.
+    /// Past recommended and actual instance counts, by network.
     histories: BTreeMap<Name, ScaleHistory>,
     resharders: BTreeMap<Name, Resharder>,
 }
@@ -72,7 +73,7 @@ impl Controller for Scaler {
             match plan(state, &name, &policy, &history, now.elapsed_ms, &mut room) {
                 Ok(None) => {}
                 Ok(Some(planned)) => {
-                    // A reshard makes its basis stale.
+                    // A reshard would make the basis of the scaling command stale.
                     acts.extend(planned.act().filter(|_| !is_resharded));
                     histories.insert(name, planned.history);
                 }

@@ -1,7 +1,7 @@
-//! Where processes are, and what their owners saw of them.
+//! The placement of processes and the measurements that their owners reported.
 //!
-//! What was seen counts once it was written after the partition had changed last: what was seen before another parallelism,
-//! or of another owner, says nothing.
+//! A measurement counts only if it was written after the partition's last change. One taken at
+//! another parallelism, or by another owner, is meaningless.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,7 +11,7 @@ use quorate_core::{
 };
 use quorate_plan::{FlowCounts, NetworkView, Observation, ObservedProcess};
 
-/// A process that runs, or could.
+/// A process's partition, parallelism and latest measurements.
 pub(super) struct Place {
     pub(super) id: PartitionId,
     pub(super) partition: Arc<Partition>,
@@ -26,17 +26,17 @@ impl Place {
         self.partition.owner.as_ref().map(|owner| &owner.worker)
     }
 
-    /// Whether it is known what goes through it.
+    /// Returns whether the process's throughput was measured.
     pub(super) fn has_rates(&self) -> bool {
         self.seen.is_some()
     }
 
-    /// How much of their time its own instances worked.
+    /// Returns the utilization of the process's own instances, if measured.
     pub(super) fn process_load_ppm(&self) -> Option<u64> {
         self.seen.as_ref().map(ProcessThroughput::load_ppm)
     }
 
-    /// What was seen of it, which has this number.
+    /// Converts the measurements to planner input. `number` is the process's index in `view`.
     pub(super) fn observed(
         &self,
         view: &NetworkView<'_>,
@@ -62,7 +62,7 @@ impl Place {
     }
 }
 
-/// What went through a process, with what it sent to each of these.
+/// Returns a process's flow counts, including the messages sent to each of `receivers`.
 fn flow<'a>(seen: &ProcessThroughput, receivers: impl Iterator<Item = &'a Name>) -> FlowCounts {
     let sent = |to: &Name| {
         let at = seen.sent.binary_search_by(|it| it.to.cmp(to));
@@ -77,7 +77,7 @@ fn flow<'a>(seen: &ProcessThroughput, receivers: impl Iterator<Item = &'a Name>)
     }
 }
 
-/// Where each process is, by its number.
+/// Returns the placement of each process, in the order of `spec.processes`.
 pub(super) fn places(state: &State, name: &Name, spec: &NetworkSpec) -> Result<Vec<Place>, String> {
     let mut places: BTreeMap<Name, Place> = BTreeMap::new();
     let range = KeyRange::in_network(Kind::Partition, name);
@@ -106,7 +106,7 @@ pub(super) fn places(state: &State, name: &Name, spec: &NetworkSpec) -> Result<V
     spec.processes.iter().map(place).collect()
 }
 
-/// The load that the owner of a partition observed since the partition changed last.
+/// Returns the partition's load if its owner reported one after revision `changed`.
 pub(in crate::controller) fn load(
     state: &State,
     id: &PartitionId,
@@ -120,7 +120,7 @@ pub(in crate::controller) fn load(
     }
 }
 
-/// What went through a partition since it changed last, as its owner saw it.
+/// Returns the partition's throughput if its owner reported it after revision `changed`.
 pub(in crate::controller) fn throughput<'a>(
     state: &'a State,
     id: &PartitionId,
@@ -130,7 +130,8 @@ pub(in crate::controller) fn throughput<'a>(
     Throughput::of(since(state, &Key::throughput(id), partition, changed)?)
 }
 
-/// What was seen of a partition since it changed last.
+/// Returns the record at `key` if the partition is assigned and the record was written after
+/// `changed`.
 fn since<'a>(
     state: &'a State,
     key: &Key,

@@ -1,4 +1,4 @@
-//! What workers and pools have left for more instances. Pure.
+//! The spare capacity of workers and pools for additional instances. Pure.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -7,20 +7,20 @@ use quorate_core::{
     State, Worker, level::WITH_RESIZED_GRANTS,
 };
 
-/// Who must have what more instances need.
+/// A provider of the resources that additional instances need.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
-    /// A worker; what it does not declare is not limited.
+    /// A worker. Resources that it does not declare are unlimited.
     Worker(Name),
-    /// A pool; of what it does not name there is nothing.
+    /// A pool. Resources that it does not list are unavailable.
     Pool(Name),
-    /// A tenant of a pool, who may have a limit.
+    /// A pool and one of its tenants, which may have a limit.
     Tenant(Name, Name),
-    /// A pool that has not granted what runs already.
+    /// A pool that has not yet granted the resources of the instances already running.
     Owing(Name),
 }
 
-/// What there is too little of, and where.
+/// The resource that limits a scale-up, and the source that is short of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Lack {
     source: Source,
@@ -43,12 +43,13 @@ impl fmt::Display for Lack {
 
 type Left = BTreeMap<Name, i128>;
 
-/// See the module.
+/// Remaining capacity per source and resource.
 #[derive(Debug, Default)]
 pub(crate) struct Room(BTreeMap<Source, Left>);
 
 impl Room {
-    /// What is left of what workers declare, when all that they own runs, and of what pools may grant.
+    /// Computes each worker's declared capacity minus the needs of its partitions, and what each
+    /// pool can still grant.
     pub(crate) fn of(state: &State) -> Self {
         let mut all = BTreeMap::new();
         for (name, worker) in state.all::<Worker>() {
@@ -65,7 +66,7 @@ impl Room {
         Self(all)
     }
 
-    /// Takes what this number of instances needs; a negative number gives it back.
+    /// Reserves the resources of `times` instances. A negative number releases them.
     pub(super) fn take(&mut self, sources: &[Source], needs: &Resources, times: i64) {
         for source in sources {
             let Some(left) = self.0.get_mut(source) else { continue };
@@ -77,7 +78,8 @@ impl Room {
         }
     }
 
-    /// How many more instances have room, at most `wanted`, and of what there is too little for more.
+    /// Returns how many more instances fit, at most `wanted`, and the limiting resource if fewer
+    /// do.
     pub(super) fn more(
         &self,
         sources: &[Source],
@@ -110,7 +112,7 @@ fn less(has: u64, used: Option<u128>) -> i128 {
 
 fn add_pool(all: &mut BTreeMap<Source, Left>, state: &State, name: Name, pool: &Pool) {
     let in_use = state.pool_use(&name);
-    // Nobody takes what is held for who has waited for long.
+    // Capacity reserved for a starving request is unavailable.
     let is_held = has_starving(state, &name, pool);
     let left = |(resource, has): (&Name, u64)| {
         let granted = in_use.map(|in_use| in_use.granted.get(resource));
@@ -128,7 +130,7 @@ fn add_pool(all: &mut BTreeMap<Source, Left>, state: &State, name: Name, pool: &
     all.insert(Source::Pool(name), left);
 }
 
-/// Whether a pool holds room for a request.
+/// Returns whether the pool is reserving capacity for a starving request.
 fn has_starving(state: &State, name: &Name, pool: &Pool) -> bool {
     let after_ms = pool.policy.starving_after_ms;
     let waits = state.pool_use(name).is_some_and(|in_use| in_use.allocations > in_use.grants);
@@ -142,7 +144,7 @@ fn has_starving(state: &State, name: &Name, pool: &Pool) -> bool {
         })
 }
 
-/// Who must have what more instances of a partition need.
+/// Returns the sources that must have capacity for more instances in a partition.
 pub(super) fn sources(state: &State, partition: &PartitionId, owner: Option<&Name>) -> Vec<Source> {
     let mut sources: Vec<Source> = owner.cloned().map(Source::Worker).into_iter().collect();
     let network = state.get(&Key::network(&partition.network));

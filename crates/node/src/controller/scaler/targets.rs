@@ -1,4 +1,4 @@
-//! The loads to which processes are scaled, where their network says something else than the settings.
+//! Target utilizations from a network's options, which override the cluster settings.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,17 @@ use quorate_core::{
 
 use crate::network::stored_options;
 
-/// The targets of a network's processes.
+/// The target utilizations of a network's processes, in parts per million.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Targets {
-    /// Of all that have no own.
+    /// The target for processes without one of their own.
     pub(super) network: Option<u32>,
-    /// By process of the stored spec.
+    /// Targets by process id in the stored spec.
     pub(super) processes: BTreeMap<Name, u32>,
 }
 
 impl Targets {
-    /// Those of a network. What cannot be a target, or cannot be read, is left out.
+    /// Reads a network's targets. Values that are out of range or unreadable are ignored.
     pub(super) fn of(state: &State, network: &Name) -> Self {
         let options = match stored_options(state, network) {
             Ok(options) => options,

@@ -1,7 +1,7 @@
-//! For how long a record has been as it is.
+//! The age of a record: the time since it was last modified.
 //!
-//! The history says when a revision was, as far back as it goes; so a new leader knows it too. Of
-//! what is older, a check remembers when it saw it first.
+//! The history gives the time of each revision it still holds, so a new leader knows those too. For
+//! older revisions, each check remembers when it first saw them.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,17 @@ use quorate_core::{Key, Revision, Versioned};
 
 use crate::health::check::HealthContext;
 
-/// What was seen when, by one check.
+/// One check's first-seen times for records older than the history.
 #[derive(Debug, Default)]
 pub(super) struct Ages {
-    /// Of records older than the history: since which revision they are as they are, and when that
-    /// was seen first.
+    /// For each record older than the history: its last modified revision, and when the check first
+    /// saw that revision.
     first: BTreeMap<Key, (Revision, u64)>,
     seen: BTreeMap<Key, (Revision, u64)>,
 }
 
 impl Ages {
-    /// For how long a record has been as it is, at least, milliseconds.
+    /// Returns a lower bound on the time since `record` was last modified, in milliseconds.
     pub(super) fn of<T>(
         &mut self,
         context: &HealthContext,
@@ -29,7 +29,8 @@ impl Ages {
         self.since(context, key, record.modified)
     }
 
-    /// The same for a revision, which is remembered under `key`.
+    /// Returns a lower bound on the age of `revision` in milliseconds. Its first-seen time is
+    /// stored under `key`.
     pub(super) fn since(&mut self, context: &HealthContext, key: &Key, revision: Revision) -> u64 {
         let (state, now_ms) = (context.state(), context.now_ms());
         let since_ms = match state.history().get(revision) {
@@ -38,7 +39,7 @@ impl Ages {
                 let known = self.first.get(key).filter(|(at, _)| *at == revision);
                 let first_ms = known.map_or(now_ms, |(_, first_ms)| *first_ms);
                 self.seen.insert(key.clone(), (revision, first_ms));
-                // It is older than all that is kept.
+                // The revision predates the oldest retained event.
                 let oldest = state.history().get(state.history().oldest());
                 oldest.map_or(first_ms, |event| event.time_ms.min(first_ms))
             }
@@ -46,7 +47,7 @@ impl Ages {
         now_ms.saturating_sub(since_ms)
     }
 
-    /// Forgets what this run did not look at.
+    /// Drops the entries that this run did not use.
     pub(super) fn end_of_run(&mut self) {
         self.first = std::mem::take(&mut self.seen);
     }

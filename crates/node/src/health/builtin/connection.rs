@@ -1,4 +1,4 @@
-//! Connections that cannot be used.
+//! Health check for unusable connections between partitions.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use quorate_core::{ConnectionId, ConnectionState, Key, Kind, PartitionId, Record
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
 
-/// Connections that cannot have been used for too long.
+/// Finds connections that have failed, or that have been broken or had an unowned end for too long.
 pub(super) fn unusable(context: &HealthContext, ages: &mut Ages) -> Findings {
     let state = context.state();
     let max = state.settings().health_unowned_ms_max;
@@ -37,13 +37,13 @@ pub(super) fn unusable(context: &HealthContext, ages: &mut Ages) -> Findings {
     findings
 }
 
-/// The end of a connection that has had no owner for too long.
+/// Returns an end of the connection that is in `without`, the set of long-unowned partitions.
 fn unowned_end(id: &ConnectionId, without: &BTreeSet<PartitionId>) -> Option<PartitionId> {
     let end = |index| PartitionId { network: id.network.clone(), index };
     [end(id.from), end(id.to)].into_iter().find(|end| without.contains(end))
 }
 
-/// Partitions that have had no owner for this time.
+/// Returns the partitions that have had no owner for more than `max` milliseconds.
 fn unowned(context: &HealthContext, ages: &mut Ages, max: u64) -> BTreeSet<PartitionId> {
     let mut without = BTreeSet::new();
     for (key, record) in context.state().records_of(Kind::Partition) {

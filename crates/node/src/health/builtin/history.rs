@@ -1,4 +1,5 @@
-//! A history that is too short for etcd's clients, which page through past revisions and resume watches at them.
+//! Health check for a history that is too short for etcd's clients, which page through past
+//! revisions and resume watches at them.
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -6,10 +7,10 @@ use quorate_core::{Name, Revision, Severity, State};
 
 use crate::health::check::{Finding, Findings, HealthCheck, HealthContext};
 
-/// What Kubernetes expects, and the default cooldown of the balancer.
+/// Minimum time span of the history: what Kubernetes expects, and the balancer's default cooldown.
 const COVERED_MS_MIN: u64 = 300_000;
 
-/// Holds where the history began at the last run.
+/// Holds the oldest revision of the history at the last run.
 #[derive(Default)]
 pub(in crate::health) struct HistoryShort(Mutex<Option<Revision>>);
 
@@ -25,12 +26,13 @@ impl HealthCheck for HistoryShort {
 }
 
 impl HistoryShort {
-    /// A young history is short too, but drops nothing.
+    /// Reports only if the history was compacted since the last run. A new history is short too,
+    /// but loses nothing.
     fn find(&self, state: &State) -> Option<Finding> {
         let oldest = state.history().oldest();
         self.0.lock().replace(oldest).filter(|before| *before < oldest)?;
         let value = state.time_ms().saturating_sub(state.history().get(oldest)?.time_ms);
-        // Changes that were dropped for their age leave gaps of any length.
+        // Compaction by age leaves gaps of any length, so also require a large history.
         let is_full =
             state.history().bytes() * 2 >= state.settings().history_bytes_max.min(8 << 20);
         let message = format!(

@@ -1,4 +1,4 @@
-//! Coordinators: those that do not advance, and the own disk.
+//! Health checks for coordinators: stalled voters and local disk space.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -8,11 +8,11 @@ use quorate_core::{LogIndex, MemberId, Name, Severity};
 
 use crate::health::check::{Finding, Findings, HealthCheck, HealthContext, Scope};
 
-/// Voters that answer the leader and confirm nothing more, though there is more: writes that need them are
-/// not as safe as they look.
+/// Finds voters that respond to the leader but acknowledge no new entries although they are behind.
+/// Writes are then less replicated than they appear.
 #[derive(Default)]
 pub(super) struct StandsStill {
-    /// What was committed at the run before, and what each voter had confirmed.
+    /// The commit index and each voter's acknowledged index at the previous run.
     before: Mutex<(LogIndex, BTreeMap<MemberId, LogIndex>)>,
 }
 
@@ -41,7 +41,7 @@ impl HealthCheck for StandsStill {
     }
 }
 
-/// Space left for the data directory: each coordinator's own.
+/// Checks the free space of the local data directory. Runs on every coordinator.
 pub(super) struct DiskSpace {
     pub(super) data_dir: PathBuf,
 }
@@ -58,7 +58,7 @@ impl HealthCheck for DiskSpace {
 
     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
         let data_dir = self.data_dir.clone();
-        // A disk that hangs holds up a thread for blocking work, and this check.
+        // A hung disk blocks only a blocking-pool thread and this check.
         let asked = tokio::task::spawn_blocking(move || quorate_platform::disk_space(&data_dir));
         let space = asked.await.map_err(|error| error.to_string())?;
         let free = space.map_err(|error| error.to_string())?.free_bytes;
@@ -67,7 +67,7 @@ impl HealthCheck for DiskSpace {
     }
 }
 
-/// What there is to say of so much free space.
+/// Returns a finding if `free` is below `min`, which is critical below 25% of `min`.
 pub(super) fn low(free: u64, min: u64) -> Option<Finding> {
     let severity = if free < min / 4 { Severity::Critical } else { Severity::Warning };
     let message = format!("the data directory has only {} MiB of free space", free >> 20);

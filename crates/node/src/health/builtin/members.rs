@@ -1,4 +1,4 @@
-//! The members: those that the leader does not hear, and how many failures the others tolerate.
+//! Health checks for membership: unreachable members and fault tolerance.
 
 use quorate_core::{
     Severity,
@@ -13,7 +13,7 @@ use crate::{
     redundancy::Redundancy,
 };
 
-/// Members that do not respond, except learners that were stopped gracefully.
+/// Finds members that do not respond, except learners that were stopped gracefully.
 pub(super) fn unheard(context: &HealthContext, _: &mut Ages) -> Findings {
     let finding = |member: &MemberInfo| {
         let is_stopped = presence(context.state(), member.id) == Some(Presence::Stopped);
@@ -30,7 +30,7 @@ pub(super) fn unheard(context: &HealthContext, _: &mut Ages) -> Findings {
     silent.filter_map(finding).collect()
 }
 
-/// A cluster that tolerates fewer failures than it should.
+/// Warns if the cluster tolerates fewer failures than it should.
 pub(super) fn fault_tolerance(context: &HealthContext, _: &mut Ages) -> Findings {
     let members = context.members().iter().filter(|member| takes_part(member)).map(|member| {
         let runs = !context.unheard().contains(&member.id);

@@ -1,26 +1,26 @@
-//! The checks that every coordinator has.
+//! The built-in health checks.
 //!
 //! | check | scope | finds |
 //! | --- | --- | --- |
-//! | `member_unheard` | cluster | a member that does not answer the leader |
+//! | `member_unheard` | cluster | a member that is unreachable from the leader |
 //! | `fault_tolerance` | cluster | two voters, or running members that could tolerate more failures |
-//! | `member_stands_still` | cluster | a voter that answers and confirms nothing new |
-//! | `security` | member | a certificate that ends soon or is not valid; connections that nobody chose to leave open |
+//! | `member_stands_still` | cluster | a voter that responds but acknowledges no new entries |
+//! | `security` | member | a certificate that expires soon or is invalid; exposure without TLS that was not explicitly configured |
 //! | `disk_space` | member | a data directory with little space left |
-//! | `worker_down` | cluster | a worker that was lost and does not come back |
+//! | `worker_down` | cluster | a worker that has been down for too long |
 //! | `worker_load` | cluster | a worker with a higher observed load than the settings allow |
 //! | `worker_partitions` | cluster | a worker with more partitions than the settings allow |
-//! | `partition_unowned` | cluster | a partition that nobody has owned for too long, and why |
-//! | `connection_unusable` | cluster | a connection between partitions that cannot be used for too long |
-//! | `pool_waiting` | cluster | a pool in which something has waited for too long |
+//! | `partition_unowned` | cluster | a partition that has had no owner for too long, and why |
+//! | `connection_unusable` | cluster | a connection between partitions that has been unusable for too long |
+//! | `pool_waiting` | cluster | a pool in which a request has waited for too long |
 //! | `store_quota`, `prefix_quota` | cluster | a quota that is 80% used |
-//! | `state_differs` | cluster | a member whose state is not that of the others after the same log entry |
+//! | `state_differs` | cluster | a member whose state diverges from the others' after the same log entry |
 //! | `partition_releasing` | cluster | a partition that its owner does not release |
 //! | `deployment_stalled` | cluster | a pending definition that was rejected, or whose drain makes no progress |
 //! | `process_stuck` and others | cluster | what workers report of their processes: see `pipeline.rs` |
 //!
-//! Each is a pure function of what it sees, in a file by its subject. A check of another kind of
-//! record is a file and a line in [`all`].
+//! Each check is a pure function of its context, in a file named after its subject. To check
+//! another kind of record, add a file and a line in [`all`].
 
 mod age;
 mod connection;
@@ -48,7 +48,7 @@ pub(super) use self::{history::HistoryShort, security::ConnectionSecurity};
 use super::check::{Findings, HealthCheck, HealthContext};
 use crate::redundancy::Redundancy;
 
-/// All of them.
+/// Returns the built-in checks.
 pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
     let mut all: Vec<Arc<dyn HealthCheck>> = vec![
         Arc::new(OfState::new("member_unheard", members::unheard)),
@@ -71,7 +71,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
     all
 }
 
-/// A check that is a function of the state, and of how long records have been as they are.
+/// Adapter for a check that is a function of the state and of the ages of records.
 struct OfState {
     name: Name,
     find: fn(&HealthContext, &mut Ages) -> Findings,

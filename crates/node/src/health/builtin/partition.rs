@@ -1,4 +1,4 @@
-//! Partitions that nobody owns.
+//! Health check for unowned partitions.
 
 use std::{borrow::Cow, iter, sync::Arc};
 
@@ -10,7 +10,7 @@ use quorate_core::{
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
 
-/// Partitions that nobody has owned for too long, and why.
+/// Finds partitions that have had no owner for too long, each with the reason.
 pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
     let state = context.state();
     let max = state.settings().health_unowned_ms_max;
@@ -30,7 +30,7 @@ pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
     findings
 }
 
-/// What keeps a partition from its place.
+/// Explains why no worker can take the partition.
 fn why(state: &State, key: &Key, partition: &Partition) -> Cow<'static, str> {
     let network = key.as_partition().and_then(|id| state.get(&Key::network(&id.network)));
     let mut active = state.records_of(Kind::Worker).filter_map(|(_, record)| match &record.value {

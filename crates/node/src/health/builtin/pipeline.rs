@@ -1,7 +1,7 @@
 //! Problems of running networks: what workers report, discarded dead letters, and partitions that are not released.
 //!
-//! Workers write `networks/NETWORK/problems/CHECK/PROCESS/WORKER`, and only for what has lasted or is final. So these
-//! checks raise an alert at the first finding.
+//! Workers write `networks/NETWORK/problems/CHECK/PROCESS/WORKER` only for problems that have
+//! persisted or are final, so these checks raise an alert at the first finding.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ const OVERFLOW: &str = "dead_letter_overflow";
 const RELEASING_MS_MAX: u64 = 10_000;
 /// Longer than it takes to replace a lost worker.
 const STALLED_MS_MAX: u64 = 20_000;
-/// Whoever may write a network's keys must not be able to use up `alerts_max`.
+/// Keeps a client with write access to a network's keys from exhausting `alerts_max`.
 const PER_NETWORK_MAX: usize = 100;
 
 pub(super) fn checks() -> impl Iterator<Item = Arc<dyn HealthCheck>> {
@@ -97,7 +97,8 @@ fn overflows(state: &State) -> Findings {
     entries(state, "overflow").into_iter().map(finding).collect()
 }
 
-/// Network, rest of the key, and value of the entries below `networks/NETWORK/AREA/`, as printable text.
+/// Returns (network, key suffix, value) for the entries below `networks/NETWORK/AREA/`, as
+/// printable text.
 fn entries(state: &State, area: &str) -> Vec<(String, String, String)> {
     let text = |bytes: &[u8]| {
         String::from_utf8_lossy(&bytes[..bytes.len().min(512)]).replace(char::is_control, " ")
@@ -119,7 +120,7 @@ fn entries(state: &State, area: &str) -> Vec<(String, String, String)> {
     found
 }
 
-/// Pending definitions that were rejected, or whose drain makes no progress.
+/// Finds pending definitions that were rejected, or whose drain makes no progress.
 pub(super) fn deployments(context: &HealthContext, ages: &mut Ages) -> Findings {
     let state = context.state();
     let finding = |(name, _): (Name, &Network)| {
@@ -143,7 +144,7 @@ pub(super) fn deployments(context: &HealthContext, ages: &mut Ages) -> Findings 
     state.all::<Network>().filter_map(finding).collect()
 }
 
-/// Partitions that their owners were asked to give up, and keep.
+/// Finds partitions that their owners were asked to release but still hold.
 pub(super) fn releasing(context: &HealthContext, ages: &mut Ages) -> Findings {
     let mut findings = Findings::new();
     for (key, record) in context.state().records_of(Kind::Partition) {

@@ -1,4 +1,4 @@
-//! Pools that somebody waits for.
+//! Health check for pools with long-waiting requests.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,9 @@ use quorate_core::{AllocationId, AllocationState, Holder, Kind, Record, Severity
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
 
-/// Pools in which something has waited for too long: one finding each, about what waits longest. What a
-/// partition without an owner is to have waits for the owner, not for the pool.
+/// Finds pools in which a request has waited too long: one finding per pool, naming the oldest
+/// request. Requests of unowned partitions are skipped, since they wait for an owner and not for
+/// the pool.
 pub(super) fn waiting(context: &HealthContext, _: &mut Ages) -> Findings {
     let max = context.state().settings().health_waiting_ms_max;
     let mut pools: BTreeMap<String, (u64, u64, AllocationId)> = BTreeMap::new();

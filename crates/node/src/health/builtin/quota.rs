@@ -1,4 +1,4 @@
-//! Quotas that are nearly used up.
+//! Health checks for nearly exhausted quotas.
 
 use quorate_core::{
     Severity,
@@ -12,7 +12,7 @@ const WARNING_PERCENT: u64 = 80;
 /// Below 100, since rejected writes leave the last bytes unused.
 const CRITICAL_PERCENT: u64 = 95;
 
-/// The quota of the whole store, and the limit of each voter's disk.
+/// Checks the store quota and the limit of each voter's disk.
 pub(super) fn store(context: &HealthContext, _: &mut Ages) -> Findings {
     let (state, quota) = (context.state(), store_quota(context.state()));
     let of_disks = reported_disks(state).filter_map(|disk| {
@@ -33,7 +33,7 @@ pub(super) fn store(context: &HealthContext, _: &mut Ages) -> Findings {
     of_disks.chain(of_store).collect()
 }
 
-/// The quotas of prefixes: one finding each.
+/// Checks the prefix quotas, with one finding per prefix.
 pub(super) fn prefixes(context: &HealthContext, _: &mut Ages) -> Findings {
     let found = prefix_quotas(context.state()).filter_map(|quota| {
         let finding = nearly_full(&format!("prefix {}", quota.prefix), &quota)?;
@@ -52,7 +52,7 @@ fn nearly_full(what: &str, quota: &QuotaUsage) -> Option<Finding> {
     Some(Finding { value: quota.used_bytes, ..Finding::new(severity, message) })
 }
 
-/// The threshold that the usage has reached, in percent.
+/// Returns the highest threshold that the usage has reached: its severity and percentage.
 fn fullness(used_bytes: u64, bytes_max: u64) -> Option<(Severity, u64)> {
     match used_bytes.saturating_mul(100) / bytes_max.max(1) {
         CRITICAL_PERCENT.. => Some((Severity::Critical, CRITICAL_PERCENT)),

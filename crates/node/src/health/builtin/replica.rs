@@ -1,10 +1,11 @@
-//! Members whose states differ.
+//! Health check for replica divergence.
 //!
-//! Equal states are what everything else stands on: one that differs comes of a fault of this
-//! software or of the machine, and is not mended by itself.
+//! Everything else relies on identical states. Divergence means a software or hardware fault, and
+//! is not repaired automatically.
 //!
-//! Invariants: a member is accused by a majority of all members only, and no more once it is seen to agree
-//! with one; where there is no majority, the finding names the states and accuses nobody.
+//! Invariants: a member is reported only if a majority of all members contradicts it, and is
+//! cleared once it agrees with a majority. Without a majority, the finding lists the states and
+//! blames no member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +18,10 @@ use crate::{
     members::Standing,
 };
 
-/// The subject where nobody can say whose state is right.
+/// The alert subject when no state has a majority.
 const UNDECIDED: &str = "members";
 
-/// What the members' states were after the same log entries.
+/// Compares the members' state hashes at the same log indexes.
 pub(super) struct StateDiffers;
 
 #[async_trait]
@@ -40,7 +41,7 @@ impl HealthCheck for StateDiffers {
     }
 }
 
-/// What is raised, by subject.
+/// Returns the check's active alerts, by subject.
 fn standing(context: &HealthContext, check: &Name) -> BTreeMap<String, AlertContent> {
     let alerts = context.state().alerts().filter(|(id, _)| id.check == *check);
     let raised = |alert: &Alert| {
@@ -50,18 +51,18 @@ fn standing(context: &HealthContext, check: &Name) -> BTreeMap<String, AlertCont
     alerts.map(|(id, alert)| (id.subject, raised(alert))).collect()
 }
 
-/// What came of a comparison.
+/// The result of comparing the members' states.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Compared {
-    /// Those that a majority contradicts, and where nobody can say.
+    /// Findings for members that a majority contradicts, and for divergence without a majority.
     found: Findings,
-    /// Those that were seen in a majority.
+    /// Members that agreed with a majority.
     agree: BTreeSet<MemberId>,
 }
 
 impl Compared {
-    /// What is found, with what was found before and could not be looked at again: that a member is
-    /// silent, or has nothing to compare yet, mends nothing.
+    /// Returns the findings, plus active alerts that could not be rechecked. An alert must not
+    /// clear just because a member is unreachable or has nothing to compare yet.
     pub(super) fn findings(
         mut self,
         members: &BTreeSet<MemberId>,
@@ -84,11 +85,11 @@ impl Compared {
     }
 }
 
-/// The members in each state after one log entry, by revision and hash.
+/// The members at one log index, grouped by (revision, state hash).
 type States = BTreeMap<(Revision, u64), BTreeSet<MemberId>>;
 
-/// Compares the states of members after the same log entries. `members`: how many there are in all. One finding for each
-/// that differs, about the oldest entry after which that is seen.
+/// Compares the members' states at the same log indexes. `members` is the total number of members.
+/// Yields one finding per divergent member, for the oldest index at which it differs.
 pub(super) fn compare(marks: &BTreeMap<MemberId, Vec<Mark>>, members: usize) -> Compared {
     let mut compared = Compared::default();
     let mut by_index = by_index(marks);
@@ -130,7 +131,7 @@ pub(super) fn compare(marks: &BTreeMap<MemberId, Vec<Mark>>, members: usize) -> 
 fn by_index(marks: &BTreeMap<MemberId, Vec<Mark>>) -> BTreeMap<LogIndex, States> {
     let mut by_index: BTreeMap<LogIndex, States> = BTreeMap::new();
     for (id, marks) in marks {
-        // Before the first entry a state is what it was restored from, or nothing.
+        // Skip index 0: before the first entry, a state is either empty or restored from a backup.
         for mark in marks.iter().filter(|mark| mark.index.get() > 0) {
             let states = by_index.entry(mark.index).or_default();
             states.entry((mark.revision, mark.hash.0)).or_default().insert(*id);
@@ -150,7 +151,7 @@ fn finding(revision: Revision, message: String) -> Finding {
     Finding { value: revision.get(), ..Finding::new(Severity::Critical, message) }
 }
 
-/// `members 1, 2 have state 00000000000000ab at revision 7`.
+/// Formats a state as `members 1, 2 have state 00000000000000ab at revision 7`.
 fn said((revision, hash): &(Revision, u64), ids: &BTreeSet<MemberId>) -> String {
     let all: Vec<String> = ids.iter().map(ToString::to_string).collect();
     let who = match ids.len() {

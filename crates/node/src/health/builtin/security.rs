@@ -19,7 +19,7 @@ const THRESHOLDS: [(Severity, u32, Duration); 2] = [
     (Severity::Warning, 8, DAY.saturating_mul(14)),
 ];
 
-/// See the module.
+/// Checks this coordinator's TLS configuration and certificates.
 pub(crate) struct ConnectionSecurity(pub(crate) Security);
 
 #[async_trait]

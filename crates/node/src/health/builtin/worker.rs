@@ -1,4 +1,4 @@
-//! Workers: lost, overloaded, with too much.
+//! Health checks for workers that are down, overloaded or own too many partitions.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use quorate_core::{Key, Kind, LoadId, Name, Record, Severity, Worker, WorkerStat
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
 
-/// Workers that were lost and did not come back.
+/// Finds workers that have been down for longer than `health_down_ms_max`.
 pub(super) fn down(context: &HealthContext, ages: &mut Ages) -> Findings {
     let max = context.state().settings().health_down_ms_max;
     let mut findings = Findings::new();
@@ -29,7 +29,7 @@ pub(super) fn down(context: &HealthContext, ages: &mut Ages) -> Findings {
     findings
 }
 
-/// Workers that can hardly do what they are to do.
+/// Finds workers whose load exceeds `health_load_ppm_max`.
 pub(super) fn load(context: &HealthContext, _: &mut Ages) -> Findings {
     let max = context.state().settings().health_load_ppm_max;
     let mut findings = Findings::new();
@@ -48,7 +48,8 @@ pub(super) fn load(context: &HealthContext, _: &mut Ages) -> Findings {
     findings
 }
 
-/// Workers with more partitions than one may be granted: the setting was lowered since.
+/// Finds workers that own more than `worker_partitions_max` partitions, which happens when the
+/// setting is lowered.
 pub(super) fn partitions(context: &HealthContext, _: &mut Ages) -> Findings {
     let max = context.state().settings().worker_partitions_max;
     let mut counts: BTreeMap<&Name, u64> = BTreeMap::new();
@@ -71,7 +72,7 @@ pub(super) fn partitions(context: &HealthContext, _: &mut Ages) -> Findings {
         .collect()
 }
 
-/// Workers that are not down.
+/// Iterates over the workers that are not down.
 fn workers(context: &HealthContext) -> impl Iterator<Item = (Name, &Worker)> {
     context.state().records_of(Kind::Worker).filter_map(|(key, record)| {
         let name = key.id::<Worker>()?;

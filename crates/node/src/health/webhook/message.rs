@@ -1,10 +1,11 @@
-//! What is posted: a JSON object for each alert that is raised, changes its severity, or is cleared.
+//! The webhook payload: one JSON object for each alert that is raised, changes its severity or is
+//! cleared.
 
 use bytes::Bytes;
 use quorate_core::{Alert, Change, Event, Record, Versioned};
 use serde::Serialize;
 
-/// Which cluster it is about.
+/// Identifies the cluster that an alert comes from.
 #[derive(Debug, Serialize)]
 pub(super) struct Cluster {
     pub(super) name: String,
@@ -17,11 +18,11 @@ struct Message<'a> {
     alert: PostedAlert<'a>,
     /// `firing` or `resolved`.
     state: &'static str,
-    /// The revision that made it so.
+    /// The revision at which the alert entered this state.
     revision: u64,
 }
 
-/// The alert; of one that is cleared, how it was before.
+/// The alert's fields. For a cleared alert, their last values.
 #[derive(Debug, Serialize)]
 struct PostedAlert<'a> {
     check: &'a str,
@@ -32,7 +33,7 @@ struct PostedAlert<'a> {
     since_ms: u64,
 }
 
-/// What there is to post of the changes of a revision.
+/// Returns the request bodies for the alert changes in `event`.
 pub(super) fn bodies<'a>(
     cluster: &'a Cluster,
     event: &'a Event,
@@ -53,7 +54,7 @@ pub(super) fn bodies<'a>(
     })
 }
 
-/// The alert that a change is about, and what became of it.
+/// Returns the changed alert and its new state, or `None` if the change is not posted.
 fn changed(change: &Change) -> Option<(&Alert, &'static str)> {
     match (alert(change.previous.as_deref()), alert(change.current.as_deref())) {
         (Some(before), None) => Some((before, "resolved")),

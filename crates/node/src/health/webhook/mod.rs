@@ -4,12 +4,13 @@
 //! applied --follow (while it leads)--> queue of at most QUEUE_MAX --send--> POST, again after a while
 //! ```
 //!
-//! Invariants: what the hook does holds up nothing: what does not fit into the queue is dropped and
-//! counted, each try has its time, tries are bounded, and a stop ends it at once. Posts are in
-//! the order of their revisions.
+//! Invariants: the webhook blocks nothing. Posts that do not fit in the queue are dropped and
+//! counted, each attempt has a timeout, attempts are limited, and shutdown cancels it immediately.
+//! Posts are sent in revision order.
 //!
-//! What it does not do: promise delivery. What waits is lost when this coordinator stops, and around a
-//! change of leader an alert may be posted twice or not at all. The record of the alert is the truth.
+//! Delivery is not guaranteed. Queued posts are lost when this coordinator stops, and around a
+//! leader change an alert may be posted twice or not at all. The alert's record in the state is
+//! authoritative.
 
 mod message;
 
@@ -30,14 +31,14 @@ use self::message::{Cluster, bodies};
 use super::new_events::EventCursor;
 use crate::{activity::HealthActivity, config::Config, coordinator::Coordinator};
 
-/// Maximum number of posts that wait.
+/// Maximum number of queued posts.
 const QUEUE_MAX: usize = 1_000;
-/// How often one is tried.
+/// Maximum number of attempts per post.
 const TRIES_MAX: u32 = 8;
-/// The rest after the first try; twice as long after each further one.
+/// Initial retry backoff. It doubles after each attempt.
 const REST: Duration = Duration::from_millis(250);
 
-/// Where to post.
+/// The configured webhook endpoint.
 #[derive(Debug)]
 pub(crate) struct Hook {
     endpoint: Endpoint,
@@ -45,7 +46,7 @@ pub(crate) struct Hook {
 }
 
 impl Hook {
-    /// None: nowhere.
+    /// Returns `None` if no webhook is configured or its options are unusable.
     pub(crate) fn of(config: &Config, options: &RequestOptions) -> Option<Self> {
         let url = Some(&config.health.webhook_url).filter(|url| !url.is_empty())?;
         let timeout = Duration::from_millis(config.health.webhook_timeout_ms);
@@ -82,7 +83,7 @@ async fn follow(coordinator: Coordinator, mut follower: Follower) {
     }
 }
 
-/// Finds what to post.
+/// Turns applied events into queued posts.
 struct Follower {
     activity: HealthActivity,
     cluster: Arc<Cluster>,

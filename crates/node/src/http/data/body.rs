@@ -1,4 +1,4 @@
-//! Receives the JSON body of a call, within the memory that all such bodies share.
+//! Receives the JSON body of a call, within a memory budget shared by all such bodies.
 
 use axum::{body::Body, extract::Request};
 use futures::StreamExt as _;
@@ -16,7 +16,7 @@ use crate::{
 /// A body is in memory as text and as a tree of values.
 const COPIES: usize = 2;
 
-/// Receives bodies.
+/// Reads request bodies under a size limit and a shared memory budget.
 #[derive(Clone)]
 pub(super) struct Bodies {
     pub(super) memory: Pool,
@@ -24,7 +24,7 @@ pub(super) struct Bodies {
 }
 
 impl Bodies {
-    /// The JSON of a request, and the memory that it occupies.
+    /// Parses a request's JSON body. Also returns its memory reservation.
     pub(super) async fn json(
         &self,
         request: Request,
@@ -41,7 +41,8 @@ impl Bodies {
         Ok((serde_json::from_slice(&bytes).map_err(wrong)?, reservation))
     }
 
-    /// A body that is shed is still read to its end: else its sender might never see the response.
+    /// Reads a body and reserves memory for it. A shed body is still read to its end, or the client
+    /// might never see the response.
     pub(super) async fn receive(
         &self,
         body: Body,

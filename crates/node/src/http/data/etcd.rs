@@ -1,6 +1,6 @@
 //! etcd's JSON gateway, on the client address. Each request becomes a call of the gRPC services in this process.
 //!
-//! That address takes HTTP/1.1 only for these paths.
+//! The client address accepts HTTP/1.1 only for these paths.
 
 use std::sync::Arc;
 
@@ -42,20 +42,20 @@ struct Gateway {
     bodies: Bodies,
 }
 
-/// The gRPC services, with the gateway in front of them.
+/// Wraps the gRPC services with the gateway.
 pub(crate) fn with_etcd_gateway(
     services: Routes,
     context: &Context,
     rules: &Rules,
     limits: EtcdLimits,
 ) -> Routes {
-    // Room for base64.
+    // Allow for base64 expansion.
     let bytes_max = limits.message_bytes_max() * 3 / 2;
     let memory = Pool::new(bytes_max, &context.metrics.shedding);
     let gateway = Arc::new(Gateway {
         services: services.into_axum_router(),
         context: context.clone(),
-        // Whoever reaches this address may use gRPC too.
+        // Any client that reaches this address can use gRPC anyway.
         rules: Rules { is_open: true, ..rules.clone() },
         bodies: Bodies { memory, bytes_max },
     });
@@ -136,7 +136,7 @@ impl Gateway {
     }
 }
 
-/// The messages of a gRPC response.
+/// Reads the messages of a gRPC response.
 struct Responses {
     method: Method,
     body: Body,
@@ -145,7 +145,7 @@ struct Responses {
 }
 
 impl Responses {
-    /// The next one as JSON.
+    /// Returns the next message as JSON, or `None` at the end.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let internal = |error: &dyn std::error::Error| Status::internal(error.to_string());
         loop {

@@ -1,4 +1,5 @@
-//! Streams as server-sent events (SSE): one event per response. An error is a last event of the type `error`.
+//! Streams as server-sent events (SSE), one event per response. An error is sent as a final event
+//! of type `error`.
 
 use std::{convert::Infallible, fmt::Write as _};
 
@@ -24,7 +25,7 @@ const HEADERS: [(HeaderName, &str); 3] = [
     (HeaderName::from_static("x-accel-buffering"), "no"),
 ];
 
-/// What is read of a stream.
+/// Reads a gRPC response stream and converts it to events.
 struct Reader {
     method: Method,
     body: Body,
@@ -32,7 +33,7 @@ struct Reader {
     share: Share,
 }
 
-/// Sends what comes of a stream.
+/// Builds the SSE response for a gRPC stream.
 pub(super) fn response(method: Method, body: Body, share: Share) -> Response {
     let reader = Reader { method, body, frames: Frames::default(), share };
     let events = stream::unfold(Some(reader), |reader| async {
@@ -46,7 +47,7 @@ pub(super) fn response(method: Method, body: Body, share: Share) -> Response {
     (HEADERS, Body::from_stream(events)).into_response()
 }
 
-/// How the sender of a request is notified of an error.
+/// Picks the error format that suits the client of `request`.
 pub(in crate::http) fn refusal_for(request: &Request) -> fn(&Status) -> Response {
     let accept = request.headers().get(header::ACCEPT);
     let is_event_source =
@@ -66,7 +67,7 @@ fn refuse_event_source(status: &Status) -> Response {
 }
 
 impl Reader {
-    /// The events of the next answer; None at the end.
+    /// Returns the events of the next response, or `None` at the end of the stream.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(message) = self.frames.next() {
@@ -90,7 +91,7 @@ fn event(part: &Part) -> String {
     if let Some(id) = &part.resume {
         writeln!(text, "id: {id}").expect("a String takes everything");
     }
-    // JSON has its line breaks escaped.
+    // JSON escapes line breaks, so one data line suffices.
     write!(text, "data: {}\n\n", part.json).expect("a String takes everything");
     text
 }

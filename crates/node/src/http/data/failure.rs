@@ -1,4 +1,4 @@
-//! Errors of calls, as JSON with the same names as in gRPC's error details.
+//! RPC errors as JSON, with the same field names as the gRPC error details.
 
 use axum::{
     http::{HeaderMap, StatusCode, header},
@@ -10,12 +10,12 @@ use tonic::{Code, Status};
 
 use super::JSON;
 
-/// What a call failed with, in the headers or trailers of its answer.
+/// Extracts the error status, if any, from the headers or trailers of a gRPC response.
 pub(super) fn of(headers: &HeaderMap) -> Option<Status> {
     Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
 }
 
-/// The answer to a call that failed.
+/// Builds the HTTP response for a failed call.
 pub(in crate::http) fn refuse(status: &Status) -> Response {
     let body = format!("{}\n", value(status));
     let mut response = (http_status(status.code()), [JSON], body).into_response();
@@ -26,7 +26,7 @@ pub(in crate::http) fn refuse(status: &Status) -> Response {
     response
 }
 
-/// An error as JSON: what is not known is left out.
+/// Converts an error to JSON, omitting empty fields.
 pub(super) fn value(status: &Status) -> Value {
     let mut fields = Map::new();
     let mut add = |name: &str, value: Value| {
@@ -48,7 +48,7 @@ pub(super) fn value(status: &Status) -> Value {
     fields.into()
 }
 
-/// The status of HTTP that goes with a code of gRPC.
+/// Maps a gRPC code to an HTTP status.
 pub(super) fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,

@@ -1,12 +1,12 @@
-//! Messages in the body of a gRPC call: a byte that says whether it is compressed, the length, the message.
+//! gRPC message framing: a compression flag byte, the length, then the message.
 
 use axum::body::Bytes;
 use bytes::{Buf as _, BufMut as _, BytesMut};
 
-/// The bytes before each message.
+/// Size of the frame header in bytes.
 const HEAD: usize = 5;
 
-/// A message as the body of a request. It is not compressed.
+/// Frames a message, uncompressed, as a request body.
 pub(super) fn frame(message: &[u8]) -> Bytes {
     let length = u32::try_from(message.len()).expect("requests are limited to less than 4 GiB");
     let mut body = BytesMut::with_capacity(HEAD + message.len());
@@ -16,24 +16,25 @@ pub(super) fn frame(message: &[u8]) -> Bytes {
     body.freeze()
 }
 
-/// Takes the messages out of a body that comes in pieces. They are not compressed, since nobody asked for that.
+/// Splits a chunked body into messages. They are never compressed, since the gateway does not
+/// request compression.
 #[derive(Debug, Default)]
 pub(super) struct Frames(Bytes);
 
 impl Frames {
-    /// The next piece. Within this process it has whole messages, and is not copied.
+    /// Appends a chunk. In-process chunks hold whole messages, so they are not copied.
     pub(super) fn add(&mut self, piece: Bytes) {
         self.0 = if self.0.is_empty() { piece } else { [&self.0[..], &piece].concat().into() };
     }
 
-    /// The next message, once it is there.
+    /// Returns the next message, or `None` if it is not complete yet.
     pub(super) fn next(&mut self) -> Option<Bytes> {
         let length = u32::from_be_bytes(self.0.get(1..HEAD)?.try_into().ok()?);
         let end = HEAD.checked_add(usize::try_from(length).ok()?)?;
         if self.0.len() < end {
             return None;
         }
-        // An empty rest must not keep the piece in memory.
+        // An empty remainder must not keep the chunk's buffer alive.
         let mut whole =
             if self.0.len() == end { std::mem::take(&mut self.0) } else { self.0.split_to(end) };
         whole.advance(HEAD);

@@ -1,4 +1,4 @@
-//! The gRPC interface as JSON over HTTP, for the page and for programs without gRPC.
+//! The gRPC interface as JSON over HTTP, for the web UI and for programs without gRPC.
 //!
 //! ```text
 //! POST /v1/store/put {"key": "a", "value": "b"}    any call
@@ -7,8 +7,8 @@
 //! GET  /v1                                         all calls, with the fields of their requests
 //! ```
 //!
-//! Invariant: each request is a call of the gRPC services in this process, so identity, permissions, limits and errors
-//! are theirs. Must not know any service.
+//! Invariant: each request becomes an in-process call of the gRPC services, so authentication,
+//! permissions, limits and errors are the same. Must not depend on any particular service.
 
 mod body;
 #[cfg(feature = "etcd")]
@@ -44,14 +44,14 @@ use crate::{
     vitals::Vitals,
 };
 
-/// What all calls begin with.
+/// Path prefix of all calls.
 const PREFIX: &str = "/v1/";
-/// Answers with more bytes are large: they take more than some hundred microseconds.
+/// Size in bytes above which converting a response takes more than a few hundred microseconds.
 const LARGE: usize = 16 << 10;
-/// Where a browser says after which event it goes on.
+/// The header in which a reconnecting browser names the last event it received.
 const LAST_EVENT: &str = "last-event-id";
 
-/// Makes the calls.
+/// Translates JSON requests into calls of the gRPC services.
 #[derive(Clone)]
 pub(crate) struct Gateway {
     services: Router,
@@ -61,7 +61,7 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Calls these services, with requests of at most so many bytes.
+    /// Creates a gateway to `services` that accepts requests of at most `bytes_max` bytes.
     pub(crate) fn new(
         services: Routes,
         vitals: Vitals,
@@ -73,13 +73,13 @@ impl Gateway {
         Self { services, methods, vitals, bodies }
     }
 
-    /// Where the other coordinators have their pages.
+    /// Returns the web UI addresses of the other coordinators.
     pub(super) async fn pages(&self) -> Vec<String> {
         let members = self.vitals.of_all().await;
         members.into_iter().map(|it| it.page).filter(|page| !page.is_empty()).collect()
     }
 
-    /// All calls.
+    /// Lists all calls, for `GET /v1`.
     pub(super) fn list(&self) -> Response {
         let call = |(path, method): (&str, &Method)| {
             let verbs = if method.only_reads() { vec!["GET", "POST"] } else { vec!["POST"] };
@@ -88,7 +88,7 @@ impl Gateway {
         json_response(format!("{}\n", self.methods.iter().map(call).collect::<Value>()))
     }
 
-    /// Makes the call that a request asks for.
+    /// Translates a request into a gRPC call, and its response into JSON.
     pub(super) async fn serve(
         &self,
         other: OtherSide,
@@ -128,7 +128,7 @@ impl Gateway {
         .map(json_response)
     }
 
-    /// Calls the services, on the connection that the request came by.
+    /// Calls the gRPC services, attributing the call to the request's connection.
     async fn call(
         &self,
         method: &Method,
@@ -158,7 +158,8 @@ impl Gateway {
     }
 }
 
-/// Reads a response to its end. Further messages, which a pipeline has, are not kept.
+/// Reads a response to its end and returns the first message. Further ones, as from a pipeline, are
+/// discarded.
 async fn first_message(mut body: Body) -> Result<Bytes, Status> {
     let (mut frames, mut first) = (Frames::default(), None);
     while let Some(piece) = body.frame().await {
@@ -180,7 +181,7 @@ fn query(uri: &Uri) -> Result<Value, Status> {
     Ok(from_query(pairs.0))
 }
 
-/// Lets a change stream go on after the event that a browser has seen last.
+/// Rewrites a watch request to resume after the browser's `Last-Event-ID`.
 fn go_on(asked: &mut Value, headers: &HeaderMap) {
     let last = headers.get(LAST_EVENT).and_then(|id| id.to_str().ok());
     if let (Some(last), Value::Object(fields)) = (last, asked) {
@@ -210,7 +211,7 @@ fn json_response(answer: impl IntoResponse) -> Response {
     ([JSON, (header::CACHE_CONTROL, "no-store")], answer).into_response()
 }
 
-/// Writes a response as text.
+/// Converts a response to JSON parts and formats them with `write`.
 async fn written(
     method: &Method,
     answer: Bytes,
@@ -224,8 +225,8 @@ async fn written(
     .await
 }
 
-/// Converts a message to JSON, and charges the text. A large one is converted on a blocking thread: it would delay
-/// heartbeats.
+/// Converts a message to JSON and charges the text to the response memory budget. A large message
+/// is converted on a blocking thread, so that it does not delay heartbeats.
 async fn converted(
     message: Bytes,
     share: &Share,
@@ -235,7 +236,7 @@ async fn converted(
         return Ok(share.charge(convert(message)?.into()));
     }
     let (turn, share) = (share.conversion_turn(message.len()).await, share.clone());
-    // The thread has the share, so the memory stays reserved if the caller leaves meanwhile.
+    // The thread owns the share, so the memory stays reserved if the caller is cancelled.
     let converting = tokio::task::spawn_blocking(move || {
         let _turn = turn;
         Ok(share.charge(convert(message)?.into()))
@@ -243,7 +244,7 @@ async fn converted(
     converting.await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-/// The error of every call until this coordinator has joined its cluster.
+/// Returns the error that every call gets until this coordinator has joined its cluster.
 pub(super) fn joining() -> Status {
     Status::new(Code::Unavailable, "this coordinator has not joined its cluster yet")
 }

@@ -1,4 +1,4 @@
-//! Which changes of a definition affect messages in flight.
+//! Decides whether a change of a definition affects in-flight messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,8 @@ use crate::network::{planned::stored, stored_options};
 /// The port and the sharing of each edge between logical processes.
 type Edges = BTreeMap<(Name, Name), (Option<Name>, EdgeShare)>;
 
-/// Whether a message in flight could lose its receiver, or come again under another id.
+/// Returns whether an in-flight message could lose its receiver, or be redelivered under another
+/// id.
 ///
 /// New branches, shards, instances and placement do neither.
 pub(super) fn affects_messages(state: &State, name: &Name, wanted: &PendingDefinition) -> bool {
@@ -44,8 +45,8 @@ pub(super) fn affects_messages(state: &State, name: &Name, wanted: &PendingDefin
         || may_count_twice(state, name, &before, restarted.map(|(id, _)| id))
 }
 
-/// Whether one of these processes, restarted with other code, could give its outputs other keys and so other ids,
-/// while saved state downstream depends on them.
+/// Returns whether a `restarted` process, running different code, could give its outputs different
+/// keys and thus different ids, while saved state downstream depends on them.
 fn may_count_twice<'a>(
     state: &State,
     name: &Name,
@@ -56,7 +57,7 @@ fn may_count_twice<'a>(
         below(state, format!("networks/{name}/{area}/{id}/")).next().is_some()
     };
     let is_source = |id: &Name| find(state, format!("networks/{name}/position/{id}")).is_some();
-    // A stuck process cannot drain, and the change may be its cure.
+    // A stuck process cannot drain, and the change may be the fix.
     let is_exempt = |id| {
         is_source(id)
             || ["commits", "batches", "problems/process_stuck"].iter().any(|it| has(it, id))

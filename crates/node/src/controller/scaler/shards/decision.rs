@@ -1,4 +1,4 @@
-//! How many shards a process should have. Pure.
+//! Decides how many shards a process should have. Pure.
 //!
 //! The rule uses the sum of the shards' loads and not the highest. A hot key keeps one shard busy however many there are, and
 //! must not make the count grow without end.
@@ -8,19 +8,19 @@ use std::fmt;
 use quorate_core::{Settings, internal::SHARDS_MAX};
 
 const WHOLE_PPM: u64 = 1_000_000;
-/// From this mean load on, backpressure hides how much more there is to do.
+/// Mean load at which backpressure starts to hide the real demand.
 const SATURATED_PPM: u64 = 900_000;
 
-/// What was observed of a process.
+/// The observed load of a sharded process, and its options for scaling.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Demand {
     pub(super) shards: u32,
     /// The sum of the shards' loads.
     pub(super) load_ppm: u64,
     pub(super) target_ppm: u64,
-    /// Whether more instances are no remedy: a shard has its maximum, or its worker is full.
+    /// Whether adding instances cannot help: a shard is at its maximum, or its worker is full.
     pub(super) is_confined: bool,
-    /// The workers that run a shard, and those that could take one.
+    /// Number of workers that run a shard or could take one.
     pub(super) workers: u32,
 }
 
@@ -31,12 +31,12 @@ impl fmt::Display for Demand {
     }
 }
 
-/// What a leader has seen of a process since its count last changed.
+/// The leader's observations of a process since its shard count last changed.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// The count, and since when this leader has known it.
+    /// The shard count, and when this leader first saw it.
     current: (u32, u64),
-    /// Since when fewer shards have been enough, and the most that were needed in that time.
+    /// Since when fewer shards would have sufficed, and the highest count needed in that time.
     low: Option<(u64, u32)>,
 }
 

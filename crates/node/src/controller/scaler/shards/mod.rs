@@ -1,7 +1,8 @@
 //! Reshards processes with `shards = "auto"` by their load. Pure.
 //!
-//! A process with a fixed count is brought to that count if it has another: an apply that changes only the options does not
-//! make a concurrent decision of the scaler stale.
+//! A process with a fixed count is also resharded if its actual count differs. That can happen
+//! because an apply that changes only the options does not make a concurrent decision of the scaler
+//! stale.
 
 mod decision;
 #[cfg(test)]
@@ -28,11 +29,11 @@ use crate::{
     network::{plan_reshard, stored_options},
 };
 
-/// What is remembered of the processes of one network.
+/// The shard history of each process in one network.
 #[derive(Debug, Default)]
 pub(super) struct Resharder(BTreeMap<Name, History>);
 
-/// A network at one pass.
+/// The inputs of one reconcile pass over a network.
 pub(super) struct Pass<'a> {
     pub(super) state: &'a State,
     pub(super) name: &'a Name,
@@ -80,7 +81,8 @@ impl Resharder {
 }
 
 impl Pass<'_> {
-    /// What a process needs, given its first shard. None: some shard has not been observed since it last changed.
+    /// Computes the demand of the process whose first shard is `first`. Returns `None` if a shard
+    /// has no measurement since it last changed.
     fn demand(&self, first: &Process) -> Result<Option<Demand>, String> {
         let all = self.spec.processes.iter().zip(places(self.state, self.name, self.spec)?);
         let own = all.filter(|(it, _)| logical_id(&it.id) == logical_id(&first.id));
