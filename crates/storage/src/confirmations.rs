@@ -1,6 +1,8 @@
-//! How far members had confirmed the log, as this one has heard: a small file that is written now and then.
+//! The log positions that members have acknowledged, as known to this member. Kept in a small file
+//! that is written periodically.
 //!
-//! It may lag and may be missing: it can only show that a member has too little, never that it has enough.
+//! The file may be stale or missing, so it can prove that a member has lost entries, but never that
+//! it has all of them.
 
 use std::{collections::BTreeMap, io};
 
@@ -14,10 +16,10 @@ use crate::{
 
 const FILE: &str = "confirmations";
 
-/// The last entry that each member had confirmed and that was committed.
+/// The last committed entry that each member has acknowledged.
 pub type Confirmations = BTreeMap<MemberId, LogId>;
 
-/// Reads the file. What cannot be read counts as missing.
+/// Reads the file. A file that cannot be decoded counts as missing.
 pub(crate) fn read(disk: &dyn Disk) -> io::Result<Confirmations> {
     let Some(bytes) = disk.read_file(FILE)? else { return Ok(Confirmations::new()) };
     let rows = unseal::<Vec<(u64, Position)>>(&bytes).unwrap_or_else(|error| {

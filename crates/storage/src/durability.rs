@@ -1,26 +1,26 @@
-//! The durability record: what the log must still hold after a crash, and the newest of it.
+//! The durability record, which says what the log must hold after a crash, and the journal
+//! (write-ahead log) with the newest entries.
 //!
-//! sled can lose its newest writes without a word when its file is damaged, and takes several
-//! writes and a change of its file's metadata for each barrier. So an acknowledgement rests on two
-//! things that are kept apart from sled:
+//! sled can silently lose its newest writes if its file is corrupt, and each sync costs it several
+//! writes and a file metadata update. So acknowledgements rely on two operations outside sled, a
+//! barrier (one journal write and fsync) and a settlement (journal rotation):
 //!
 //! ```text
 //! barrier:    frame of the journal: record after it, the log blocks since the last barrier
 //! settlement: log database sealed, then the record into the older of two slots, journal empty
 //! ```
 //!
-//! The record names the last vote, the last durable entry and a chained hash of the log up to it.
-//! A settlement is made when the journal is full, and for everything that is more than an append
-//! or a vote. At open the databases must hold all that the newest slot says; the journal has the
-//! rest. The record names the journal that goes with it, by a drawn id, and the last frame that was
-//! written to it: another journal, or an older copy of this one, is refused.
+//! The record holds the last vote, the last durable entry and a chained hash of the log up to that
+//! entry. A settlement happens when the journal is full, and for changes that a frame cannot
+//! express, such as a truncation or a purge. At open, the databases must hold everything that the
+//! newest slot describes; the journal has the rest. The record identifies its journal by a random
+//! id and by the last frame written, so a foreign journal or an older copy is rejected.
 //!
-//! Invariants: slots and frames share one sequence; nobody is told of a barrier before its frame
-//! or its slot is durable; a slot is written after the sync that it describes, except that what is
-//! going to be removed from the log (truncated, purged) is recorded as gone before it goes. A crash
-//! during a write damages that slot or frame only, and what it would have said was told to nobody.
-//! A settlement that is told of is followed by a frame: should its slot be damaged later, the frame
-//! shows that one is missing.
+//! Invariants: slots and frames share one sequence counter; nothing is acknowledged before its
+//! frame or slot is durable; a slot is written after the sync that it describes, except that a
+//! truncation or purge is recorded before the entries are removed. A crash during a write corrupts
+//! only that slot or frame, whose contents were never acknowledged. An acknowledged settlement is
+//! followed by a frame, so that if its slot is corrupted later, the frame reveals the loss.
 
 use std::{
     hash::{BuildHasher, Hasher, RandomState},
@@ -40,17 +40,19 @@ use crate::{
     journal::{self, Mark},
 };
 
-/// The journal grows to this multiple of its first size, and to [`GROWN_BYTES_MAX`] at most.
+/// The journal grows to this multiple of its initial size, but at most to [`GROWN_BYTES_MAX`].
 const GROWTH_FACTOR: usize = 32;
-/// About the size of a sealed log database.
+/// The maximum journal size, which is also roughly the size of a sealed log database.
 const GROWN_BYTES_MAX: usize = 32 << 20;
-/// Bytes by which the journal grows at once, unless a frame needs more. Writes wait for that.
+/// The most that the journal grows in one step, unless a frame needs more. Writes wait while it
+/// grows.
 const GROWTH_STEP_BYTES: usize = 2 << 20;
 
-/// How log and checkpoints are kept. The numbers are the versions of the record.
+/// The on-disk layout of the log and checkpoints. The discriminants are the record's format
+/// versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
-    /// As the released versions keep them: two databases that are overwritten and deleted from.
+    /// The released layout: two databases that are updated and deleted from in place.
     InPlace = 2,
     /// Sealed log databases and checkpoint files.
     AppendOnly = 3,
@@ -73,18 +75,19 @@ impl Layout {
     }
 }
 
-/// What the log must hold.
+/// The durability record: what the log must hold after a crash.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// Grows with every write; the larger one of two slots counts.
+    /// Sequence number, incremented by each frame and settlement. The slot with the higher one
+    /// wins.
     pub(crate) sequence: u64,
     /// The last durable vote.
     pub(crate) vote: Option<VoteRecord>,
-    /// The last durable entry, or what was purged when there is none after it.
+    /// The last durable entry, or the last purged entry if none follows it.
     pub(crate) last: Option<Position>,
     /// The chained hash of the log up to and including `last`.
     pub(crate) chain: u64,
-    /// The first entry of the first block, or the first entry to come when there is none.
+    /// The index of the first block's first entry, or of the next entry if there is no block.
     pub(crate) base: u64,
     /// The chained hash before `base`.
     pub(crate) base_chain: u64,
@@ -92,37 +95,37 @@ pub(crate) struct Record {
     pub(crate) purged: Option<Position>,
     /// The current checkpoint.
     pub(crate) checkpoint: Option<Pointer>,
-    /// The journal.
+    /// The journal's id, size and last frame.
     pub(crate) journal: Mark,
-    /// How far the log is committed. The in-place layout keeps that in its database.
+    /// The last committed entry. The in-place layout stores this in its database instead.
     #[serde(skip)]
     pub(crate) committed: Option<Position>,
 }
 
 impl Record {
-    /// The indices that the blocks of the log cover.
+    /// Returns the range of indices that the log's blocks cover.
     pub(crate) fn entries(&self) -> Range<u64> {
         self.base..self.last.map_or(0, |last| last.index.saturating_add(1))
     }
 }
 
-/// Names a generation of the checkpoint. Ordered by age.
+/// Identifies a checkpoint generation. Newer checkpoints compare greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Pointer {
-    /// The last entry it covers.
+    /// The last entry that the checkpoint covers.
     pub(crate) last: Option<Position>,
-    /// The generation.
+    /// The generation number.
     pub(crate) generation: u64,
-    /// The checksum of its manifest.
+    /// The checksum of the checkpoint's manifest.
     pub(crate) checksum: u32,
 }
 
-/// Keeps the record and the journal.
+/// Reads and writes the durability record and the journal.
 pub(crate) struct Keeper {
     disk: Arc<dyn Disk>,
-    /// Where the next settlement goes: the slot that does not hold the newest record.
+    /// The slot for the next settlement: the one that does not hold the newest record.
     next: Slot,
-    /// Where the next frame goes.
+    /// Journal offset of the next frame.
     at: usize,
     /// Bytes to which the journal may grow in the append-only layout.
     grown_bytes: usize,
@@ -130,19 +133,20 @@ pub(crate) struct Keeper {
     pub(crate) affordable_bytes: usize,
     /// Changed only right before a settlement.
     pub(crate) layout: Layout,
-    /// The record as it is written next. Changed freely, durable after [`Keeper::settle`] or
+    /// The record to write next. Callers modify it freely; it becomes durable with `settle` or
     /// [`Keeper::journal`].
     pub(crate) record: Record,
     /// The record of the last settlement: what the databases must hold.
     pub(crate) settled: Record,
-    /// At open: the log blocks from there to the record, in order.
+    /// The log blocks recovered from the journal at open, in order: those between `settled` and
+    /// `record`.
     pub(crate) blocks: Vec<Bytes>,
     /// Whether a record was found.
     pub(crate) found: bool,
 }
 
 impl Keeper {
-    /// Reads the newest record and the journal. Changes nothing.
+    /// Reads the newest record and the journal. Modifies nothing.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, OpenError> {
         let newest = newest_slot(&*disk)?;
         let found = newest.is_some();
@@ -152,7 +156,7 @@ impl Keeper {
         let journal = disk.read_journal()?;
         if found {
             let mark = settled.journal;
-            // It is longer after a crash while it grew.
+            // The file is longer than recorded after a crash during its growth.
             let Some(journal) = journal.as_ref().and_then(|bytes| bytes.get(..mark.bytes())) else {
                 return Err(OpenError::Damaged("the journal is missing or truncated".into()));
             };
@@ -168,7 +172,7 @@ impl Keeper {
             let why = "the durability record is missing, but the journal exists";
             return Err(OpenError::Damaged(why.into()));
         }
-        // No room before a settlement.
+        // Treat the journal as full until the first settlement.
         let at = record.journal.bytes();
         let next = other(slot);
         Ok(Self {
@@ -185,7 +189,7 @@ impl Keeper {
         })
     }
 
-    /// Lets the journal grow beyond this first size, once the layout is append-only.
+    /// Lets the journal grow beyond its initial size `first_bytes`, once the layout is append-only.
     pub(crate) fn allow_growth(&mut self, first_bytes: usize) {
         let first = Mark::new(0, first_bytes).bytes();
         self.grown_bytes = (first * GROWTH_FACTOR).min(GROWN_BYTES_MAX);
@@ -199,7 +203,8 @@ impl Keeper {
         self.settle()
     }
 
-    /// Records a settlement at open. From then on the record names a frame that is in the journal.
+    /// Records the settlement at startup. Afterwards, the record always refers to a frame that is
+    /// in the journal.
     pub(crate) fn begin(&mut self) -> io::Result<()> {
         self.settle()?;
         if self.record.journal.frame == 0 {
@@ -209,7 +214,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Records a settlement: the databases hold all that the record says. Durable when it returns.
+    /// Records a settlement: writes the record to a slot and restarts the journal. The databases
+    /// must hold everything that the record describes. Durable when it returns.
     pub(crate) fn settle(&mut self) -> io::Result<()> {
         self.record.sequence += 1;
         self.settled = self.record.clone();
@@ -225,9 +231,10 @@ impl Keeper {
         Ok(())
     }
 
-    /// Whether the journal reaches up to this byte, after it grew if it may.
+    /// Grows the journal if needed and allowed. Returns whether it then extends to offset `end`.
     fn make_room(&mut self, end: usize) -> io::Result<bool> {
-        // Also in a journal that grew while the disk had more space: this bounds the open database.
+        // The limit also applies to a journal that grew when the disk had more space, because it
+        // bounds the open database.
         if self.at > 0 && end > self.affordable_bytes {
             return Ok(false);
         }
@@ -238,7 +245,8 @@ impl Keeper {
         let new = (old + old.min(GROWTH_STEP_BYTES)).clamp(end, max);
         self.record.journal.bytes = u32::try_from(new).map_err(io::Error::other)?;
         self.disk.write_journal(old, &self.record.journal.blank(old))?;
-        // Both slots: if one were damaged later, the other would hide the frames in the new part.
+        // Write both slots: if one were corrupted later, the old size in the other would hide the
+        // frames in the new part.
         self.settled.journal.bytes = self.record.journal.bytes;
         self.write_slot()?;
         self.write_slot()?;
@@ -246,7 +254,8 @@ impl Keeper {
     }
 
     /// Writes a frame with the record and the log blocks since the last frame or settlement.
-    /// Durable when it returns true; false: there is no room, settle.
+    /// Returns true once it is durable, or false if it does not fit, in which case the caller must
+    /// settle.
     pub(crate) fn journal(&mut self, blocks: &[Bytes]) -> io::Result<bool> {
         if planted(Mutation::SkippedSync) {
             return Ok(true);
@@ -272,13 +281,13 @@ impl Keeper {
     }
 }
 
-/// Bytes in front of each part of a frame.
+/// Size of the length prefix of each part of a frame.
 const LENGTH_BYTES: usize = 4;
 
-/// Bytes that a record takes in a frame at most.
+/// Maximum size of a record in a frame.
 const RECORD_BYTES_MAX: usize = 512;
 
-/// The newest record in a slot; None: none was ever written.
+/// Returns the newest valid record in the two slots, or `None` if there is none.
 fn newest_slot(disk: &dyn Disk) -> Result<Option<(Record, Layout, Slot)>, OpenError> {
     let mut newest: Option<(Record, Layout, Slot)> = None;
     let mut damaged = Vec::new();
@@ -287,7 +296,7 @@ fn newest_slot(disk: &dyn Disk) -> Result<Option<(Record, Layout, Slot)>, OpenEr
         let Some(bytes) = disk.read_slot(slot)? else { continue };
         let layout = match format::version(&bytes) {
             Some(2) => Layout::InPlace,
-            // Without a version it is damaged, which decoding tells.
+            // A slot without a readable version is corrupt, which decoding reports.
             Some(3) | None => Layout::AppendOnly,
             Some(version) => {
                 return Err(OpenError::Format(format!(
@@ -309,13 +318,13 @@ fn newest_slot(disk: &dyn Disk) -> Result<Option<(Record, Layout, Slot)>, OpenEr
         return Err(OpenError::Damaged(format!("the durability record cannot be read: {say}")));
     }
     if !damaged.is_empty() {
-        // Also the very first write of a slot, before which there was nothing.
+        // This includes a torn first write of a slot, which had no earlier contents.
         tracing::warn!(damaged = say, "a slot of the durability record was being written");
     }
     Ok(newest)
 }
 
-/// The record of a frame, and the blocks so far with those of the frame.
+/// Decodes a frame. Returns its record, and `blocks` extended by the frame's blocks.
 fn read_frame(
     layout: Layout,
     mut frame: Bytes,
@@ -338,8 +347,8 @@ fn unreadable() -> OpenError {
     OpenError::Damaged("a journal frame is corrupt".into())
 }
 
-/// An id that no other journal has. `RandomState` has keys from the operating system's randomness,
-/// other ones each time.
+/// Returns a random journal id. `RandomState` is seeded by the operating system, and has different
+/// keys on each call.
 fn draw() -> u64 {
     RandomState::new().build_hasher().finish()
 }

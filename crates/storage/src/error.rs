@@ -1,35 +1,35 @@
-//! What can go wrong here. A coordinator that cannot write its log, or read what it wrote, must stop.
-//! Only checkpoints and temporary copies that lack space are retried.
+//! Storage errors. A coordinator that cannot write its log, or read what it wrote, must stop. Only
+//! checkpoints and temporary copies that lack space are retried.
 
 use std::{io, path::PathBuf, time::Duration};
 
 use crate::disk::NoSpace;
 
-/// Why a disk was not opened.
+/// Why a disk could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process holds it.
+    /// Another process holds the lock.
     #[error("{} is in use by another process (waited {waited:?})", path.display())]
     Locked {
         /// The database's directory.
         path: PathBuf,
-        /// How long the lock was waited for.
+        /// How long this process waited for the lock.
         waited: Duration,
     },
-    /// Something that was durable is missing or not as it was written.
+    /// Durable data is missing or corrupt.
     #[error(
         "the data directory is corrupt: {0}. A vote or entries that this coordinator acknowledged \
          may be lost, so it must not participate again under its id: run `quorate member rejoin \
          --config FILE`"
     )]
     Damaged(String),
-    /// It belongs to something else than the caller said.
+    /// The data belongs to a different cluster than the caller specified.
     #[error("the data directory belongs to another cluster: {0}")]
     WrongIdentity(String),
-    /// It was written by a version that this build does not read.
+    /// The data has a format that this build cannot read.
     #[error("the data directory has an unknown format: {0}")]
     Format(String),
-    /// The operating system failed.
+    /// An I/O operation failed.
     #[error("cannot open the data directory: {0}")]
     Io(#[from] io::Error),
 }
@@ -39,7 +39,8 @@ impl OpenError {
         matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::StorageFull)
     }
 
-    /// What an I/O error stands for: a database that was opened by a read, or damage that sled found.
+    /// Classifies an I/O error: unwraps the `OpenError` of a lazily opened database, and reports
+    /// corruption found by sled as `Damaged`.
     pub(crate) fn unwrapped(self) -> Self {
         let Self::Io(error) = self else { return self };
         error.downcast().unwrap_or_else(|error| match error.kind() {
@@ -51,8 +52,8 @@ impl OpenError {
     }
 }
 
-/// Why this coordinator must stop: a barrier failed, what was read back is not what was written, or
-/// it was removed from its cluster.
+/// Why this coordinator must stop: an fsync failed, stored data is corrupt, or the member was
+/// removed from its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Fatal(pub String);
@@ -63,13 +64,13 @@ impl From<Fatal> for io::Error {
     }
 }
 
-/// A checkpoint that cannot be read, received or installed.
+/// Why a checkpoint cannot be read, received or installed.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
-    /// A block or the whole is not what its writer made.
+    /// A block is corrupt, or the checkpoint as a whole is inconsistent.
     #[error("checkpoint is corrupt: {0}")]
     Damaged(String),
-    /// It was written at a level that this coordinator does not know.
+    /// The checkpoint has a feature level that this coordinator does not support.
     #[error("checkpoint: {0}")]
     Newer(String),
     /// The disk failed.
@@ -78,7 +79,7 @@ pub enum CheckpointError {
 }
 
 impl CheckpointError {
-    /// Whether the disk is intact and only lacks space, so that another try can succeed.
+    /// Returns whether the disk is intact and only lacks space, so that a retry can succeed.
     #[doc(hidden)]
     #[must_use]
     pub fn is_out_of_space(&self) -> bool {

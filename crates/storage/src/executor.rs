@@ -1,4 +1,4 @@
-//! Where blocking work runs. Work in the background gives way to writes.
+//! Runs blocking work, and throttles background work in favor of writes.
 
 use std::{io, sync::atomic::Ordering, thread, time::Duration};
 
@@ -10,14 +10,14 @@ use crate::metrics::Metrics;
 /// Where blocking work runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Executor {
-    /// Barriers on a thread of their own, checkpoints on tokio's blocking threads.
+    /// Log syncs run on a dedicated thread, and checkpoints on tokio's blocking threads.
     Threads,
-    /// All in tasks of the current tokio runtime, without a thread: for simulation, with a
-    /// [`crate::MemoryDisk`].
+    /// Everything runs in tasks of the current tokio runtime, without extra threads. For simulation
+    /// with a [`crate::MemoryDisk`].
     Tasks,
 }
 
-/// Runs blocking work where the executor says.
+/// Runs blocking work on `executor` and waits for the result.
 pub(crate) async fn run<T: Send + 'static>(
     executor: Executor,
     work: impl FnOnce() -> T + Send + 'static,
@@ -25,7 +25,7 @@ pub(crate) async fn run<T: Send + 'static>(
     Job::start(executor, work).result().await
 }
 
-/// Blocking work that goes on while its owner does something else.
+/// Blocking work that runs concurrently with its owner.
 pub(crate) enum Job<T> {
     Done(T),
     Running(JoinHandle<T>),
@@ -47,7 +47,7 @@ impl<T: Send + 'static> Job<T> {
     }
 }
 
-/// Does both, beside each other where the executor allows it.
+/// Runs two closures, in parallel if the executor uses threads.
 pub(crate) fn both<A: Send, B>(
     executor: Executor,
     one: impl FnOnce() -> A + Send,
@@ -63,10 +63,10 @@ pub(crate) fn both<A: Send, B>(
     })
 }
 
-/// How far long work gives way to writes: the niceness of its thread.
+/// The niceness of the threads for background work.
 const NICENESS: i32 = 10;
 
-/// Runs long work where the executor says, on what writes leave of the processor.
+/// Runs long background work, on a low-priority thread if the executor uses threads.
 pub(crate) async fn run_aside<T: Send + 'static>(
     executor: Executor,
     work: impl FnOnce() -> T + Send + 'static,
@@ -75,26 +75,26 @@ pub(crate) async fn run_aside<T: Send + 'static>(
         return Ok(work());
     }
     let (done, result) = oneshot::channel();
-    // A thread of its own: only root may take a niceness back.
+    // Use a dedicated thread, because only root can lower the niceness again.
     thread::Builder::new().name("quorate-state".into()).spawn(move || {
         if let Err(error) = set_thread_niceness(NICENESS) {
             tracing::debug!(%error, "long work does not give way");
         }
-        // Nobody waits any more when the receiver is gone.
+        // The caller may have been cancelled.
         drop(done.send(work()));
     })?;
     result.await.map_err(|_| io::Error::other("the thread panicked"))
 }
 
-/// While the log is written, the pause after a step is this multiple of the step's processor time.
+/// While the log is being written, the pause after a step is this multiple of the step's CPU time.
 const PAUSE_FACTOR: u32 = 4;
 
-/// Spreads the long work of a thread over time. A low priority alone leaves it the disk, the memory bus
-/// and every moment in which a write waits for one of them.
+/// Throttles a thread's background work. At low priority alone, it would still compete for the disk
+/// and the memory bus, and run whenever a write waits for either.
 pub(crate) struct Throttle<'a> {
     executor: Executor,
     metrics: &'a Metrics,
-    /// Log entries so far, and the thread's processor time, when the last step ended.
+    /// The log entry count and the thread's CPU time at the end of the last step.
     entries: u64,
     computed: Duration,
 }
@@ -105,7 +105,7 @@ impl<'a> Throttle<'a> {
         Self { executor, metrics, entries: metrics.entries.load(Ordering::Relaxed), computed }
     }
 
-    /// Ends a step of the work: pauses if the log has grown since the last one.
+    /// Ends a step, and pauses if the log has grown since the previous one.
     pub(crate) fn step(&mut self) {
         let last = std::mem::replace(self, Self::new(self.executor, self.metrics));
         if self.executor == Executor::Threads && self.entries != last.entries {

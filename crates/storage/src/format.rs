@@ -1,4 +1,4 @@
-//! The forms in which openraft's types are kept on disk, so that theirs may change.
+//! The on-disk forms of openraft's types, which stay stable when openraft changes.
 //!
 //! Everything is little-endian or bincode's standard configuration, behind a version byte and a
 //! checksum ([`seal`]). A change of layout needs a new version and a reader for the old one.
@@ -35,12 +35,12 @@ impl std::fmt::Display for Position {
     }
 }
 
-/// A vote.
+/// The stored form of a Raft vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct VoteRecord {
     pub(crate) term: u64,
-    /// Before the candidate, so that the order of votes is that of the fields: within a term there
-    /// is one candidate, and a committed vote is the newer one.
+    /// Precedes `voted_for`, so that the derived order is the order of votes: a term has one
+    /// candidate, and a committed vote is the newer one.
     pub(crate) committed: bool,
     pub(crate) voted_for: u64,
 }
@@ -62,7 +62,7 @@ impl From<VoteRecord> for Vote {
     }
 }
 
-/// A membership.
+/// The stored form of a Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MembershipRecord {
     configs: Vec<BTreeSet<u64>>,
@@ -111,7 +111,7 @@ impl StoredMembershipRecord {
     }
 }
 
-/// Bytes that are not what they should be.
+/// The error for bytes that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct FormatError(pub(crate) String);
@@ -119,7 +119,7 @@ pub(crate) struct FormatError(pub(crate) String);
 /// The version that [`seal`] writes.
 const VERSION: u8 = 1;
 
-/// Bytes in front of a sealed value.
+/// Size of a sealed value's header.
 const HEADER_BYTES: usize = 9;
 
 /// Encodes a value: version u8, checksum u32 of all the rest, length u32, bincode.
@@ -127,7 +127,7 @@ pub(crate) fn seal<T: Serialize>(value: &T) -> Vec<u8> {
     seal_as(VERSION, value)
 }
 
-/// As [`seal`], for a value whose layout has a version of its own.
+/// Like [`seal`], for a value with its own format version.
 pub(crate) fn seal_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut bytes = vec![0; HEADER_BYTES];
     bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard())
@@ -140,12 +140,12 @@ pub(crate) fn seal_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Decodes what [`seal`] gave. Bytes after the value are accepted: slots are padded.
+/// Decodes the output of [`seal`]. Accepts trailing bytes, because slots are padded.
 pub(crate) fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
     unseal_as(VERSION, bytes)
 }
 
-/// Decodes what [`seal_as`] gave.
+/// Decodes the output of [`seal_as`].
 pub(crate) fn unseal_as<T: DeserializeOwned>(wanted: u8, bytes: &[u8]) -> Result<T, FormatError> {
     let (version, value) = open(bytes)?;
     if version != wanted {
@@ -158,12 +158,12 @@ pub(crate) fn unseal_as<T: DeserializeOwned>(wanted: u8, bytes: &[u8]) -> Result
     if used == value.len() { Ok(decoded) } else { Err(FormatError("trailing bytes".into())) }
 }
 
-/// The version of a sealed value that is as it was written, whatever that version is.
+/// Returns the version of a sealed value, supported or not, or `None` if the value is corrupt.
 pub(crate) fn version(bytes: &[u8]) -> Option<u8> {
     open(bytes).ok().map(|(version, _)| version)
 }
 
-/// Checks a sealed value; its version, and the encoded value.
+/// Verifies a sealed value, and returns its version and payload.
 fn open(bytes: &[u8]) -> Result<(u8, &[u8]), FormatError> {
     let short = || FormatError(format!("{} bytes are too short", bytes.len()));
     let Some((&[version, a, b, c, d], rest)) = bytes.split_first_chunk::<5>() else {

@@ -1,5 +1,5 @@
-//! Values of any size in a database of small values: a value is kept as one or more pieces under
-//! consecutive keys.
+//! Stores values of any size in a database of small values, as one or more pieces under consecutive
+//! keys.
 //!
 //! ```text
 //! key 0x0000 | total length, u32 | bytes ...
@@ -12,41 +12,42 @@ use bytes::{Bytes, BytesMut};
 
 use crate::disk::{Batch, Database, VALUE_BYTES_MAX};
 
-/// Bytes of a piece. Leaves room in [`VALUE_BYTES_MAX`].
+/// Size of a piece. Leaves headroom below [`VALUE_BYTES_MAX`].
 pub(crate) const PIECE_BYTES: usize = 64 << 10;
 const _: () = assert!(PIECE_BYTES <= VALUE_BYTES_MAX);
 
-/// Bytes of a small piece. sled keeps some hundred nodes in memory, whatever its cache may hold, and each
-/// has up to 16 values. The first release finds no values in small pieces.
+/// Size of a small piece. sled keeps a few hundred nodes in memory regardless of its cache size,
+/// each with up to 16 values. The first release cannot read values stored in small pieces.
 pub(crate) const SMALL_PIECE_BYTES: usize = 8 << 10;
 
-/// Bytes of the length in front of the first piece.
+/// Size of the length prefix in the first piece.
 const LENGTH_BYTES: usize = 4;
 
-/// Bytes of a value that fit into one piece.
+/// The largest value that fits in one piece.
 pub(crate) const SINGLE_BYTES: usize = PIECE_BYTES - LENGTH_BYTES;
 
 /// The largest value.
 pub(crate) const BYTES_MAX: usize = PIECE_BYTES * u16::MAX as usize - LENGTH_BYTES;
 
-/// How many pieces a value of so many bytes has.
+/// Returns the number of pieces for a value of size `bytes`.
 pub(crate) fn pieces(bytes: usize) -> u16 {
     let pieces = (bytes + LENGTH_BYTES).div_ceil(PIECE_BYTES);
     u16::try_from(pieces).expect("callers keep values within BYTES_MAX")
 }
 
-/// Adds a value to a batch. Gives the number of its pieces.
+/// Adds a value to a batch, and returns the number of its pieces.
 ///
 /// # Errors
-/// When it is larger than [`BYTES_MAX`].
+/// Fails if the value is larger than [`BYTES_MAX`].
 pub(crate) fn put(batch: &mut Batch, key: &[u8], value: &[u8]) -> io::Result<u16> {
     put_in(batch, key, value, PIECE_BYTES)
 }
 
-/// Adds a value to a batch, in pieces of so many bytes, or of more when those would be too many.
+/// Adds a value to a batch in pieces of `piece_bytes`, or in full-size pieces if there would be too
+/// many. Returns the number of pieces.
 ///
 /// # Errors
-/// When it is larger than [`BYTES_MAX`].
+/// Fails if the value is larger than [`BYTES_MAX`].
 pub(crate) fn put_in(
     batch: &mut Batch,
     key: &[u8],
@@ -68,15 +69,15 @@ pub(crate) fn put_in(
     Ok(count)
 }
 
-/// Adds the deletion of a value to a batch. The last piece goes first, so that the number of pieces that
-/// a crash leaves says which they are.
+/// Adds the deletion of a value to a batch. Deletes the last piece first, so that a crash leaves a
+/// prefix, which its piece count identifies.
 pub(crate) fn delete(batch: &mut Batch, key: &[u8], pieces: u16) {
     for number in (0..pieces).rev() {
         batch.delete(piece_key(key, number));
     }
 }
 
-/// Reads a value; None when it, or a piece of it, is not there.
+/// Reads a value. Returns `None` if the value or any of its pieces is missing.
 pub(crate) fn get(db: &dyn Database, key: &[u8]) -> io::Result<Option<Bytes>> {
     let Some(mut first) = db.get(&piece_key(key, 0))? else { return Ok(None) };
     let Some(length) = length(&mut first) else { return Ok(None) };
@@ -95,11 +96,11 @@ pub(crate) fn get(db: &dyn Database, key: &[u8]) -> io::Result<Option<Bytes>> {
 
 /// A value found by [`scan`].
 pub(crate) struct Found {
-    /// Its key.
+    /// The key, without the piece number.
     pub(crate) key: Bytes,
-    /// None: pieces are missing.
+    /// `None` if pieces are missing.
     pub(crate) value: Option<Bytes>,
-    /// How many pieces there are.
+    /// Number of pieces found.
     pub(crate) pieces: u16,
 }
 
@@ -139,7 +140,7 @@ fn join((key, mut parts): (Bytes, Vec<Bytes>)) -> Found {
     Found { key, value, pieces: count }
 }
 
-/// Takes the length off the first piece.
+/// Removes the length prefix from the first piece, and returns the length.
 fn length(first: &mut Bytes) -> Option<usize> {
     let length = first.first_chunk::<LENGTH_BYTES>().copied()?;
     let _ = first.split_to(LENGTH_BYTES);
@@ -147,7 +148,6 @@ fn length(first: &mut Bytes) -> Option<usize> {
     (length <= BYTES_MAX).then_some(length)
 }
 
-/// The key of a piece.
 pub(crate) fn piece_key(key: &[u8], number: u16) -> Vec<u8> {
     [key, &number.to_be_bytes()].concat()
 }

@@ -1,6 +1,6 @@
-//! Who this coordinator is: written once, before anything else, and read before anything else.
+//! The coordinator's identity: written once before any other data, and read first.
 //!
-//! It stands in two files, so that damage to one of them keeps nobody from starting.
+//! It is stored in two files, so that corruption of one does not prevent a start.
 
 use std::io;
 
@@ -13,35 +13,36 @@ use crate::{
     format::{seal, unseal},
 };
 
-/// The two files. Data directories of the first release have the first one only.
+/// The two identity files. Data directories of the first release have only the first.
 const FILES: [&str; 2] = ["identity", "identity.copy"];
 
-/// Who this coordinator is and to which cluster it belongs.
+/// The persistent identity of a coordinator: its member id and its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIdentity {
-    /// This member.
+    /// The id of this member.
     pub member_id: MemberId,
-    /// Its cluster.
+    /// The id of the member's cluster.
     pub cluster_id: ClusterId,
-    /// Grows with every restore from a backup.
+    /// A counter that increases with every restore from a backup.
     pub restore_epoch: RestoreEpoch,
     /// The cluster's name.
     pub cluster_name: String,
-    /// Hash of the initial members, so that two different configurations are noticed.
+    /// Hash of the initial members, used to detect conflicting configurations.
     pub members_hash: u64,
-    /// Whether the cluster is known to have been initialised, by anybody.
+    /// Whether the cluster is known to have been initialized, by any member.
     pub initialized: bool,
 }
 
 impl NodeIdentity {
-    /// What of it is replicated.
+    /// Returns the part of the identity that is in the replicated state.
     #[must_use]
     pub fn cluster(&self) -> quorate_core::Identity {
         quorate_core::Identity { cluster_id: self.cluster_id, restore_epoch: self.restore_epoch }
     }
 }
 
-/// Reads the identity from whichever file has it. None: neither is there. Changes nothing.
+/// Reads the identity from the first valid file. Returns `None` if neither exists. Modifies
+/// nothing.
 pub(crate) fn read(disk: &dyn Disk) -> Result<Option<NodeIdentity>, OpenError> {
     let mut damaged = None;
     for file in FILES {
@@ -60,7 +61,7 @@ pub(crate) fn read(disk: &dyn Disk) -> Result<Option<NodeIdentity>, OpenError> {
     }
 }
 
-/// Writes the files that do not have it. Durable when it returns.
+/// Writes the identity to each file that is missing or differs. Durable when it returns.
 pub(crate) fn write(disk: &dyn Disk, identity: &NodeIdentity) -> io::Result<()> {
     let bytes = seal(identity);
     for file in FILES {

@@ -14,25 +14,26 @@ use crate::{
     Executor, Membership, NodeIdentity, OpenError, Options, SledDisk, SledOptions, Started, Storage,
 };
 
-/// Everything that a stopped member has.
+/// The data of a stopped member.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Contents {
-    /// Who it is.
+    /// The member's identity.
     pub identity: NodeIdentity,
-    /// The state after its last log entry. A member learns of commits late, so entries that it does not know to be committed
-    /// may have been acknowledged.
+    /// The state after the last log entry, committed or not. A member learns of commits late, so
+    /// entries that it does not know to be committed may have been acknowledged.
     pub state: State,
-    /// The last membership in its log.
+    /// The last membership in the log.
     pub membership: Membership,
-    /// Why it may not start, if that was recorded.
+    /// The recorded reason why the member must not start, if any.
     pub removal: Option<String>,
 }
 
-/// Opens a data directory as a start does, and applies its whole log to a copy of the state. None: it holds no member's data.
+/// Opens a data directory as startup does, and applies its whole log to a copy of the state.
+/// Returns `None` if it holds no member's data.
 ///
 /// # Errors
-/// [`OpenError`].
+/// Fails with [`OpenError`] if the directory is locked, corrupt or unreadable.
 pub async fn read_contents(dir: &Path) -> Result<Option<Contents>, OpenError> {
     let disk = Arc::new(SledDisk::new(dir, SledOptions::default())?);
     let storage = Storage::open(disk, Options::default(), Executor::Threads)?;
@@ -53,7 +54,7 @@ async fn replay(storage: &Storage) -> Result<Option<Contents>, OpenError> {
     while let Some(entry) = entries.try_next().await? {
         let (id, next) = (entry.log_id, last.map_or(0, |last| last.index() + 1));
         if Some(id) < last {
-            // Entries of an older term, which a checkpoint from the leader has overruled.
+            // Entries of an older term, superseded by a checkpoint from the leader.
             break;
         }
         if id.index() != next {

@@ -1,8 +1,9 @@
-//! The journal: what was acknowledged since the last settlement, as bytes.
+//! The file format of the journal: a write-ahead log of everything acknowledged since the last
+//! settlement (journal rotation).
 //!
-//! A file that is overwritten from its beginning after each settlement (see [`crate::durability`]).
-//! Since its blocks are allocated and written before they are used, a barrier of it is one write in
-//! place and one flush of the device; no metadata changes.
+//! The file is overwritten from its start after each settlement (see [`crate::durability`]). Its
+//! blocks are allocated and written before use, so making a frame durable takes one in-place write
+//! and one device flush, with no metadata update.
 //!
 //! ```text
 //! file:   frame | frame | frame | what is left of older frames, or blank sectors
@@ -11,63 +12,63 @@
 //!         | number u16 | count u16 | used u16 | payload
 //! ```
 //!
-//! All numbers are little-endian. Every journal has a drawn id, which is in each of its sectors and
-//! in the durability record, so that it is not taken for another's. A crash leaves each sector of a
-//! frame that was being written as it was or as it was to be. From its creation on every sector is
-//! whole, blank ones have sequence 0: so what was not written (an older sector) differs from what
-//! was damaged, zeroed or exchanged. A frame that was not written whole was acknowledged to nobody
-//! and ends the journal; damage is refused.
+//! All numbers are little-endian. Every journal has a random id, stored in each sector and in the
+//! durability record, so that it cannot be mistaken for another. After a crash, each sector of the
+//! frame in flight has either its old or its new content. Every sector is valid from the file's
+//! creation on (blank ones have sequence 0), so an unwritten sector, which is older, is
+//! distinguishable from a corrupt, zeroed or foreign one. A torn frame was never acknowledged, and
+//! ends the journal; corruption is an error.
 //!
-//! Invariant: the newest frame before a settlement stays until a newer one takes its place, so a
-//! file that holds neither is an older copy. What cannot be told: that the newest frames of all were
-//! never written, although the disk said so.
+//! Invariant: the newest frame before a settlement stays until a newer one overwrites it, so a file
+//! with neither is an older copy. Not detectable: the loss of the very last frames, after the disk
+//! reported them durable.
 
 use bytes::{Buf, BufMut};
 use serde::{Deserialize, Serialize};
 
 use crate::error::OpenError;
 
-/// Bytes of a new file, unless told otherwise.
+/// Default size of a new journal.
 pub(crate) const JOURNAL_BYTES: usize = 1 << 20;
 
-/// Bytes of the largest frame, and of the largest new file: a frame's sectors are counted in 16 bits.
+/// Maximum size of a frame and of a new journal. A frame's sector count must fit in 16 bits.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// What a disk writes as a whole or not at all.
+/// The unit that a disk is assumed to write atomically.
 pub(crate) const SECTOR_BYTES: usize = 512;
 
-/// Frames begin at multiples of this, so that no sector is written again, nor the memory page or
-/// the physical sector around it, while the frame in it counts.
+/// Frame alignment. It ensures that no sector of a live frame is rewritten, nor the memory page or
+/// physical sector that contains it.
 const PAGE_BYTES: usize = 4096;
 
 const VERSION: u8 = 2;
 const HEADER_BYTES: usize = 27;
 const PAYLOAD_BYTES: usize = SECTOR_BYTES - HEADER_BYTES;
 
-/// Which journal goes with a durability record.
+/// Identifies the journal that belongs to a durability record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// The id in its sectors.
+    /// The id in the journal's sectors.
     pub(crate) id: u64,
-    /// Bytes of the file.
+    /// Size of the file.
     pub(crate) bytes: u32,
-    /// The last frame written to it; 0: none was.
+    /// The sequence number of the last frame written, or 0 if there was none.
     pub(crate) frame: u64,
 }
 
 impl Mark {
-    /// Of a new journal with so many bytes, rounded up to what is possible.
+    /// Describes a new journal of size `bytes`, clamped to the valid range and rounded up to whole
+    /// pages.
     pub(crate) fn new(id: u64, bytes: usize) -> Self {
         let bytes = bytes.clamp(PAGE_BYTES, FRAME_BYTES_MAX).next_multiple_of(PAGE_BYTES);
         Self { id, bytes: u32::try_from(bytes).expect("clamped"), frame: 0 }
     }
 
-    /// Bytes of the file.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes as usize
     }
 
-    /// The file from this byte on, without a frame.
+    /// Returns blank sectors for the file from offset `from` to its end.
     pub(crate) fn blank(&self, from: usize) -> Vec<u8> {
         let mut sector = Vec::new();
         put_sector(&mut sector, &Sector { journal: self.id, ..Sector::default() });
@@ -90,20 +91,20 @@ impl Mark {
     }
 }
 
-/// Bytes that a frame with so much payload takes in the file.
+/// Returns the on-disk size of a frame with `payload` bytes.
 pub(crate) fn frame_bytes(payload: usize) -> usize {
     (payload.div_ceil(PAYLOAD_BYTES).max(1) * SECTOR_BYTES).next_multiple_of(PAGE_BYTES)
 }
 
-/// A sector that is what was written.
+/// A decoded sector with a valid checksum.
 #[derive(Default)]
 struct Sector<'a> {
     journal: u64,
-    /// Of its frame; 0: blank.
+    /// The frame's sequence number, or 0 in a blank sector.
     sequence: u64,
-    /// Its place in the frame.
+    /// The sector's index within the frame.
     number: u16,
-    /// The sectors of the frame.
+    /// Number of sectors in the frame.
     count: u16,
     payload: &'a [u8],
 }
@@ -123,7 +124,7 @@ fn put_sector(to: &mut Vec<u8>, sector: &Sector<'_>) {
     to[start..start + 4].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// Why a sector is not one of this journal.
+/// Why a sector is not a valid sector of this journal.
 enum Fault {
     Damaged,
     Version(u8),
@@ -131,7 +132,7 @@ enum Fault {
 }
 
 impl Fault {
-    /// What it means for the sector at this byte.
+    /// Returns the error for this fault in the sector at offset `at`.
     fn at(&self, at: usize) -> OpenError {
         match self {
             Self::Damaged => OpenError::Damaged(format!("the journal is corrupt at byte {at}")),
@@ -145,7 +146,7 @@ impl Fault {
     }
 }
 
-/// Reads a sector, of whichever journal.
+/// Decodes a sector without checking its journal id.
 fn any_sector(whole: &[u8]) -> Result<Sector<'_>, Fault> {
     let mut rest = whole;
     if rest.try_get_u32_le().ok() != whole.get(4..).map(crc32fast::hash) {
@@ -161,7 +162,7 @@ fn any_sector(whole: &[u8]) -> Result<Sector<'_>, Fault> {
     Ok(Sector { journal, sequence, number, count, payload })
 }
 
-/// Whether anything was ever written to a journal for which there is no record.
+/// Returns whether any frame was ever written to a journal that has no durability record.
 pub(crate) fn holds_frames(bytes: &[u8]) -> bool {
     bytes.chunks_exact(SECTOR_BYTES).any(|whole| match any_sector(whole) {
         Ok(sector) => sector.sequence > 0,
@@ -169,10 +170,10 @@ pub(crate) fn holds_frames(bytes: &[u8]) -> bool {
     })
 }
 
-/// The payloads of the frames after `settled`, in order.
+/// Returns the payloads of the frames after sequence number `settled`, in order.
 ///
 /// # Errors
-/// What is damaged or missing, for a person.
+/// Fails if the journal is corrupt, foreign, outdated or missing frames.
 pub(crate) fn scan(bytes: &[u8], mark: &Mark, settled: u64) -> Result<Vec<Vec<u8>>, OpenError> {
     if !bytes.len().is_multiple_of(PAGE_BYTES) {
         let why = format!("the durability record gives the journal {} bytes", bytes.len());
@@ -190,7 +191,7 @@ pub(crate) fn scan(bytes: &[u8], mark: &Mark, settled: u64) -> Result<Vec<Vec<u8
     Ok(payloads)
 }
 
-/// The file, and what is known of it.
+/// The journal's contents, and what the durability record says about it.
 struct File<'a> {
     bytes: &'a [u8],
     mark: &'a Mark,
@@ -202,7 +203,8 @@ impl File<'_> {
         if sector.journal == self.mark.id { Ok(sector) } else { Err(Fault::Foreign) }
     }
 
-    /// The payload of a frame. None: it was not written, or not whole.
+    /// Returns the payload of frame `sequence` at offset `at`, or `None` if it is unwritten or
+    /// torn.
     fn frame(&self, at: usize, sequence: u64) -> Result<Option<Vec<u8>>, OpenError> {
         if at + PAGE_BYTES > self.bytes.len() {
             return Ok(None);
@@ -231,7 +233,8 @@ impl File<'_> {
             }
             payload.extend_from_slice(next.payload);
         }
-        // Where the next frame begins follows from the payload.
+        // The caller derives the next frame's offset from the payload length, so the two must
+        // agree.
         if frame_bytes(payload.len()) == bytes {
             Ok(Some(payload))
         } else {
@@ -239,14 +242,14 @@ impl File<'_> {
         }
     }
 
-    /// Checks what is after the last whole frame: at most a part of frame `expected`, which was the
-    /// last one ever written, and frames older than that.
+    /// Checks the rest of the file after the last complete frame. It may hold only older frames and
+    /// part of frame `expected`, which must be the last one ever written.
     fn check_rest(&self, end: usize, expected: u64) -> Result<(), OpenError> {
         let mut newest = if end == 0 { 0 } else { expected - 1 };
         for page in (end..self.bytes.len()).step_by(PAGE_BYTES) {
             let sector = match self.sector(page) {
                 Ok(sector) => sector,
-                // It is not read any more.
+                // Harmless: this sector is no longer in use.
                 Err(Fault::Damaged) => continue,
                 Err(fault) => return Err(fault.at(page)),
             };

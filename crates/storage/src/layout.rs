@@ -1,6 +1,6 @@
-//! Finds out which layout a disk has, and gives its parts. A new disk is given one.
+//! Detects a disk's layout and opens its parts. Initializes a new disk.
 //!
-//! Invariant: nothing is changed on a disk that has a durability record, or that should have one.
+//! Invariant: nothing is modified on a disk that has a durability record, or should have one.
 
 use std::{io, sync::Arc};
 
@@ -14,17 +14,19 @@ use crate::{
     log::{Databases, holds_log},
 };
 
-/// From this level on, no member can go back to a release that reads only the in-place layout.
+/// From this feature level on, no member can roll back to a release that reads only the in-place
+/// layout.
 pub(crate) const APPEND_ONLY_LEVEL: Level = Level::new(8);
 
 /// The parts of a locked disk.
 pub(crate) struct Parts {
-    /// None: the disk supports only the in-place layout.
+    /// `None` if the disk supports only the in-place layout.
     pub(crate) directory: Option<Arc<dyn Directory>>,
     pub(crate) databases: Arc<Databases>,
     /// The log database of the in-place layout.
     pub(crate) log: Option<Arc<dyn Database>>,
-    /// The checkpoint database of the in-place layout. It outlasts that until the next checkpoint.
+    /// The checkpoint database of the in-place layout. After a migration, it remains until the next
+    /// checkpoint.
     pub(crate) state: Option<Arc<dyn Database>>,
 }
 
@@ -34,7 +36,7 @@ impl Parts {
         disk: &Arc<dyn Disk>,
         journal_bytes: usize,
     ) -> Result<(Self, Keeper), OpenError> {
-        // The lock first: whoever still holds it may write to everything that is read after.
+        // Lock first: the previous holder may still be writing the files that are read below.
         let Some(directory) = disk.directory()? else {
             return Self::without_directory(disk, journal_bytes);
         };
@@ -67,10 +69,10 @@ impl Parts {
         disk: &Arc<dyn Disk>,
         journal_bytes: usize,
     ) -> Result<(Self, Keeper), OpenError> {
-        // Before opening creates a database that is gone.
+        // Check first, because opening would recreate a missing database.
         if missing(&**disk)?.is_some() {
             let found = in_place_keeper(disk)?.found;
-            // Looked for again: another process may be creating all of it.
+            // Check again: another process may be initializing the disk.
             match missing(&**disk)? {
                 Some(name) if found => return Err(no_database(name)),
                 Some(_) if identity::read(&**disk)?.is_some() => return Err(no_record()),
@@ -108,8 +110,8 @@ fn in_place_keeper(disk: &Arc<dyn Disk>) -> Result<Keeper, OpenError> {
     Ok(keeper)
 }
 
-/// Refuses a disk without a durability record if it holds anything. Removes the empty databases that
-/// a released version leaves when it crashes during its first start.
+/// Rejects a disk without a durability record if it holds any data. Removes the empty databases
+/// that a released version leaves if it crashes during its first start.
 fn clear(disk: &dyn Disk, directory: &dyn Directory) -> Result<(), OpenError> {
     let names = directory.list("")?;
     let is_newer =
@@ -132,7 +134,7 @@ fn holds_state(state: &dyn Database) -> io::Result<bool> {
     Ok(!state.scan(b"a", b"z", 1)?.is_empty())
 }
 
-/// A database of the in-place layout that is not there.
+/// Returns the name of a missing database of the in-place layout, if any.
 fn missing(disk: &dyn Disk) -> io::Result<Option<&'static str>> {
     for name in [LOG, STATE] {
         if !disk.exists(name)? {

@@ -1,9 +1,11 @@
-//! Applies committed entries to the state and publishes what comes of it.
+//! The Raft state machine: applies committed entries to the state, and publishes the resulting
+//! views.
 //!
-//! Invariants: entries are applied in order, once; a view is published before any reply of its
-//! entries is sent, so that whoever has a reply finds its write. An entry that cannot be decoded is
-//! fatal: this replica would differ from the others. So is one of a level that is not known here. A long
-//! entry is applied on a blocking thread, so it delays no heartbeat. Must not know what a command does.
+//! Invariants: entries are applied once, in order; a view is published before any response for its
+//! entries is sent, so a client that has a response can read its write. An entry that cannot be
+//! decoded, or has an unsupported feature level, is fatal, because this replica would diverge. An
+//! expensive entry is applied on a blocking thread, so it delays no heartbeat. Must not know what a
+//! command does.
 
 use std::{
     io,
@@ -41,7 +43,7 @@ const INLINE_BYTES_MAX: usize = 256 << 10;
 /// The replicated state, for openraft.
 pub struct StateMachine {
     last: Option<LogId>,
-    /// Holds the state. Another handle of it here would make every change copy what it touches.
+    /// Owns the state. A second reference here would force every change to copy what it touches.
     published: Arc<Published>,
     checkpoints: Checkpoints,
     log: Arc<Shared>,
@@ -64,19 +66,19 @@ impl StateMachine {
         Self { last: meta.last_log_id, published, checkpoints, log, metrics, executor }
     }
 
-    /// Where the newest view is found.
+    /// Returns the holder of the newest view.
     #[must_use]
     pub fn published(&self) -> &Arc<Published> {
         &self.published
     }
 
-    /// Sends and receives checkpoints.
+    /// Returns the handle for sending and receiving checkpoints.
     #[must_use]
     pub fn checkpoints(&self) -> &Checkpoints {
         &self.checkpoints
     }
 
-    /// Applies an entry here if that is quick, else on a blocking thread.
+    /// Applies an entry: inline if it is cheap, otherwise on a blocking thread.
     async fn apply_entry(&self, entry: Entry) -> io::Result<Outcomes> {
         let is_small = match &entry.payload {
             EntryPayload::Normal(proposal) => proposal.bytes().len() <= INLINE_BYTES_MAX,
@@ -110,7 +112,7 @@ impl StateMachine {
             }
             let outcomes =
                 batch.as_ref().map(|batch| self.apply_batch(&mut view.state, term, batch));
-            // Last: after a panic no reader takes the entry for applied.
+            // Set the index last, so that after a panic no reader considers the entry applied.
             (view.index, view.term) = (index, term);
             self.published.mark(index, &view.state);
             self.log.know_level(view.state.level());
@@ -124,7 +126,7 @@ impl StateMachine {
         Outcomes { term, index, outcomes }
     }
 
-    /// The commands of an entry, if it is one that has commands.
+    /// Decodes an entry's commands. Returns `None` for blank and membership entries.
     fn decode(&self, entry: &Entry) -> io::Result<Option<Batch>> {
         let EntryPayload::Normal(proposal) = &entry.payload else { return Ok(None) };
         proposal.decode_at(self.checkpoints.known()).map(Some).map_err(|error| {
@@ -142,13 +144,14 @@ impl StateMachine {
     }
 }
 
-/// Whether readers can wait while a batch is applied.
+/// Returns whether a batch is cheap enough to apply in place, while readers wait.
 fn is_brief(batch: &Batch) -> bool {
     let keys = batch.requests.iter().map(|request| single_keys(&request.command));
     keys.sum::<Option<usize>>().is_some_and(|keys| keys <= BRIEF_KEYS_MAX)
 }
 
-/// How many keys a command touches at most. None: that depends on the state.
+/// Returns the maximum number of keys that a command touches, or `None` if that depends on the
+/// state.
 fn single_keys(command: &Command) -> Option<usize> {
     let is_single =
         |range: &KeyRange| matches!(range, KeyRange::Single(key) if key.kind == Kind::Entry);
@@ -170,7 +173,7 @@ fn single_keys(command: &Command) -> Option<usize> {
     tests.chain(operations).map(|is_single| is_single.then_some(1)).sum()
 }
 
-/// The view of a checkpoint's state.
+/// Builds the view of a checkpoint's state.
 fn view(state: State, meta: &SnapshotMeta, installs: u64) -> View {
     let last = meta.last_log_id;
     View {
@@ -197,7 +200,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (began, mut commands) = (Instant::now(), 0);
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            // A backlog of brief entries is long work too.
+            // A backlog of cheap entries also takes long, so yield periodically.
             if commands >= BRIEF_KEYS_MAX {
                 commands = 0;
                 tokio::task::yield_now().await;

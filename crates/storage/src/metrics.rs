@@ -1,4 +1,4 @@
-//! What storage counts. Plain atomics: whoever exports them reads them when asked.
+//! Storage metrics: plain atomics that an exporter reads on demand.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -28,31 +28,32 @@ impl Histogram {
         self.sum_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
-    /// How many observations there were.
+    /// Returns the number of observations.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Their sum in seconds.
+    /// Returns the sum of the observations, in seconds.
     #[must_use]
     pub fn sum_seconds(&self) -> f64 {
         Duration::from_nanos(self.sum_ns.load(Ordering::Relaxed)).as_secs_f64()
     }
 
-    /// Observations per bucket, not cumulative: one for each of [`BUCKETS`], then those above.
+    /// Returns the non-cumulative count for each of [`BUCKETS`], followed by the unbounded
+    /// bucket's.
     #[must_use]
     pub fn buckets(&self) -> Vec<u64> {
         self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).collect()
     }
 }
 
-/// Everything that storage counts, since it was opened.
+/// The metrics of a storage, since it was opened.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// Log barriers: everything written, flushed and recorded.
+    /// Duration of log flushes: writing a batch, the fsync, and recording it.
     pub barrier: Histogram,
-    /// Barriers that found the journal full, so that the databases were synced instead.
+    /// Log flushes that found the journal full, and synced the databases instead.
     pub journal_full: AtomicU64,
     /// Entries appended to the log.
     pub entries: AtomicU64,
@@ -60,11 +61,11 @@ pub struct Metrics {
     pub entry_bytes: AtomicU64,
     /// Reads of log entries that were not in memory.
     pub tail_misses: AtomicU64,
-    /// Bytes of entries in memory now.
+    /// Bytes of log entries currently in memory.
     pub tail_bytes: AtomicU64,
-    /// Log blocks on disk now.
+    /// Log blocks currently on disk.
     pub log_blocks: AtomicU64,
-    /// Checkpoints built and written.
+    /// Duration of building and writing a checkpoint.
     pub checkpoint: Histogram,
     /// Checkpoints installed from the leader.
     pub installs: AtomicU64,
@@ -72,9 +73,9 @@ pub struct Metrics {
     pub checkpoint_blocks: AtomicU64,
     /// Bytes of the current checkpoint.
     pub checkpoint_bytes: AtomicU64,
-    /// Bytes of checkpoint blocks written (blocks shared with an older one are not).
+    /// Bytes of checkpoint blocks written, excluding blocks shared with an older checkpoint.
     pub checkpoint_bytes_written: AtomicU64,
-    /// Calls of apply, each publishing one view.
+    /// Duration of openraft's apply calls, each of which may cover several entries.
     pub apply: Histogram,
     /// Commands applied.
     pub commands: AtomicU64,

@@ -1,4 +1,4 @@
-//! The types that openraft is used with. They stay inside `storage` and `node`: wire and disk
+//! The types that parameterize openraft. They stay inside `storage` and `node`: the wire and disk
 //! formats have their own.
 
 use std::fmt;
@@ -20,22 +20,22 @@ openraft::declare_raft_types!(
 
 /// A position in the log.
 pub type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
-/// A vote.
+/// A Raft vote: a term, a candidate, and whether a quorum granted it.
 pub type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 /// An entry of the log.
 pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
-/// A membership.
+/// A Raft membership: the voters, the learners and their addresses.
 pub type Membership = openraft::Membership<u64, MemberAddress>;
 /// A membership with the position of its entry.
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 
 /// Which log entries and which membership a checkpoint covers.
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
-/// A checkpoint with its meta.
+/// A checkpoint with its metadata: an openraft snapshot.
 pub type Snapshot =
     openraft::type_config::alias::SnapshotOf<TypeConfig, crate::checkpoint::Checkpoint>;
 
-/// A request, encoded once by whoever takes it. A clone shares the bytes.
+/// A request, encoded once by the member that receives it. Clones share the bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EncodedRequest(Bytes);
 
@@ -46,41 +46,41 @@ impl EncodedRequest {
         Self(codec::encode_at(request.command.since(), request).into())
     }
 
-    /// The lowest level at which it is known.
+    /// Returns the lowest feature level that supports the request.
     #[must_use]
     pub fn since(&self) -> Level {
         codec::level(&self.0).unwrap_or_default()
     }
 
-    /// Takes bytes that came from a peer.
+    /// Validates and wraps bytes received from a peer.
     ///
     /// # Errors
-    /// When they are no request of a format that this build reads.
+    /// Fails if the bytes are not a request in a format that this build reads.
     pub fn from_bytes(bytes: Bytes) -> Result<Self, codec::DecodeError> {
         Ok(Self::decode(bytes)?.0)
     }
 
-    /// As [`EncodedRequest::from_bytes`], and also returns the request.
+    /// Like [`EncodedRequest::from_bytes`], but also returns the decoded request.
     #[doc(hidden)]
     pub fn decode(bytes: Bytes) -> Result<(Self, Request), codec::DecodeError> {
         let request = codec::decode(&bytes)?;
         Ok((Self(bytes), request))
     }
 
-    /// The encoded bytes, for a peer.
+    /// Returns the encoded bytes, to send to a peer.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.0
     }
 
-    /// How many bytes it takes.
+    /// Returns the encoded size in bytes.
     #[must_use]
     #[expect(clippy::len_without_is_empty, reason = "an encoded request is never empty")]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Without the format version, which the whole batch has once.
+    /// Returns the bytes without the format version, which a batch stores only once.
     fn body(&self) -> &[u8] {
         self.0.get(1..).unwrap_or_default()
     }
@@ -127,7 +127,7 @@ impl Proposal {
         Self(bytes)
     }
 
-    /// The encoded bytes.
+    /// Returns the encoded bytes.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.0
@@ -136,15 +136,15 @@ impl Proposal {
     /// Decodes the batch.
     ///
     /// # Errors
-    /// When the bytes are no batch of a format that this build reads.
+    /// Fails if the bytes are not a batch in a format that this build reads.
     pub fn decode(&self) -> Result<Batch, codec::DecodeError> {
         self.decode_at(Level::NEWEST)
     }
 
-    /// Decodes the batch, for a coordinator that knows this level.
+    /// Decodes the batch, for a coordinator that supports feature levels up to `known`.
     ///
     /// # Errors
-    /// When the bytes are no batch, or one of a higher level.
+    /// Fails if the bytes are not a batch, or its feature level is higher than `known`.
     pub fn decode_at(&self, known: Level) -> Result<Batch, codec::DecodeError> {
         if let Some(level) = codec::level(&self.0).filter(|level| *level > known) {
             return Err(codec::DecodeError::Newer { level, known });
@@ -165,15 +165,14 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What the commands of one log entry came to, in their order. Empty for an entry without
-/// commands.
+/// The results of one log entry's commands, in order. Empty for an entry without commands.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outcomes {
     /// The term of the entry.
     pub term: Term,
     /// The index of the entry.
     pub index: LogIndex,
-    /// One for each command.
+    /// One result per command.
     pub outcomes: Vec<Outcome>,
 }
 
@@ -183,12 +182,12 @@ impl fmt::Display for Outcomes {
     }
 }
 
-/// Where a member is reached, host:port.
+/// A member's addresses, as `host:port`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberAddress {
-    /// By its peers.
+    /// The address for other members.
     pub peer: String,
-    /// By clients.
+    /// The address for clients.
     pub client: String,
 }
 

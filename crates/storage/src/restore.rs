@@ -1,16 +1,16 @@
-//! Makes a new disk that of a member whose cluster begins with a given state.
+//! Initializes a new disk for a member of a cluster that starts from a given state.
 //!
-//! What it holds afterwards is what a member of a running cluster would hold that has applied one
-//! entry, made a checkpoint of it and purged its log:
+//! Afterwards, the disk looks like that of a member that has applied one entry, checkpointed it and
+//! purged its log:
 //!
 //! ```text
 //! log purged up to entry 1 of term 1 | vote: the first member leads term 1 | identity
 //! | checkpoint of entry 1: the state, and the membership
 //! ```
 //!
-//! All members are given the same, so any of them can be elected, in term 2 at the earliest.
-//! Invariant: a disk that was left half way is refused when it is started, because what comes first
-//! is that the log was purged: a checkpoint must be there. Must not know where the state comes from.
+//! All members get the same data, so any of them can be elected, in term 2 at the earliest.
+//! Invariant: a partially restored disk is rejected at startup, because the purge is recorded first
+//! and requires a checkpoint. Must not know where the state comes from.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,20 +31,20 @@ use crate::{
     storage::{Options, Started, Storage},
 };
 
-/// The entry that the checkpoint stands for.
+/// Term and index of the entry that the checkpoint covers.
 const TERM: u64 = 1;
 const INDEX: u64 = 1;
 
-/// Why a disk was not filled.
+/// Why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// There is something on it.
+    /// The disk already holds data.
     #[error("the data directory already belongs to a member")]
     Taken,
-    /// The members make no membership.
+    /// The voters do not form a valid membership.
     #[error("invalid members: {0}")]
     Members(String),
-    /// It cannot be opened.
+    /// The disk cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The checkpoint cannot be written.
@@ -55,12 +55,13 @@ pub enum RestoreError {
     Io(#[from] io::Error),
 }
 
-/// Fills a new disk: the member with this identity, in a cluster of these voters, at this state,
-/// which has the identity's cluster. Durable when it returns. Within a tokio runtime.
+/// Initializes a new disk for the member `identity`, in a cluster of `voters` that starts from
+/// `state`. The state must belong to the identity's cluster. Durable when it returns. Requires a
+/// tokio runtime.
 ///
 /// # Errors
-/// [`RestoreError`]. What was written until then is refused by [`Storage::open`] or
-/// [`Storage::start`].
+/// Fails if the disk holds data, the arguments are invalid, or a write fails. A partially written
+/// disk is rejected by `Storage::open` or [`Storage::start`].
 pub async fn restore(
     disk: Arc<dyn Disk>,
     options: Options,
@@ -94,7 +95,7 @@ async fn fill(
     let Started { mut log, checkpoints, .. } = storage.start(identity.cluster())?;
     let last = LogId::new_term_index(TERM, INDEX);
     let first = membership.voter_ids().min().unwrap_or_default();
-    // The vote's barrier covers the purge.
+    // The vote's fsync also covers the purge.
     log.purge(last).await?;
     log.save_vote(&Vote::new_committed(TERM, first)).await?;
     storage.record_identity(identity)?;

@@ -1,10 +1,9 @@
 //! The asynchronous runtime that openraft runs on: tokio, with randomness that a simulation can
 //! seed.
 //!
-//! Consensus draws its election timeouts and the first beats of its clocks from a generator of the
-//! thread. In production that is the operating system's; after [`seed_thread`] everything that
-//! runs on the same thread draws from one seed, so that a simulation on a current-thread runtime
-//! takes the same course again.
+//! openraft draws election timeouts and the first ticks of its timers from a per-thread generator.
+//! In production, the operating system seeds it. After [`seed_thread`], everything on that thread
+//! draws from one seed, so a simulation on a current-thread runtime is reproducible.
 //!
 //! Invariant: nothing but the randomness differs from openraft's own tokio runtime.
 
@@ -17,13 +16,13 @@ thread_local! {
     static SEEDED: RefCell<Option<StdRng>> = const { RefCell::new(None) };
 }
 
-/// From now on the consensus of all coordinators on this thread draws its randomness from `seed`.
-/// For simulations only: what draws from one seed on several machines votes at the same time.
+/// Seeds the Raft randomness of all coordinators on this thread. For simulations only: machines
+/// that share a seed would start elections at the same time.
 pub fn seed_thread(seed: u64) {
     SEEDED.with_borrow_mut(|random| *random = Some(StdRng::seed_from_u64(seed)));
 }
 
-/// Tokio, as openraft uses it. See the module.
+/// openraft's tokio runtime, with randomness that `seed_thread` can make deterministic.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
@@ -75,7 +74,7 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::is_panic(join_error)
     }
 
-    /// A generator of its own for whoever asks, as openraft asks for a draw at a time.
+    /// Returns a new generator on each call, since openraft requests one per draw.
     fn thread_rng() -> Self::ThreadLocalRng {
         SEEDED.with_borrow_mut(|random| match random {
             Some(random) => StdRng::seed_from_u64(random.next_u64()),

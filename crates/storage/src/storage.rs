@@ -40,39 +40,40 @@ use crate::{
 
 const REMOVAL: &str = "removal";
 
-/// Sizes. The defaults are what was measured with.
+/// Size limits for storage. The published measurements use the defaults.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Bytes of log entries kept in memory at most; entries that are not durable yet stay whatever
-    /// this says.
+    /// Maximum bytes of log entries kept in memory. Entries that are not durable yet are kept
+    /// regardless.
     pub tail_bytes_max: usize,
-    /// Bytes of entries in one replication payload, unless a single entry is larger.
+    /// Maximum bytes of entries in one replication payload, unless a single entry is larger.
     pub payload_bytes_max: usize,
     /// Bytes of encoded records at which a checkpoint block is split. A checkpoint file holds
     /// 64 times this.
     pub checkpoint_block_bytes: usize,
-    /// Bytes of the journal of a new disk; an old one keeps its own. 4 KiB to 16 MiB. It grows to 32
-    /// times this, at most 32 MiB, which is about the size of one database of the log.
+    /// Initial journal size on a new disk, from 4 KiB to 16 MiB; an existing disk keeps its size.
+    /// The journal grows to 32 times this, at most 32 MiB, which is about the size of one log
+    /// database.
     pub journal_bytes: usize,
-    /// How long a barrier takes with [`Executor::Tasks`].
+    /// The simulated fsync latency, used with [`Executor::Tasks`].
     pub simulated_barrier: SimulatedBarrier,
 }
 
-/// How long a barrier takes, in the runtime's time. A clone is of the same disk, which can become
-/// slow, and quick again, while it is used.
+/// A simulated fsync latency, in the runtime's time. Clones share the value, so a test can slow
+/// down or speed up a disk that is in use.
 #[derive(Debug, Clone, Default)]
 pub struct SimulatedBarrier {
     micros: Arc<AtomicU64>,
 }
 
 impl SimulatedBarrier {
-    /// From now on barriers take so long; one that is under way takes what it was to take.
+    /// Sets the latency of future fsyncs. One that is in progress is unaffected.
     pub fn set(&self, takes: Duration) {
         let micros = u64::try_from(takes.as_micros()).unwrap_or(u64::MAX);
         self.micros.store(micros, Ordering::Relaxed);
     }
 
-    /// How long the next one takes.
+    /// Returns the latency of the next fsync.
     #[must_use]
     pub fn get(&self) -> Duration {
         Duration::from_micros(self.micros.load(Ordering::Relaxed))
@@ -91,7 +92,7 @@ impl Default for Options {
     }
 }
 
-/// An open disk. A clone is another handle of the same.
+/// A cloneable handle to a coordinator's open storage.
 #[derive(Clone)]
 pub struct Storage {
     inner: Arc<Inner>,
@@ -111,7 +112,7 @@ struct Inner {
     phase: Mutex<Phase>,
 }
 
-/// How far it is.
+/// The lifecycle stage of a `Storage`.
 enum Phase {
     Open(Box<Keeper>),
     Started { shared: Arc<Shared>, flusher: Running },
@@ -137,15 +138,15 @@ impl Running {
     }
 }
 
-/// What [`Storage::start`] gives.
+/// The result of [`Storage::start`].
 pub struct Started {
-    /// For openraft.
+    /// The Raft log, to pass to openraft.
     pub log: LogStore,
-    /// For openraft.
+    /// The state machine, to pass to openraft.
     pub machine: StateMachine,
     /// The newest applied state.
     pub published: Arc<Published>,
-    /// Sends and receives checkpoints.
+    /// The handle for sending and receiving checkpoints.
     pub checkpoints: Checkpoints,
 }
 
@@ -153,7 +154,7 @@ impl Storage {
     /// Opens a disk and reads the identity recorded on it. Blocks.
     ///
     /// # Errors
-    /// [`OpenError`].
+    /// Fails with [`OpenError`] if the disk is locked, corrupt, unreadable or in an unknown format.
     pub fn open(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -162,11 +163,11 @@ impl Storage {
         Self::open_at(Level::NEWEST, disk, options, executor)
     }
 
-    /// As [`Storage::open`], for a coordinator that knows no higher level than this: it stops when it
-    /// finds one.
+    /// Like [`Storage::open`], for a coordinator that supports feature levels only up to `level`.
+    /// It stops if it finds a higher one.
     ///
     /// # Errors
-    /// [`OpenError`].
+    /// Fails with [`OpenError`] if the disk is locked, corrupt, unreadable or in an unknown format.
     pub fn open_at(
         level: Level,
         disk: Arc<dyn Disk>,
@@ -195,19 +196,19 @@ impl Storage {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// The level that this coordinator knows.
+    /// Returns the newest feature level that this coordinator supports.
     #[must_use]
     pub fn level(&self) -> Level {
         self.inner.level
     }
 
-    /// The identity recorded; None: a new disk.
+    /// Returns the recorded identity, or `None` for a new disk.
     #[must_use]
     pub fn identity(&self) -> Option<NodeIdentity> {
         self.inner.identity.lock().clone()
     }
 
-    /// Whether it held a vote, a log entry or a checkpoint when it was opened.
+    /// Returns whether the disk held a vote, a log entry or a checkpoint when it was opened.
     #[must_use]
     pub fn has_data(&self) -> bool {
         self.inner.has_data
@@ -216,14 +217,15 @@ impl Storage {
     /// Records the identity. Durable when it returns. Blocks.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     pub fn record_identity(&self, identity: &NodeIdentity) -> io::Result<()> {
         identity::write(&*self.inner.disk, identity)?;
         *self.inner.identity.lock() = Some(identity.clone());
         Ok(())
     }
 
-    /// The latest vote, durable or not. None: there is none, or it was not started.
+    /// Returns the latest vote, durable or not. Returns `None` if there is none, or the storage is
+    /// not running.
     #[doc(hidden)]
     #[must_use]
     pub fn vote(&self) -> Option<crate::Vote> {
@@ -233,7 +235,8 @@ impl Storage {
         }
     }
 
-    /// The last entry of the log, or the last one that was purged. None: there is none, or it was not started.
+    /// Returns the last log entry, or else the last purged one. Returns `None` if there is none, or
+    /// the storage is not running.
     #[must_use]
     pub fn last_entry(&self) -> Option<LogId> {
         match &*self.inner.phase.lock() {
@@ -242,39 +245,41 @@ impl Storage {
         }
     }
 
-    /// What was written by [`Storage::save_confirmations`]; nothing when it cannot be read.
+    /// Returns the positions saved by [`Storage::save_confirmations`], or an empty map if they
+    /// cannot be read.
     #[must_use]
     pub fn confirmations(&self) -> Confirmations {
         confirmations::read(&*self.inner.disk).unwrap_or_default()
     }
 
-    /// Writes how far members had confirmed the log. Durable when it returns.
+    /// Saves the log position that each member has acknowledged. Durable when it returns.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     pub async fn save_confirmations(&self, known: Confirmations) -> io::Result<()> {
         let disk = self.inner.disk.clone();
         run(self.inner.executor, move || confirmations::write(&*disk, &known)).await?
     }
 
-    /// Why this coordinator must not take part any more, when that was recorded.
+    /// Returns why this coordinator must no longer participate, if a removal was recorded before
+    /// the disk was opened.
     #[must_use]
     pub fn removal(&self) -> Option<String> {
         self.inner.removal.clone()
     }
 
-    /// Records that this coordinator was removed from its cluster, and who says so. Durable when
-    /// it returns. Blocks.
+    /// Records that this coordinator was removed from its cluster; `message` says who reported it.
+    /// Durable when it returns. Blocks.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     pub fn record_removal(&self, message: &str) -> io::Result<()> {
         self.inner.disk.write_file(REMOVAL, &seal(&message.to_owned()))
     }
 
-    /// Checks log and checkpoint against what was recorded as durable, loads them, and gives
-    /// openraft what it needs. Once per open; within a tokio runtime with [`Executor::Tasks`].
-    /// Blocks.
+    /// Recovers the log and the checkpoint, verifies them against the durability record, and
+    /// returns the components for openraft. Call it once per open. Blocks. Requires a tokio runtime
+    /// with [`Executor::Tasks`].
     ///
     /// # Errors
     /// [`OpenError`]: refuses, and says what is missing.
@@ -304,7 +309,7 @@ impl Storage {
         );
         let (generations, (initial, meta)) = loaded.map_err(OpenError::unwrapped)?;
         let recovery = match recovery.map_err(OpenError::unwrapped) {
-            // What a crash left behind may take the space that the copies need.
+            // Crash leftovers may be using the space that the copies need.
             Err(error) if error.is_disk_full() && in_place.is_none() => {
                 generations.remove_leftovers()?;
                 Recovery::remove_unread(databases, &keeper)?;
@@ -313,7 +318,7 @@ impl Storage {
             recovery => recovery,
         };
         let recovery = recovery.map_err(OpenError::unwrapped)?;
-        // From here on nothing is refused.
+        // Verification is complete: the disk may be modified from here on.
         if let Some(identity) = &*self.inner.identity.lock() {
             identity::write(&*self.inner.disk, identity)?;
         }
@@ -343,27 +348,27 @@ impl Storage {
         Ok(Started { log: LogStore::new(reader), machine, published, checkpoints })
     }
 
-    /// Becomes Some once, when this coordinator must stop.
+    /// Returns a receiver that changes to `Some` once, when this coordinator must stop.
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<Fatal>> {
         self.inner.fatal.subscribe()
     }
 
-    /// The free space of its disk.
+    /// Returns the free-space tracker of the disk.
     #[doc(hidden)]
     #[must_use]
     pub fn space(&self) -> Arc<Space> {
         self.inner.parts.databases.space.clone()
     }
 
-    /// What is counted.
+    /// Returns the storage metrics.
     #[must_use]
     pub fn metrics(&self) -> Arc<Metrics> {
         self.inner.metrics.clone()
     }
 
-    /// Stops the flusher after what was appended before is durable, and lets go of the databases.
-    /// Call it after openraft was shut down. Idempotent.
+    /// Waits until all appended entries are durable, stops the flusher and closes the databases.
+    /// Call it after shutting down openraft. Idempotent.
     pub async fn close(&self) {
         let phase = std::mem::replace(&mut *self.inner.phase.lock(), Phase::Closed);
         if let Phase::Started { shared, flusher } = phase {
@@ -397,11 +402,11 @@ impl Drop for Inner {
 
 fn read_removal(disk: &dyn Disk) -> Result<Option<String>, OpenError> {
     let Some(bytes) = disk.read_file(REMOVAL)? else { return Ok(None) };
-    // Whatever it says, it is there.
+    // Even an unreadable file means that the member was removed.
     Ok(Some(unseal(&bytes).unwrap_or_else(|_| "the removal record cannot be read".to_owned())))
 }
 
-/// The state of the current checkpoint, or an empty one.
+/// Returns the state of the current checkpoint, or an empty state if there is none.
 fn initial_state(
     generations: &Generations,
     identity: Identity,

@@ -1,7 +1,7 @@
 //! The newest applied state, published for readers.
 //!
-//! Invariant: views are published in log order; a reader that was told of an index finds a view
-//! at least as new; a view that somebody holds never changes.
+//! Invariants: views are published in log order; a reader that was notified of an index finds a
+//! view at least as new; a view never changes while a reader holds it.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -11,49 +11,51 @@ use tokio::sync::watch;
 
 use crate::raft_types::StoredMembership;
 
-/// A state with its position in the log. Held as long as one likes: it never blocks apply, which
-/// copies what it changes instead. So a task that looks at every view drops it before it waits.
+/// An immutable state with its log position. Holding it never blocks apply, but forces apply to
+/// copy what it changes. A task that inspects every view should therefore drop it before waiting.
 #[derive(Debug, Clone)]
 pub struct View {
     /// The state.
     pub state: State,
-    /// The last log entry applied; index 0: none.
+    /// The index of the last applied entry, or 0 if there is none.
     pub index: LogIndex,
     /// That entry's term.
     pub term: Term,
     /// The membership as of that entry.
     pub membership: StoredMembership,
-    /// Counts snapshot installs on this coordinator: a change means that the state was replaced,
-    /// not reached by applying, and that changes between the two were never seen here.
+    /// Number of snapshots installed on this coordinator. A change means that the state was
+    /// replaced instead of reached by applying entries, so the changes in between were never seen
+    /// here.
     pub installs: u64,
 }
 
-/// What a state was after a log entry: equal on all coordinators after the same one.
+/// A fingerprint of the state after a log entry. It is equal on all coordinators for the same
+/// entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
-    /// The log entry.
+    /// The index of the log entry.
     pub index: LogIndex,
     /// The state's revision.
     pub revision: Revision,
-    /// Its hash.
+    /// The state's hash.
     pub hash: StateHash,
 }
 
 impl Mark {
-    /// A mark is kept after every so many log entries, the same ones everywhere: coordinators that
-    /// are never seen at the same index have some in common.
+    /// The interval between retained marks, in log entries. All coordinators use the same indices,
+    /// so they have marks in common even if they are never observed at the same index.
     pub const EVERY: u64 = 1_024;
-    /// So many are kept.
+    /// Number of marks retained.
     pub const KEPT: usize = 16;
 
-    /// What this state is.
+    /// Returns the mark of `state` at `index`.
     #[must_use]
     pub fn of(index: LogIndex, state: &State) -> Self {
         Self { index, revision: state.revision(), hash: state.hash() }
     }
 }
 
-/// Where the newest view is found. A clone of the `Arc` is the handle.
+/// Holds the newest view. Shared through an `Arc`.
 #[derive(Debug)]
 pub struct Published {
     view: RwLock<Arc<View>>,
@@ -62,20 +64,20 @@ pub struct Published {
 }
 
 impl Published {
-    /// Starts with a view.
+    /// Creates the holder with an initial view.
     #[must_use]
     pub fn new(view: View) -> Self {
         let applied = watch::Sender::new(view.index);
         Self { view: RwLock::new(Arc::new(view)), applied, marks: Mutex::default() }
     }
 
-    /// The newest view.
+    /// Returns the newest view.
     #[must_use]
     pub fn load(&self) -> Arc<View> {
         self.view.read().clone()
     }
 
-    /// Tells of the index of every newest view, newest only.
+    /// Returns a receiver for the index of the newest view. It may skip intermediate indices.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<LogIndex> {
         self.applied.subscribe()
@@ -84,12 +86,13 @@ impl Published {
     /// Publishes a newer view.
     pub fn publish(&self, view: View) {
         let index = view.index;
-        // Freed when readers can go on.
+        // Free the old view only after releasing the lock.
         let _older = std::mem::replace(&mut *self.view.write(), Arc::new(view));
         self.applied.send_replace(index);
     }
 
-    /// Publishes a changed copy of the newest view. Readers get the older one meanwhile.
+    /// Applies `change` to a copy of the newest view, and publishes it. Readers get the older view
+    /// meanwhile.
     pub(crate) fn change_copy<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
         let mut view = View::clone(&self.load());
         let result = change(&mut view);
@@ -97,8 +100,8 @@ impl Published {
         result
     }
 
-    /// Changes the newest view while readers wait. That copies only those parts of the state that
-    /// somebody still holds, which makes small changes of a large state several times cheaper.
+    /// Changes the newest view in place, while readers wait. Copies only the parts of the state
+    /// that readers still hold, which makes small changes to a large state several times cheaper.
     pub(crate) fn change_in_place<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
         let mut view = self.view.write();
         let result = change(Arc::make_mut(&mut view));
@@ -108,7 +111,7 @@ impl Published {
         result
     }
 
-    /// Keeps what the state is after this entry, when it is one of those after which that is kept.
+    /// Retains a mark of `state` if `index` is a positive multiple of `Mark::EVERY`.
     pub fn mark(&self, index: LogIndex, state: &State) {
         if index.get() == 0 || !index.get().is_multiple_of(Mark::EVERY) {
             return;
@@ -120,12 +123,12 @@ impl Published {
         marks.push_back(Mark::of(index, state));
     }
 
-    /// Forgets all marks: the new state did not evolve from the old one.
+    /// Discards all marks, for a new state that does not descend from the old one.
     pub fn forget_marks(&self) {
         self.marks.lock().clear();
     }
 
-    /// What the state was, as far as that is kept, and what it is now.
+    /// Returns the retained marks, followed by the mark of the current state.
     #[must_use]
     pub fn marks(&self) -> Vec<Mark> {
         let view = self.load();

@@ -1,4 +1,4 @@
-//! Backup files from bytes that nobody wrote.
+//! Fuzz tests for reading backup files.
 
 use quorate_core::{Level, State};
 use quorate_fuzz::Target;
@@ -10,7 +10,7 @@ use crate::checkpoint::{
     fuzz::{IDENTITY, repair as repair_block, state},
 };
 
-/// Where the first block begins, with its length.
+/// Offset of the first block's length prefix.
 const BLOCKS_AT: usize = MAGIC.len() + 2;
 const LENGTH_BYTES: usize = 4;
 
@@ -18,8 +18,8 @@ fn backup(state: &State, origin: Origin) -> Vec<u8> {
     BackupPieces::new(state.clone(), origin).flat_map(|piece| piece.bytes.to_vec()).collect()
 }
 
-/// Makes right what follows from the rest: the length of a block that goes beyond the end, the
-/// checksums of blocks, and what the end says of the whole.
+/// Repairs the derived fields of a mutated backup: a block length that exceeds the input, the block
+/// checksums, and the totals in the end block.
 fn repair(bytes: &mut Vec<u8>) {
     let (mut at, mut blocks) = (BLOCKS_AT, 0);
     while let Some(length) = bytes.get(at..).and_then(|rest| rest.first_chunk::<LENGTH_BYTES>()) {

@@ -1,4 +1,4 @@
-//! Backups: a state at one revision, as bytes that can be checked without a cluster.
+//! Backups: the state at one revision, in a file that can be verified without a cluster.
 //!
 //! ```text
 //! magic 8 bytes | version u8 | format of core's types u8, which is the state's level
@@ -7,15 +7,14 @@
 //! length u32 | end block          how much there was, and the checksum of it all
 //! ```
 //!
-//! Blocks are those of checkpoints: each has its own checksum, and numbers are little-endian. The
-//! history is left out: nobody can resume across a restore.
+//! Blocks have the checkpoint format: each has its own checksum, and numbers are little-endian. The
+//! history is omitted, because a watch cannot resume across a restore.
 //!
-//! - `write`: a state as pieces, made one by one, so that neither side holds the whole
-//! - `read`: back, with every checksum, count and rule checked
+//! - `write`: encodes a state piece by piece, so that neither side buffers the whole backup
+//! - `read`: decodes a backup and verifies every checksum, count and invariant
 //!
-//! Invariants: what is read without an error is the state that was saved, whole; whatever the bytes
-//! are, reading ends with a value or an error. Must not know how a backup travels, or what a
-//! restore makes of it.
+//! Invariants: a successful read returns exactly the state that was saved; for any input, a read
+//! terminates with a value or an error. Must not know how a backup is transferred or restored.
 
 mod read;
 mod write;
@@ -28,23 +27,23 @@ use serde::{Deserialize, Serialize};
 pub use read::{Backup, read};
 pub use write::{BackupPiece, BackupPieces};
 
-/// What every backup begins with: no text, and damaged by a transfer that changes line ends.
+/// The file signature. It is not valid text, and a transfer that converts line endings corrupts it.
 const MAGIC: [u8; 8] = *b"\x89QRT\r\n\x1a\n";
 
-/// The version of the file's layout that is written.
+/// The file format version that this build writes.
 const VERSION: u8 = 1;
 
-/// The largest block that is read: one record can be as large as the largest command.
+/// The largest block that a reader accepts. One record can be as large as the largest command.
 const BLOCK_BYTES_MAX: u32 = 256 << 20;
 
-/// Where a backup comes from.
+/// Which cluster a backup was taken from, when, and by which software.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// The name of the cluster.
     pub cluster_name: String,
-    /// When it was taken, by the coordinator's clock: milliseconds since 1970.
+    /// When the backup was taken, in milliseconds since the Unix epoch, by the coordinator's clock.
     pub taken_ms: u64,
-    /// The version of the software that wrote it.
+    /// The version of the software that wrote the backup.
     pub software: String,
 }
 
@@ -58,44 +57,44 @@ struct Header {
 /// The last block.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct End {
-    /// How many blocks came before it.
+    /// Number of preceding blocks.
     blocks: u64,
-    /// How many bytes came before it, from the first of the file on.
+    /// Number of preceding bytes, from the start of the file.
     bytes: u64,
-    /// XXH3 (64 bit) of these bytes.
+    /// XXH3 (64 bit) of the preceding bytes.
     checksum: u64,
 }
 
 /// Why a backup cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// It does not begin like one.
+    /// The input does not start with the backup signature.
     #[error("this is not a Quorate backup")]
     Foreign,
-    /// It was written by a version that this build does not read.
+    /// The backup has a format that this build cannot read.
     #[error(
         "the backup has format {found}, but this version reads format {wanted}: use the version of \
          quorate that wrote it"
     )]
     Version {
-        /// What it has.
+        /// The format of the backup.
         found: String,
-        /// What this build reads.
+        /// The newest format that this build reads.
         wanted: String,
     },
-    /// It ends too early.
+    /// The backup is truncated after this many bytes.
     #[error("the backup is truncated after {0} bytes")]
     CutOff(u64),
-    /// It is not what was written.
+    /// The backup is corrupt.
     #[error("the backup is corrupt: {0}")]
     Damaged(String),
-    /// It cannot be read.
+    /// Reading the input failed.
     #[error("cannot read the backup: {0}")]
     Io(#[from] io::Error),
 }
 
 impl Header {
-    /// The revision after the state's; None: there is none, so it cannot go on.
+    /// Returns the revision after the state's, or `None` on overflow: such a state cannot advance.
     fn next_revision(&self) -> Option<Revision> {
         self.summary.revision.get().checked_add(1).map(Revision)
     }

@@ -1,4 +1,4 @@
-//! Reads a backup and checks all of it.
+//! Reads and verifies a backup.
 
 use std::io::Read;
 
@@ -12,14 +12,14 @@ use crate::{
     error::CheckpointError,
 };
 
-/// A backup that was read whole and checked.
+/// A backup that has been read completely and verified.
 #[derive(Debug, Clone)]
 pub struct Backup {
-    /// Where it comes from.
+    /// The cluster, time and software version of the backup.
     pub origin: Origin,
-    /// The state as it was, without its history.
+    /// The saved state, without its history.
     pub state: State,
-    /// How many bytes it has.
+    /// The size of the backup in bytes.
     pub bytes: u64,
 }
 
@@ -70,7 +70,7 @@ fn records(block: &Bytes, builder: &mut Builder) -> Result<(), BackupError> {
     Ok(())
 }
 
-/// The one item of a block.
+/// Decodes a block that must hold exactly one item.
 fn single<T: serde::de::DeserializeOwned>(block: &Bytes, kind: Kind) -> Result<T, BackupError> {
     let mut items = Vec::new();
     let take = |item| {
@@ -93,7 +93,7 @@ fn damaged(error: CheckpointError) -> BackupError {
     }
 }
 
-/// The blocks of a file, in order, with what was read so far.
+/// Reads the blocks of a file in order, and keeps a running checksum and totals.
 struct Blocks<R> {
     input: R,
     sum: Xxh3,
@@ -102,7 +102,7 @@ struct Blocks<R> {
 }
 
 impl<R: Read> Blocks<R> {
-    /// Reads what is in front of the first block. Gives the state's level.
+    /// Reads the signature and versions before the first block. Returns the state's feature level.
     fn prelude(&mut self) -> Result<Level, BackupError> {
         let mut bytes = [0; MAGIC.len() + 2];
         let read = fill(&mut self.input, &mut bytes)?;
@@ -127,12 +127,13 @@ impl<R: Read> Blocks<R> {
         Ok(level)
     }
 
-    /// What the end block must say if it comes next.
+    /// Returns the totals that the end block must contain if it comes next.
     fn total(&self) -> End {
         End { blocks: self.blocks, bytes: self.bytes, checksum: self.sum.digest() }
     }
 
-    /// The next block, which must be of the backup's level, and the kind that it says it is of.
+    /// Reads the next block, which must have the backup's feature level. Returns it with its
+    /// declared kind.
     fn next(&mut self, level: Level) -> Result<(Option<Kind>, Bytes), BackupError> {
         let mut length = [0; 4];
         let read = fill(&mut self.input, &mut length)?;
@@ -143,7 +144,7 @@ impl<R: Read> Blocks<R> {
         if bytes > BLOCK_BYTES_MAX {
             return Err(BackupError::Damaged(format!("a block of {bytes} bytes")));
         }
-        // Grows with what is there, not with what is claimed.
+        // Allocate as data arrives: the declared length is untrusted.
         let mut block = Vec::new();
         self.input.by_ref().take(bytes.into()).read_to_end(&mut block)?;
         if block.len() as u64 != u64::from(bytes) {
@@ -160,7 +161,7 @@ impl<R: Read> Blocks<R> {
         Ok((block::kind(&block), block))
     }
 
-    /// Nothing may follow. Gives the size of the whole.
+    /// Checks that no bytes follow, and returns the total size.
     fn finish(mut self) -> Result<u64, BackupError> {
         if fill(&mut self.input, &mut [0])? > 0 {
             return Err(BackupError::Damaged(format!("trailing bytes at {}", self.bytes)));
@@ -169,7 +170,7 @@ impl<R: Read> Blocks<R> {
     }
 }
 
-/// Reads until the buffer is full or the input ends. Gives how much was read.
+/// Reads until the buffer is full or the input ends. Returns the number of bytes read.
 fn fill(input: &mut impl Read, buffer: &mut [u8]) -> Result<usize, BackupError> {
     let mut filled = 0;
     while let Some(rest) = buffer.get_mut(filled..).filter(|rest| !rest.is_empty()) {

@@ -1,4 +1,4 @@
-//! A state as the pieces of a backup, made when they are asked for.
+//! Lazily encodes a state as the pieces of a backup.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{Key, Kind as RecordKind, State};
@@ -10,19 +10,18 @@ use crate::checkpoint::block::{Encoder, Kind};
 /// Bytes of encoded records at which a block is closed.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// The next bytes of a backup.
+/// One chunk of a backup stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupPiece {
-    /// The bytes. Some 64 KiB, more when a record is larger.
+    /// The data: about 64 KiB, or more if a record is larger.
     pub bytes: Bytes,
-    /// How many records were in the pieces up to and with this one.
+    /// Number of records written so far, including those in this piece.
     pub records: u64,
-    /// Whether the backup is complete with it.
+    /// Whether this is the final piece.
     pub last: bool,
 }
 
-/// The pieces of a backup in their order. Holds on to the state until the last one was taken or
-/// until it is dropped.
+/// An iterator over the pieces of a backup. Keeps the state in memory until it is dropped.
 pub struct BackupPieces {
     state: State,
     origin: Origin,
@@ -35,23 +34,23 @@ pub struct BackupPieces {
 
 enum Phase {
     Header,
-    /// The records after this key; None: from the first on.
+    /// The records after this key, or from the first record if `None`.
     Records(Option<Key>),
     End,
     Done,
 }
 
 impl BackupPieces {
-    /// Begins the backup of a state.
+    /// Starts a backup of `state`.
     #[must_use]
     pub fn new(state: State, origin: Origin) -> Self {
         let (phase, sum) = (Phase::Header, Xxh3::new());
-        // Without the history, the older records that only it knows can go.
+        // Dropping the history frees the old record versions that only it references.
         let state = state.without_history();
         Self { state, origin, phase, sum, bytes: 0, blocks: 0, records: 0 }
     }
 
-    /// How many records the whole backup has.
+    /// Returns the total number of records in the backup.
     #[must_use]
     pub fn records(&self) -> u64 {
         self.state.summary().records
@@ -64,7 +63,8 @@ impl BackupPieces {
         encoder.finish()
     }
 
-    /// A block of the records after a key, and its last key; None: there are none left.
+    /// Encodes the next block of records after `after`. Returns its last key and the block, or
+    /// `None` if no records are left.
     fn block(&mut self, after: Option<&Key>) -> Option<(Key, Bytes)> {
         let lowest = Key { kind: RecordKind::ALL[0], bytes: Bytes::new() };
         let mut encoder = Encoder::new(Kind::Records, self.state.level());
@@ -91,7 +91,7 @@ impl BackupPieces {
         encoder.finish()
     }
 
-    /// A piece of a block, with what comes in front of it.
+    /// Builds a piece from `prelude`, a length prefix and `block`, and updates the totals.
     fn piece(&mut self, prelude: &[u8], block: &Bytes, last: bool) -> BackupPiece {
         let mut bytes = BytesMut::with_capacity(prelude.len() + 4 + block.len());
         bytes.put_slice(prelude);

@@ -1,10 +1,10 @@
-//! What the node needs in order to schedule checkpoints: how much log was applied, and a wakeup at an entry.
+//! Input for scheduling checkpoints: the amount of applied log, and a wakeup at a given index.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-/// Counts what is applied, the replay after a start included.
+/// Tracks the applied log, including the replay at startup.
 #[derive(Debug, Default)]
 pub struct Backlog {
     index: AtomicU64,
@@ -14,7 +14,7 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// Notes that the state is at this entry, which took this many bytes of log.
+    /// Records that the entry at `index`, which took `bytes` of log, has been applied.
     pub(crate) fn add(&self, index: u64, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.index.store(index, Ordering::SeqCst);
@@ -23,13 +23,14 @@ impl Backlog {
         }
     }
 
-    /// Bytes of log applied since the start.
+    /// Returns the bytes of log applied since startup.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns once this entry is applied; earlier entries wake nobody. For one waiter at a time.
+    /// Waits until the entry at `index` is applied. Earlier entries cause no wakeup. Supports one
+    /// waiter at a time.
     pub async fn applied(&self, index: u64) {
         self.wake_at.store(index, Ordering::SeqCst);
         while self.index.load(Ordering::SeqCst) < index {

@@ -1,11 +1,11 @@
-//! Checkpoint blocks: self-checking pieces, the same on disk and on the wire.
+//! Checkpoint blocks: checksummed chunks with the same format on disk and on the wire.
 //!
 //! ```text
 //! crc32 u32 of the rest | version u8 | kind u8 | format of core's types u8 | count u32 | item*
 //! ```
 //!
-//! The format of core's types is the level of the state when the block was written ([`Level`]).
-//! Items are in bincode's standard configuration: a manifest, or records with their keys, or
+//! The format of core's types is the state's feature level ([`Level`]) when the block was written.
+//! Items use bincode's standard configuration, and are a manifest, records with their keys, or
 //! events. Numbers are little-endian.
 
 use std::sync::Arc;
@@ -19,18 +19,18 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::error::CheckpointError;
 
-/// The version that is written.
+/// The block format version that this build writes.
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 11;
-/// Where the kind's code is.
+/// Offset of the kind byte.
 const CODE_AT: usize = 5;
-/// Where the format of core's types is.
+/// Offset of the byte that holds the format of core's types.
 const FORMAT_AT: usize = 6;
 
-/// A record with its key, as it is in a block.
+/// A record with its key, as stored in a block.
 pub(crate) type Item = (Key, Arc<Versioned<Record>>);
 
-/// What a block holds.
+/// The type of a block's items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
     /// The manifest.
@@ -39,9 +39,9 @@ pub(crate) enum Kind {
     Records,
     /// Events in order.
     Events,
-    /// What a backup begins with.
+    /// The first block of a backup.
     BackupHeader,
-    /// What a backup ends with.
+    /// The last block of a backup.
     BackupEnd,
 }
 
@@ -57,7 +57,7 @@ impl Kind {
     }
 }
 
-/// The kind that a block says it is of, unchecked.
+/// Returns a block's declared kind without verifying the block.
 pub(crate) fn kind(block: &[u8]) -> Option<Kind> {
     const ALL: [Kind; 5] =
         [Kind::Manifest, Kind::Records, Kind::Events, Kind::BackupHeader, Kind::BackupEnd];
@@ -72,31 +72,30 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// Starts a block of a state at this level.
+    /// Starts a block for a state at feature level `level`.
     pub(crate) fn new(kind: Kind, level: Level) -> Self {
         let mut bytes = vec![0; HEADER_BYTES];
         bytes[4..7].copy_from_slice(&[VERSION, kind.code(), level.get()]);
         Self { count: 0, bytes }
     }
 
-    /// Adds an item.
     pub(crate) fn push<T: Serialize>(&mut self, item: &T) {
         bincode::serde::encode_into_std_write(item, &mut self.bytes, bincode::config::standard())
             .expect("writing to a Vec does not fail, and every stored type is encodable");
         self.count += 1;
     }
 
-    /// Bytes so far.
+    /// Returns the encoded size so far, including the header.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Items so far.
+    /// Returns the number of items so far.
     pub(crate) fn count(&self) -> u32 {
         self.count
     }
 
-    /// Ends the block.
+    /// Fills in the count and the checksum, and returns the block.
     pub(crate) fn finish(mut self) -> Bytes {
         self.bytes[7..11].copy_from_slice(&self.count.to_le_bytes());
         let sum = crc32fast::hash(&self.bytes[4..]);
@@ -105,12 +104,12 @@ impl Encoder {
     }
 }
 
-/// The checksum that a block carries; 0 for what is too short to be one.
+/// Returns the checksum stored in a block, or 0 if the input is too short to hold one.
 pub(crate) fn checksum(block: &[u8]) -> u32 {
     block.first_chunk().map_or(0, |sum| u32::from_le_bytes(*sum))
 }
 
-/// Checks a block and gives its items' bytes and their count.
+/// Verifies a block, and returns its encoded items and their count.
 pub(crate) fn open(block: &Bytes, kind: Kind) -> Result<(Bytes, u32), CheckpointError> {
     if block.len() < HEADER_BYTES {
         return Err(damaged(format!("a block of {} bytes is too short", block.len())));
@@ -133,7 +132,7 @@ pub(crate) fn open(block: &Bytes, kind: Kind) -> Result<(Bytes, u32), Checkpoint
     Ok((rest, count))
 }
 
-/// The level of a block, for a coordinator that knows `known`.
+/// Returns a block's feature level. Fails if it is newer than `known`.
 pub(crate) fn level(block: &Bytes, known: Level) -> Result<Level, CheckpointError> {
     check_format(block.get(FORMAT_AT).copied().unwrap_or_default(), known)
 }
@@ -145,7 +144,7 @@ fn check_format(format: u8, known: Level) -> Result<Level, CheckpointError> {
     })
 }
 
-/// Decodes a block's items, one after the other.
+/// Verifies a block and passes each decoded item to `take`. Returns the item count.
 pub(crate) fn decode<T: DeserializeOwned>(
     block: &Bytes,
     kind: Kind,
@@ -177,7 +176,7 @@ pub(crate) fn events(
     decode(block, Kind::Events, take)
 }
 
-/// A block that is not what was written.
+/// Creates the error for a corrupt block.
 pub(crate) fn damaged(message: String) -> CheckpointError {
     CheckpointError::Damaged(message)
 }

@@ -1,14 +1,13 @@
-//! Takes a frozen state apart into blocks, keeping those of an older checkpoint that have not
-//! changed.
+//! Splits a frozen state into blocks, reusing the unchanged blocks of an older checkpoint.
 //!
-//! Records: every block of the older checkpoint that holds a changed key is encoded again from the
-//! new state, together with changed neighbours; what gets larger than the target is split. A rest
-//! that is smaller than a quarter of it is put together with the next block, which is not split
-//! again then: or the rests would push each other through all blocks to the end. Events: whole
-//! blocks are kept, the front is trimmed, the end grows.
+//! Records: each old block that holds a changed key is re-encoded from the new state, together with
+//! adjacent changed blocks, and split at the target size. A remainder below 25% of the target is
+//! merged into the next block, which may then exceed the target: otherwise remainders would cascade
+//! through all later blocks. Events: whole blocks are reused, the front is trimmed, and the end
+//! grows.
 //!
-//! What has changed follows from the revisions of the records. That reads all of them, but needs no
-//! older state in memory to compare with. The state is released as it is read, the history first.
+//! Changes are detected from the records' revisions. That scans all records, but needs no older
+//! state in memory for comparison. The state is freed as it is read, starting with the history.
 
 use std::{hint::black_box, iter};
 
@@ -20,19 +19,19 @@ use super::{
     manifest::{BlockRef, Manifest, Span},
 };
 
-/// Records that are fetched from memory together.
+/// Number of records per prefetch batch.
 const FETCHED_TOGETHER: usize = 32;
 
 /// A block of the new checkpoint.
 pub(crate) enum Piece {
-    /// One of the older checkpoint, by its number there.
+    /// A block reused from the older checkpoint, identified by its index there.
     Kept(usize),
-    /// A new one.
+    /// A newly encoded block.
     New(BlockRef, Bytes),
 }
 
-/// Takes a state apart; `emit` gets the blocks of events in their order, then those of records. The state
-/// evolved from that of `base`.
+/// Splits `state` into blocks and passes them to `emit` in order: events first, then records.
+/// `state` must descend from the state of `base`.
 pub(crate) fn take_apart<E>(
     state: State,
     base: Option<&Manifest>,
@@ -76,14 +75,15 @@ fn records<E>(
             emit(Piece::Kept(number))?;
         }
     }
-    // Everything, if there is no older block.
+    // Encodes all records if the base has no record blocks.
     run.encode(all, block_bytes, emit)?;
     run.close(emit)
 }
 
-/// Whether these are the records that a block held at a revision: none is newer, and none is gone.
+/// Returns whether `records` are exactly what `block` held at revision `at`: none is newer and none
+/// was deleted.
 fn is_unchanged(records: &[Item], block: &BlockRef, at: Revision) -> bool {
-    // Internal records change without a revision of their own: one of that very revision may be newer.
+    // Internal records change without advancing the revision, so one at exactly `at` may be newer.
     let is_old = |(key, record): &Item| match key.kind.is_internal() {
         true => record.modified < at,
         false => record.modified <= at,
@@ -99,7 +99,7 @@ struct RecordRun {
 }
 
 impl RecordRun {
-    /// Whether there is a rest that is too small to be a block.
+    /// Returns whether the open block is too small to be emitted on its own.
     fn is_small(&self) -> bool {
         self.open.as_ref().is_some_and(|(_, open)| open.len() < self.block_bytes / 4)
     }
@@ -129,8 +129,8 @@ impl RecordRun {
     }
 }
 
-/// Touches several records before it yields them. They lie all over the memory, and this way the processor
-/// waits for their cache lines at once and not in turn.
+/// Touches records in batches before yielding them. They are scattered in memory, and batching lets
+/// the CPU overlap their cache misses.
 fn prefetched(
     records: impl Iterator<Item = Item>,
     touch: impl Fn(&Item),
@@ -155,7 +155,7 @@ fn touch_value((_, record): &Item) {
     }
 }
 
-/// The revisions of a block of events.
+/// Returns the first and last revision in a block of events.
 fn revisions(block: &BlockRef) -> Option<(Revision, Revision)> {
     match &block.span {
         Span::Records { .. } => None,
@@ -175,7 +175,7 @@ fn events<E>(
     let blocks = base.map_or(&[][..], |base| &base.blocks).iter().enumerate();
     let mut kept: Vec<(usize, Revision, Revision)> = blocks
         .filter_map(|(number, block)| revisions(block).map(|(from, to)| (number, block, from, to)))
-        // The newest block grows until it is large enough.
+        // Re-encode small blocks, so that the newest one grows until it is large enough.
         .filter(|(_, block, from, _)| *from >= first && block.bytes as usize >= block_bytes / 2)
         .map(|(number, _, from, to)| (number, from, to))
         .collect();

@@ -1,4 +1,4 @@
-//! What a block holds, on its way into a state.
+//! Decoded block contents, ready to be added to a state.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ impl Contents {
     }
 }
 
-/// Blocks that do not make the state that their manifest describes.
+/// Creates the error for blocks that do not produce the state that their manifest describes.
 pub(super) fn mismatch(error: Mismatch) -> CheckpointError {
     damaged(error.to_string())
 }

@@ -1,4 +1,5 @@
-//! Writes the blocks of a generation that has no manifest yet. Dropped, they are garbage.
+//! Writes the blocks of a generation that has no manifest yet. If the draft is dropped, its blocks
+//! become garbage.
 
 use std::{
     collections::BTreeMap,
@@ -19,12 +20,13 @@ use super::{
 };
 use crate::{error::CheckpointError, executor::Throttle, format::Position};
 
-/// Bytes of blocks that are encoded between two pauses.
+/// Bytes of blocks to encode between two throttling pauses.
 const STEP_BYTES: usize = 256 << 10;
-/// Where the positions of events begin: they are written before the records and listed after them.
+/// The first position for event blocks, which are written before the records but listed after them.
 const EVENTS_AT: usize = usize::MAX / 2;
 
-/// Blocks in memory that are written together. Their positions give their order in the manifest.
+/// Buffered blocks that are written as one batch. Their positions determine their order in the
+/// manifest.
 #[derive(Default)]
 pub(super) struct Unwritten {
     positions: Vec<usize>,
@@ -40,7 +42,7 @@ impl Unwritten {
     }
 }
 
-/// The blocks that are on disk, by their positions.
+/// An unfinished generation: the locations of the blocks written so far, by position.
 pub(super) struct Draft {
     home: Checkpoints,
     store: Arc<Store>,
@@ -52,7 +54,7 @@ impl Draft {
         Self { home, store, locations: BTreeMap::new() }
     }
 
-    /// Writes blocks, as one file where there are files.
+    /// Writes buffered blocks: as one file, or as one database value each.
     pub(super) fn write(&mut self, unwritten: Unwritten) -> io::Result<()> {
         let per_object = if self.store.medium.packs_blocks() { usize::MAX } else { 1 };
         let mut positions = unwritten.positions.into_iter();
@@ -68,7 +70,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Writes the manifest, whose blocks are all written. Durable then, but not current.
+    /// Writes the manifest, after all blocks. The generation is then durable, but not yet current.
     pub(super) fn seal(self, manifest: Manifest, encoded: Bytes) -> io::Result<Arc<Generation>> {
         assert_eq!(self.locations.len(), manifest.blocks.len(), "every block is written");
         Generation::seal(self.store, manifest, encoded, self.locations.into_values().collect())
@@ -78,7 +80,7 @@ impl Draft {
     pub(super) fn build(mut self, frozen: Frozen) -> Result<Arc<Generation>, CheckpointError> {
         let Frozen { state, last, membership, base } = frozen;
         let (home, last) = (self.home.clone(), last.map(Position::from));
-        // A state that did not come from the base shares nothing with it.
+        // Blocks are shared only with a base that is not newer and is in the same store.
         let base =
             base.filter(|base| base.manifest.last <= last && Arc::ptr_eq(&base.store, &self.store));
         let (level, summary) = (state.level(), state.summary());
@@ -134,7 +136,7 @@ impl Draft {
     }
 }
 
-/// How much of each file of the base the shared blocks use.
+/// Returns how much of each of the base's files the shared blocks use.
 fn usage(base: &Generation, shared: &[(usize, usize)]) -> BTreeMap<Name, Usage> {
     let mut files = BTreeMap::new();
     for &(_, at) in shared.iter().filter(|_| base.store.medium.packs_blocks()) {

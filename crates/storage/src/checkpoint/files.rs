@@ -15,8 +15,8 @@ use crate::{
     format::{FormatError, seal, unseal},
 };
 
-/// Files are numbered from here on and database values below, so that the number of a generation says
-/// where it is.
+/// The first file number. Database values use lower numbers, so a generation's number identifies
+/// its medium.
 pub(super) const FIRST_NUMBER: u64 = 1_000_000_000_000;
 
 pub(super) struct Files(pub(super) Arc<dyn Directory>);
@@ -43,7 +43,7 @@ impl Medium for Files {
         let used: BTreeSet<String> = names.iter().copied().map(path).collect();
         let found =
             self.0.list(CHECKPOINTS)?.into_iter().map(|name| format!("{CHECKPOINTS}/{name}"));
-        // The folder may be a mount point, with `lost+found` in it.
+        // The directory may be a mount point that contains `lost+found`.
         let own = found
             .filter(|path| [".blocks", ".manifest", ".new"].iter().any(|end| path.ends_with(end)));
         let leftovers: Vec<String> = own.filter(|path| !used.contains(path)).collect();

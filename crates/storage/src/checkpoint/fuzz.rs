@@ -1,4 +1,4 @@
-//! Checkpoint blocks from bytes that nobody wrote. They come from the disk and from peers.
+//! Fuzz tests for checkpoint blocks, which are read from disk and from peers.
 
 use std::{convert::Infallible, sync::Arc};
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{format::Position, raft_types::StoredMembership};
 
-/// Of the states here.
+/// The identity of the sample states.
 pub(crate) const IDENTITY: Identity =
     Identity { cluster_id: ClusterId(7), restore_epoch: RestoreEpoch(0) };
 
@@ -61,7 +61,7 @@ fn blocks() -> Vec<Bytes> {
     blocks
 }
 
-/// Those of a kind.
+/// Returns sample blocks of one kind.
 fn samples(kind: Kind) -> Vec<Vec<u8>> {
     let of_kind = blocks().into_iter().filter(|bytes| block::kind(bytes) == Some(kind));
     let samples: Vec<_> = of_kind.map(|bytes| bytes.to_vec()).take(4).collect();
@@ -69,7 +69,7 @@ fn samples(kind: Kind) -> Vec<Vec<u8>> {
     samples
 }
 
-/// Makes the checksum of a block right.
+/// Recomputes a block's checksum.
 pub(crate) fn repair(bytes: &mut [u8]) {
     if let Some((sum, rest)) = bytes.split_first_chunk_mut::<4>() {
         *sum = crc32fast::hash(rest).to_le_bytes();

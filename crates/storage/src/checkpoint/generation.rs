@@ -1,6 +1,7 @@
 //! A generation: one complete checkpoint on disk. Generations share the objects that hold their blocks.
 //!
-//! Invariants: its objects stay as long as it lives; every block is checked when it is read.
+//! Invariants: a generation's objects stay on disk while it is alive; every block is verified when
+//! it is read.
 
 use std::{
     collections::BTreeMap,
@@ -22,12 +23,12 @@ use super::{
 };
 use crate::{durability::Pointer, error::CheckpointError};
 
-/// Blocks that a thread reads and decodes at a time.
+/// Number of blocks that a thread reads and decodes per batch.
 const DECODED_TOGETHER: usize = 16;
-/// More threads would only wait for the one that builds the state.
+/// Maximum number of decoder threads. More would only wait for the thread that builds the state.
 const DECODERS_MAX: usize = 4;
 
-/// Where a block is.
+/// The location of a block on disk.
 #[derive(Clone)]
 pub(super) struct Location {
     pub(super) object: Arc<Object>,
@@ -39,16 +40,16 @@ pub(crate) struct Generation {
     pub(crate) manifest: Manifest,
     /// The encoded manifest: block 0.
     pub(super) encoded: Bytes,
-    /// Where the other blocks are.
+    /// The locations of the blocks after the manifest.
     pub(super) locations: Vec<Location>,
     pub(super) store: Arc<Store>,
     index: Object,
-    /// Its state, from when it was checked until somebody takes it.
+    /// The verified state, cached until `take` is called.
     loaded: Mutex<Option<State>>,
 }
 
 impl Generation {
-    /// Writes the manifest of blocks that are written. Then all of it is durable.
+    /// Writes the manifest for blocks that are already written, which makes the generation durable.
     pub(super) fn seal(
         store: Arc<Store>,
         manifest: Manifest,
@@ -63,7 +64,7 @@ impl Generation {
         Ok(Arc::new(Self { manifest, encoded, locations, store, index, loaded: Mutex::default() }))
     }
 
-    /// Reads the generation that the durability record points to, with its state, and checks it.
+    /// Loads and verifies the generation that the durability record points to, including its state.
     pub(super) fn load(
         store: Option<Arc<Store>>,
         pointer: Pointer,
@@ -103,30 +104,31 @@ impl Generation {
         }
     }
 
-    /// Names it in the durability record.
+    /// Returns the pointer that identifies this generation in the durability record.
     pub(super) fn pointer(&self) -> Pointer {
         let checksum = block::checksum(&self.encoded);
         Pointer { last: self.manifest.last, generation: self.index.name.number(), checksum }
     }
 
-    /// Bytes of all blocks.
+    /// Returns the total size of all blocks, including the manifest.
     pub(super) fn bytes(&self) -> u64 {
         let blocks = self.manifest.blocks.iter().map(|block| u64::from(block.bytes));
         self.encoded.len() as u64 + blocks.sum::<u64>()
     }
 
-    /// Keeps its state, which was checked, for [`Self::take`].
+    /// Caches the verified state for [`Self::take`].
     pub(super) fn hold(&self, state: State) {
         *self.loaded.lock() = Some(state);
     }
 
-    /// Takes its state, checked.
+    /// Takes the cached state, or else loads and verifies it from disk.
     pub(crate) fn take(&self) -> Result<State, CheckpointError> {
         let loaded = self.loaded.lock().take();
         loaded.map_or_else(|| self.assemble(), Ok)
     }
 
-    /// Reads and checks blocks, by their positions in the manifest. Adjacent ones take one read.
+    /// Reads and verifies blocks by their positions in the manifest. Adjacent blocks share one
+    /// read.
     pub(super) fn read(&self, positions: Range<usize>) -> Result<Vec<Bytes>, CheckpointError> {
         let (described, locations) = (&self.manifest.blocks, &self.locations);
         let end = |at: usize| locations[at].offset.saturating_add(described[at].bytes.into());
@@ -152,7 +154,7 @@ impl Generation {
         Ok(blocks)
     }
 
-    /// Builds the state and checks it. Other threads take turns to read and decode ahead.
+    /// Builds and verifies the state. Helper threads read and decode ahead, round-robin.
     fn assemble(&self) -> Result<State, CheckpointError> {
         let mut builder = self.manifest.builder();
         let count = self.locations.len();
@@ -167,7 +169,7 @@ impl Generation {
             let spawn = |turn| {
                 let (sender, decoded) = mpsc::sync_channel(4);
                 let mut turns = firsts.clone().skip(turn).step_by(decoders);
-                // Nobody receives any more after the first error.
+                // The receiver is dropped after the first error.
                 scope.spawn(move || turns.try_for_each(|it| sender.send(decode(it)).map_err(drop)));
                 decoded
             };

@@ -1,12 +1,13 @@
-//! Which generation is current, where new ones are written, and the migration from the `state` database
-//! to files.
+//! Tracks the current generation, chooses where new ones are written, and migrates checkpoints from
+//! the `state` database to files.
 //!
 //! ```text
 //! level 8 -> checkpoint in files -> pointer durable -> last reader of the database ends -> it is removed
 //! ```
 //!
-//! Invariants: the generation that the durability record may point to is held here, so it is never
-//! garbage; no generation follows one in files into the database; loading changes nothing.
+//! Invariants: any generation that the durability record may point to is referenced here, so it is
+//! never garbage; once a generation is in files, no later one goes to the database; loading
+//! modifies nothing.
 
 use std::{
     io,
@@ -31,9 +32,9 @@ use crate::{
     metrics::Metrics,
 };
 
-/// Where a disk keeps its checkpoints.
+/// The checkpoint locations of a disk.
 pub(crate) struct Home {
-    /// None: a disk that has only databases.
+    /// `None` if the disk supports only databases.
     pub(crate) directory: Option<Arc<dyn Directory>>,
     /// The `state` database, if there is one.
     pub(crate) state: Option<Arc<dyn Database>>,
@@ -45,11 +46,11 @@ pub(crate) struct Home {
 pub(crate) struct Generations {
     home: Home,
     files: Option<Arc<Store>>,
-    /// None: there is none, or no longer. Locked while it is removed.
+    /// `None` if the database never existed or was removed. Locked during its removal.
     database: Mutex<Option<Arc<Store>>>,
     held: Mutex<Held>,
     metrics: Arc<Metrics>,
-    /// The level that this coordinator knows.
+    /// The newest feature level that this coordinator supports.
     pub(super) known: Level,
     /// Notified when an object becomes garbage.
     pub(super) has_garbage: Arc<Notify>,
@@ -58,12 +59,12 @@ pub(crate) struct Generations {
 #[derive(Default)]
 struct Held {
     current: Option<Arc<Generation>>,
-    /// Their pointers are on the way to the disk.
+    /// Generations whose pointers are being written to disk.
     proposed: Vec<Arc<Generation>>,
 }
 
 impl Generations {
-    /// Loads the generation that the durability record points to, with its state, and checks it.
+    /// Loads and verifies the generation that the durability record points to, including its state.
     pub(crate) fn load(
         home: Home,
         metrics: Arc<Metrics>,
@@ -86,19 +87,18 @@ impl Generations {
         Ok(this)
     }
 
-    /// Removes what a crash left behind, once the start is accepted. Leftovers in the database go with the
-    /// next write, since finding them reads all of it.
+    /// Removes crash leftovers, once startup is accepted. Leftovers in the database are removed by
+    /// the next write instead, since finding them takes a full scan.
     pub(crate) fn remove_leftovers(&self) -> io::Result<()> {
         self.files.iter().try_for_each(|files| files.remove_leftovers())?;
         self.collect(|| {})
     }
 
-    /// The current generation.
     pub(crate) fn current(&self) -> Option<Arc<Generation>> {
         self.held.lock().current.clone()
     }
 
-    /// Where a checkpoint of a state at this level is written.
+    /// Returns the store for a checkpoint of a state at feature level `level`.
     pub(super) fn store_for(&self, level: Level) -> io::Result<Arc<Store>> {
         let is_migrated = level >= APPEND_ONLY_LEVEL || self.has_left_database();
         let files = || self.files.clone();
@@ -106,7 +106,8 @@ impl Generations {
         store.or_else(files).ok_or_else(|| io::Error::other("the state database is missing"))
     }
 
-    /// Whether a checkpoint of a state at this level would end the use of the database.
+    /// Returns whether a checkpoint at feature level `level` would migrate from the database to
+    /// files.
     pub(super) fn can_migrate(&self, level: Level) -> bool {
         let has_both = self.files.is_some() && self.home.state.is_some();
         let is_needed = self.current().map_or(self.home.is_released, |it| !is_in_files(&it));
@@ -118,13 +119,13 @@ impl Generations {
         self.files.is_some() && (!self.home.is_released || is_current_in_files)
     }
 
-    /// Keeps a generation whose pointer is about to be written, even if its writer is cancelled.
+    /// Retains a generation whose pointer is about to be written, even if its writer is cancelled.
     pub(super) fn propose(&self, generation: Arc<Generation>) {
         self.held.lock().proposed.push(generation);
     }
 
-    /// Makes a generation the current one, after the durability record points to it. One that is
-    /// not newer than the current one is dropped.
+    /// Makes a generation current, after the durability record points to it. Drops the generation
+    /// if it is not newer than the current one.
     pub(super) fn promote(&self, generation: Arc<Generation>) {
         {
             let mut held = self.held.lock();
@@ -145,7 +146,7 @@ impl Generations {
         }
     }
 
-    /// Removes what nothing refers to any more. Calls `step` after each part of that.
+    /// Removes unreferenced objects. Calls `step` after each batch.
     pub(super) fn collect(&self, mut step: impl FnMut()) -> io::Result<()> {
         self.files.iter().try_for_each(|files| files.collect(&mut step))?;
         if self.has_left_database() {

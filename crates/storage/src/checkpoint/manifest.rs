@@ -1,4 +1,4 @@
-//! What a checkpoint consists of: its first block.
+//! The manifest: the first block of a checkpoint, which lists the others.
 
 use bytes::Bytes;
 use quorate_core::{
@@ -17,12 +17,12 @@ use crate::{
 /// Describes a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
-    /// The state's level: the format version of this block.
+    /// The state's feature level, which is the format version of this block.
     #[serde(skip)]
     pub(crate) level: Level,
     /// Describes the state.
     pub(crate) summary: Summary,
-    /// The last log entry it covers.
+    /// The last log entry that the checkpoint covers.
     pub(crate) last: Option<Position>,
     /// The membership as of that entry.
     pub(crate) membership: StoredMembershipRecord,
@@ -30,32 +30,32 @@ pub(crate) struct Manifest {
     pub(crate) blocks: Vec<BlockRef>,
 }
 
-/// Describes a block.
+/// A block's entry in the manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BlockRef {
-    /// What it covers.
+    /// The keys or revisions in the block.
     pub(crate) span: Span,
-    /// How many items it holds.
+    /// Number of items in the block.
     pub(crate) count: u32,
-    /// How many bytes it has.
+    /// Size of the block.
     pub(crate) bytes: u32,
-    /// The checksum that it carries.
+    /// The checksum stored in the block.
     pub(crate) checksum: u32,
 }
 
-/// What a block covers.
+/// The range of keys or revisions in a block.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Span {
-    /// Records from this key on, up to the next block's.
+    /// Records from this key up to the next block's first key.
     Records {
         /// The first key.
         first: Key,
     },
     /// The events of these revisions.
     Events {
-        /// The first one's.
+        /// The revision of the first event.
         first: Revision,
-        /// The last one's.
+        /// The revision of the last event.
         last: Revision,
     },
 }
@@ -67,7 +67,6 @@ impl BlockRef {
         Self { span, count, bytes, checksum: block::checksum(block) }
     }
 
-    /// What the block holds.
     pub(crate) fn kind(&self) -> Kind {
         match self.span {
             Span::Records { .. } => Kind::Records,
@@ -75,7 +74,7 @@ impl BlockRef {
         }
     }
 
-    /// Checks that this is the block described.
+    /// Verifies `block` and checks that it matches this entry.
     pub(crate) fn check(&self, block: &Bytes) -> Result<(), CheckpointError> {
         let (_, count) = block::open(block, self.kind())?;
         let same = block.len() as u64 == u64::from(self.bytes)
@@ -86,14 +85,14 @@ impl BlockRef {
 }
 
 impl Manifest {
-    /// The encoded manifest: block 0.
+    /// Encodes the manifest as block 0.
     pub(crate) fn encode(&self) -> Bytes {
         let mut encoder = Encoder::new(Kind::Manifest, self.level);
         encoder.push(self);
         encoder.finish()
     }
 
-    /// Decodes block 0, for a coordinator that knows this level.
+    /// Decodes block 0. Fails if its feature level is newer than `known`.
     pub(crate) fn decode(block: &Bytes, known: Level) -> Result<Self, CheckpointError> {
         let mut manifest = None;
         block::decode(block, Kind::Manifest, |found| {
@@ -104,12 +103,12 @@ impl Manifest {
         Ok(Self { level: block::level(block, known)?, ..manifest })
     }
 
-    /// Begins to put its state together.
+    /// Returns a builder for the state that this manifest describes.
     pub(crate) fn builder(&self) -> Builder {
         Builder::new(self.summary.clone()).at_level(self.level)
     }
 
-    /// What openraft wants to know.
+    /// Returns the snapshot metadata for openraft.
     pub(crate) fn meta(&self) -> Result<SnapshotMeta, CheckpointError> {
         let membership = self.membership.clone().restore();
         Ok(SnapshotMeta {

@@ -1,25 +1,26 @@
-//! Checkpoints: the state as of a log entry, in blocks.
+//! Checkpoints (Raft snapshots): the state as of a log entry, stored in blocks.
 //!
-//! A checkpoint is a sequence of self-checking blocks. Block 0, the manifest, says what follows
-//! (summary, position, membership, checksums of all blocks); the others hold records in key order,
-//! then the history. They are sent to a follower in this order, as they are.
+//! A checkpoint is a sequence of checksummed blocks. Block 0, the manifest, describes the rest
+//! (summary, log position, membership, checksums of all blocks). The others hold the records in key
+//! order, then the history. Blocks are sent to a follower unchanged, in this order.
 //!
-//! - `block`: the form of a block
-//! - `contents`: the items of a block, decoded
-//! - `manifest`: the form of block 0
-//! - `build`: which blocks a state needs, and which of an older checkpoint it can keep
+//! - `block`: the block format
+//! - `contents`: the decoded items of a block
+//! - `manifest`: the format of block 0
+//! - `build`: splitting a state into blocks, and reusing those of an older checkpoint
 //! - `store`: objects on disk and their removal; `files` and `released` are the two media
 //! - `draft`: writing blocks; `packing`: which files are rewritten
-//! - `generation`: one checkpoint on disk; `generations`: which is current, and the migration
+//! - `generation`: one checkpoint on disk; `generations`: the current one, and the migration
 //! - `backlog`: how much log was applied
-//! - `transfer`: collecting blocks from a peer
+//! - `transfer`: receiving blocks from a peer
 //!
 //! ```text
 //! blocks, manifest -> sync -> log barrier -> durability record -> old generations go
 //! ```
 //!
 //! Invariants: the durability record points to a complete, synced checkpoint; an older one never
-//! replaces a newer one; what is read is checked first. Must not know who sends or asks for it.
+//! replaces a newer one; data is verified before use. Must not know who sends or requests a
+//! checkpoint.
 
 mod backlog;
 pub(crate) mod block;
@@ -60,17 +61,19 @@ use crate::{
     view::{Published, View},
 };
 
-/// Bytes of blocks that are read and sent together. Each alone would cost a change of threads on both sides.
+/// Bytes of blocks to read and send per batch. Single blocks would each cost a thread switch on
+/// both sides.
 const SENT_TOGETHER: usize = 512 << 10;
-/// Blocks of the usual size in a file. The fsync of a larger file would delay the log's for longer.
+/// Number of target-size blocks per file. The fsync of a larger file would delay the log's fsync
+/// for longer.
 const FILE_BLOCKS: usize = 64;
 /// Maximum number of log databases after the checkpoint. Each restart and truncation adds one.
 const LOG_DATABASES_MAX: usize = 32;
-/// The pause after a checkpoint that did not fit.
+/// Minimum delay before retrying a checkpoint that did not fit on the disk.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// A complete checkpoint on disk, built here or received. As long as a handle lives, its blocks
-/// stay, whatever newer checkpoints come. A clone is another handle.
+/// A handle to a complete checkpoint on disk, built locally or received from a peer. Its blocks
+/// stay on disk while any clone is alive, even if newer checkpoints replace it.
 #[derive(Clone)]
 pub struct Checkpoint {
     generations: Arc<Generations>,
@@ -92,13 +95,13 @@ impl Checkpoint {
         Ok(Self { generations, generation, executor, meta })
     }
 
-    /// Which log entries and which membership it covers.
+    /// Returns the last log entry and the membership that the checkpoint covers.
     #[must_use]
     pub fn meta(&self) -> SnapshotMeta {
         self.meta.clone()
     }
 
-    /// Names it in messages and logs.
+    /// Returns an identifier for messages and logs.
     #[must_use]
     pub fn id(&self) -> String {
         let checksum = block::checksum(&self.generation.encoded);
@@ -108,28 +111,28 @@ impl Checkpoint {
         }
     }
 
-    /// What it says of its state.
+    /// Returns the summary of the checkpoint's state.
     #[must_use]
     pub fn summary(&self) -> &quorate_core::checkpoint::Summary {
         &self.generation.manifest.summary
     }
 
-    /// How many blocks there are, the manifest included.
+    /// Returns the number of blocks, including the manifest.
     #[must_use]
     pub fn blocks(&self) -> usize {
         self.generation.locations.len() + 1
     }
 
-    /// Bytes of all blocks.
+    /// Returns the total size of all blocks in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.generation.bytes()
     }
 
-    /// One block, checked. A damaged one is never returned.
+    /// Reads and verifies one block. Never returns a corrupt block.
     ///
     /// # Errors
-    /// [`CheckpointError`].
+    /// Fails with [`CheckpointError`] if the block is missing, corrupt or unreadable.
     pub async fn block(&self, number: usize) -> Result<Bytes, CheckpointError> {
         let generation = self.generation.clone();
         let Some(at) = number.checked_sub(1) else { return Ok(generation.encoded.clone()) };
@@ -139,10 +142,11 @@ impl Checkpoint {
         Ok(run(self.executor, move || generation.read(at..number)).await??.remove(0))
     }
 
-    /// The blocks from this one on, checked: some hundred KiB, and at least one.
+    /// Reads and verifies a batch of blocks starting at `first`: about 512 KiB, and at least one
+    /// block if any remain.
     ///
     /// # Errors
-    /// [`CheckpointError`].
+    /// Fails with [`CheckpointError`] if a block is missing, corrupt or unreadable.
     pub async fn blocks_from(&self, first: usize) -> Result<Vec<Bytes>, CheckpointError> {
         let generation = self.generation.clone();
         let Some(at) = first.checked_sub(1) else { return Ok(vec![generation.encoded.clone()]) };
@@ -157,14 +161,14 @@ impl Checkpoint {
         run(self.executor, move || generation.read(at..end)).await?
     }
 
-    /// The whole, as a snapshot of openraft.
+    /// Wraps the checkpoint as an openraft snapshot.
     #[must_use]
     pub fn into_snapshot(self) -> Snapshot {
         Snapshot { meta: self.meta(), snapshot: self }
     }
 }
 
-/// All checkpoints of a disk. A clone is another handle.
+/// A cloneable handle to all checkpoints of a disk.
 #[derive(Clone)]
 pub struct Checkpoints {
     generations: Arc<Generations>,
@@ -186,41 +190,42 @@ impl Checkpoints {
         Self { generations, log, metrics, backlog: Arc::default(), executor, block_bytes }
     }
 
-    /// The current one.
+    /// Returns the current checkpoint, if there is one.
     ///
     /// # Errors
-    /// [`CheckpointError::Damaged`] when what is in memory of it makes no sense.
+    /// [`CheckpointError::Damaged`] if the membership in its manifest is invalid.
     pub fn current(&self) -> Result<Option<Checkpoint>, CheckpointError> {
         self.generations.current().map(|current| Checkpoint::new(self, current)).transpose()
     }
 
-    /// The level that this coordinator knows.
+    /// Returns the newest feature level that this coordinator supports.
     pub(crate) fn known(&self) -> Level {
         self.generations.known
     }
 
-    /// Begins to receive one. Dropped without [`CheckpointWriter::finish`], its blocks go again.
+    /// Starts receiving a checkpoint. If the writer is dropped without
+    /// [`CheckpointWriter::finish`], its blocks are removed.
     #[must_use]
     pub fn receive(&self) -> CheckpointWriter {
         CheckpointWriter::new(self.clone())
     }
 
-    /// How much log was applied.
+    /// Returns the tracker of the applied log.
     #[doc(hidden)]
     #[must_use]
     pub fn backlog(&self) -> &Backlog {
         &self.backlog
     }
 
-    /// The free space of their disk.
+    /// Returns the free-space tracker of the disk.
     #[doc(hidden)]
     #[must_use]
     pub fn space(&self) -> &Arc<Space> {
         &self.log.databases.space
     }
 
-    /// Whether the disk needs a checkpoint of this view, however short the log is: to migrate to files, or
-    /// because the log consists of too many databases.
+    /// Returns whether the disk needs a checkpoint of `view` regardless of the log's length: to
+    /// migrate to files, or because the log consists of too many databases.
     #[doc(hidden)]
     #[must_use]
     pub fn is_wanted(&self, view: &View) -> bool {
@@ -239,13 +244,13 @@ impl Checkpoints {
         }
     }
 
-    /// Bytes of blocks at which a file is full.
+    /// Returns the target size of a block file, in bytes.
     fn file_bytes(&self) -> usize {
         self.block_bytes.saturating_mul(FILE_BLOCKS)
     }
 
-    /// Builds a checkpoint of a frozen state and makes it the current one, unless that is newer by
-    /// now. Returns the current one.
+    /// Builds a checkpoint of a frozen state and makes it current, unless a newer one became
+    /// current meanwhile. Returns the current checkpoint.
     pub(crate) async fn build(&self, frozen: Frozen) -> Result<Checkpoint, CheckpointError> {
         let began = Instant::now();
         let store = self.generations.store_for(frozen.state.level())?;
@@ -260,7 +265,7 @@ impl Checkpoints {
             Ok(generation) => self.adopt(generation).await.map_err(CheckpointError::from),
             Err(error) => Err(error),
         };
-        // Also after a failure: a full disk gets its space back.
+        // Collect after a failure too, to free space on a full disk.
         let collected = self.collect().await;
         adopted?;
         collected?;
@@ -268,7 +273,7 @@ impl Checkpoints {
         self.current()?.ok_or_else(|| block::damaged("there is no current checkpoint".into()))
     }
 
-    /// Removes the garbage, giving way to writes.
+    /// Removes garbage, throttled in favor of writes.
     async fn collect(&self) -> io::Result<()> {
         let this = self.clone();
         let collect = move || {
@@ -278,7 +283,7 @@ impl Checkpoints {
         run_aside(self.executor, collect).await?
     }
 
-    /// Makes a generation the current one, durably, unless the current one is as new.
+    /// Durably makes a generation current, unless the current one is at least as new.
     async fn adopt(&self, generation: Arc<Generation>) -> io::Result<()> {
         // A record in the released layout must not point to files.
         self.log.know_level(generation.manifest.level);
@@ -288,7 +293,7 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Takes a received checkpoint as the current one. Returns its state, checked.
+    /// Makes a received checkpoint current, and returns its verified state.
     pub(crate) async fn install(&self, received: Checkpoint) -> Result<State, CheckpointError> {
         let received = if Arc::ptr_eq(&received.generations, &self.generations) {
             received
@@ -299,7 +304,7 @@ impl Checkpoints {
         let whole = generation.clone();
         let state = run(self.executor, move || whole.take()).await??;
         self.adopt(generation).await?;
-        // Without pauses: nothing is applied meanwhile.
+        // No throttling: nothing is applied until this finishes.
         let this = self.clone();
         run(self.executor, move || this.generations.collect(|| {})).await??;
         Ok(state)
@@ -318,7 +323,7 @@ impl Checkpoints {
     }
 }
 
-/// What a checkpoint is built from.
+/// The immutable inputs of a checkpoint build.
 pub(crate) struct Frozen {
     pub(crate) state: State,
     pub(crate) last: Option<LogId>,
@@ -326,8 +331,8 @@ pub(crate) struct Frozen {
     pub(crate) base: Option<Arc<Generation>>,
 }
 
-/// Builds a checkpoint of a frozen state, for openraft. If it does not fit on the disk, it waits, and tries again
-/// with the newest state: deletes make that smaller.
+/// Builds a checkpoint of a frozen state for openraft. If the checkpoint does not fit on the disk,
+/// waits and retries with the newest state, which deletes may have shrunk.
 pub struct CheckpointBuilder {
     checkpoints: Checkpoints,
     published: Arc<Published>,
@@ -335,7 +340,7 @@ pub struct CheckpointBuilder {
 }
 
 impl CheckpointBuilder {
-    /// `last`: the entry that the published view is at.
+    /// Freezes the published view, whose last applied entry is `last`.
     pub(crate) fn new(
         checkpoints: Checkpoints,
         published: Arc<Published>,

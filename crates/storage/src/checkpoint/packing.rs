@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::store::Name;
 
-/// Unused bytes may be this fraction of the checkpoint, or one file if that is more.
+/// Unused bytes are limited to the checkpoint's size divided by this, or to one file if that is
+/// more.
 const UNUSED_DIVISOR: u64 = 16;
 /// Maximum number of shared files that are less than a quarter of the usual size.
 const SMALL_FILES_MAX: usize = 16;
@@ -17,7 +18,7 @@ pub(super) struct Usage {
     pub(super) size: u64,
 }
 
-/// The files to repack, the sparsest first: they free the most for each byte that is copied.
+/// Returns the files to repack. Prefers the sparsest, which free the most space per copied byte.
 pub(super) fn repacked(
     files: &BTreeMap<Name, Usage>,
     checkpoint_bytes: u64,

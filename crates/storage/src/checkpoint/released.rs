@@ -1,6 +1,6 @@
 //! Checkpoints in the `state` database, as the released versions read and write them.
 //!
-//! Used while the cluster can still go back to such a version, and on a disk without a directory.
+//! Used while the cluster can still roll back to such a version, and on a disk without a directory.
 //!
 //! ```text
 //! b <number u64> -> one block
@@ -19,7 +19,7 @@ use crate::{
     fragment,
 };
 
-/// Blocks between two syncs, which bounds what sled holds unsynced.
+/// Number of blocks between two syncs, which bounds sled's unsynced data.
 const SYNCED_TOGETHER: u64 = 32;
 
 pub(super) struct StateDatabase(pub(super) Arc<dyn Database>);
@@ -31,7 +31,7 @@ struct Stored {
 }
 
 impl StateDatabase {
-    /// Deletes the keys of a range that are not to be kept.
+    /// Deletes the keys in a range for which `is_kept` returns false.
     fn delete(&self, keys: Range<Vec<u8>>, is_kept: impl Fn(&[u8]) -> bool) -> io::Result<()> {
         let Range { start: mut from, end } = keys;
         loop {

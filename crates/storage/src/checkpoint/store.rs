@@ -1,8 +1,8 @@
-//! Immutable objects on disk, and the removal of those that nothing refers to.
+//! Immutable objects on disk, and their garbage collection.
 //!
-//! An object stays as long as its [`Object`] handle lives; then it is garbage until the next
-//! [`Store::collect`]. Invariant: a name is not used again while its object exists. Must not know which
-//! checkpoint is current.
+//! An object stays while its `Object` handle is alive. After that it is garbage, which the next
+//! [`Store::collect`] removes. Invariant: a name is not reused while its object exists. Must not
+//! know which checkpoint is current.
 
 use std::{
     collections::BTreeSet,
@@ -21,13 +21,13 @@ use tokio::sync::Notify;
 
 use crate::format::FormatError;
 
-/// Objects that are removed in one step.
+/// Number of objects removed per batch.
 const REMOVED_TOGETHER: usize = 16;
 
-/// Names an object.
+/// The name of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Name {
-    /// Blocks, one after the other.
+    /// Concatenated blocks.
     Blocks(u64),
     /// The [`Index`] of this generation.
     Manifest(u64),
@@ -40,7 +40,7 @@ impl Name {
     }
 }
 
-/// The name of its file.
+/// Formats the object's file name.
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -50,18 +50,18 @@ impl fmt::Display for Name {
     }
 }
 
-/// The manifest of a generation, and where its blocks are.
+/// The manifest of a generation and the locations of its blocks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Index {
-    /// Of each block: the number of its object, and its offset there.
+    /// For each block: the number of its object, and its offset in that object.
     pub(super) blocks: Vec<(u64, u64)>,
-    /// Number and size of each object, with the blocks that are no longer used.
+    /// The number and size of each object. Sizes include blocks that are no longer used.
     pub(super) sizes: Vec<(u64, u64)>,
-    /// The manifest as it is sent.
+    /// The encoded manifest, as sent to peers.
     pub(super) manifest: Bytes,
 }
 
-/// Where objects are kept: in files, or in the database of the released layout.
+/// A storage backend for objects: files, or the database of the released layout.
 pub(super) trait Medium: Send + Sync {
     /// Whether an object can hold several blocks.
     fn packs_blocks(&self) -> bool;
@@ -69,13 +69,13 @@ pub(super) trait Medium: Send + Sync {
     /// Writes an object. Once a manifest is written, it and all earlier objects are durable.
     fn write(&self, name: Name, parts: &[Bytes]) -> io::Result<()>;
 
-    /// Reads an object or a part of it. None: it is missing.
+    /// Reads an object or a range of it. Returns `None` if the object is missing.
     fn read(&self, name: Name, range: Option<Range<u64>>) -> io::Result<Option<Bytes>>;
 
-    /// Removes objects, also those that were written in part or not at all.
+    /// Removes objects, including those that were written partially or not at all.
     fn remove(&self, names: &[Name]) -> io::Result<()>;
 
-    /// Removes all objects but these.
+    /// Removes all objects except `names`.
     fn retain(&self, names: &BTreeSet<Name>) -> io::Result<()>;
 
     fn encode(&self, index: Index) -> Vec<u8>;
@@ -87,15 +87,17 @@ pub(super) trait Medium: Send + Sync {
 pub(super) struct Store {
     pub(super) medium: Box<dyn Medium>,
     next: AtomicU64,
-    /// The objects that were loaded, until all others are removed: a crash left those behind.
+    /// The objects loaded at startup. All others are crash leftovers; `None` once those are
+    /// removed.
     loaded: Mutex<Option<BTreeSet<Name>>>,
     garbage: Mutex<Vec<Name>>,
-    /// Locked during a removal, so that nobody takes garbage for gone before it is.
+    /// Held during a removal, so that a concurrent `collect` does not return before the garbage is
+    /// gone.
     removing: Mutex<()>,
     has_garbage: Arc<Notify>,
 }
 
-/// Keeps an object on disk.
+/// A handle that keeps an object on disk.
 pub(super) struct Object {
     store: Arc<Store>,
     pub(super) name: Name,
@@ -103,7 +105,7 @@ pub(super) struct Object {
 }
 
 impl Store {
-    /// A store that numbers its objects from `first` on.
+    /// Creates a store that numbers its objects starting at `first`.
     pub(super) fn new(
         medium: impl Medium + 'static,
         first: u64,
@@ -119,7 +121,8 @@ impl Store {
         })
     }
 
-    /// The handle of an object that an earlier run wrote. Only before the first change.
+    /// Returns a handle to an object that an earlier run wrote. Must be called before the first
+    /// modification.
     pub(super) fn existing(self: &Arc<Self>, name: Name, bytes: u64) -> Object {
         self.next.fetch_max(name.number().saturating_add(1), Ordering::Relaxed);
         if let Some(names) = &mut *self.loaded.lock() {
@@ -128,7 +131,7 @@ impl Store {
         Object { store: self.clone(), name, bytes }
     }
 
-    /// Writes a new object. What a failure leaves of it is garbage.
+    /// Writes a new object. On failure, the partial object becomes garbage.
     pub(super) fn write(
         self: &Arc<Self>,
         name: fn(u64) -> Name,
@@ -142,7 +145,7 @@ impl Store {
         Ok(object)
     }
 
-    /// Removes what a crash left behind. The first write does so too.
+    /// Removes crash leftovers. The first write also does this.
     pub(super) fn remove_leftovers(&self) -> io::Result<()> {
         let mut loaded = self.loaded.lock();
         loaded.iter().try_for_each(|names| self.medium.retain(names))?;
@@ -150,7 +153,7 @@ impl Store {
         Ok(())
     }
 
-    /// Removes the garbage. Calls `step` after each part of it.
+    /// Removes the garbage. Calls `step` after each batch.
     pub(super) fn collect(&self, mut step: impl FnMut()) -> io::Result<()> {
         loop {
             let removing = self.removing.lock();

@@ -1,8 +1,8 @@
-//! Collects the blocks of a checkpoint from a peer, on disk as they come.
+//! Receives the blocks of a checkpoint from a peer, and writes them to disk as they arrive.
 //!
-//! Invariant: a disk that fails meanwhile stops this coordinator. What was written before may be
-//! lost without a further word, so another try of the peer must not find a disk that seems well. A checkpoint
-//! that only lacks space is rejected, and the peer tries again.
+//! Invariant: a disk error during a transfer stops this coordinator. Earlier writes may have been
+//! lost silently, so the peer's retry must not find a disk that appears healthy. A checkpoint that
+//! only lacks space is rejected, and the peer retries.
 
 use std::{io, sync::Arc};
 
@@ -25,23 +25,23 @@ use crate::{
 
 const RECEIVING: &str = "receiving a checkpoint";
 
-/// Collects the blocks of a checkpoint from a peer, in order, on disk, and puts its state together
-/// meanwhile. Holds the manifest and the blocks of two files in memory.
+/// Receives the blocks of a checkpoint in order, writes them to disk, and builds the state
+/// concurrently. Holds the manifest and two files' worth of blocks in memory.
 pub struct CheckpointWriter {
     home: Checkpoints,
     head: Option<(Arc<Manifest>, Bytes)>,
-    /// Blocks so far, without the manifest.
+    /// Number of blocks received, excluding the manifest.
     received: usize,
     unwritten: Unwritten,
     /// The write in progress. None before the manifest, and after a failure.
     writing: Option<Job<io::Result<Draft>>>,
-    /// None before the manifest, and after blocks that could not be taken in.
+    /// `None` before the manifest, and after a failure to process blocks.
     builder: Option<Builder>,
 }
 
 /// Part of the released API.
 impl Drop for CheckpointWriter {
-    /// What was written and not finished becomes garbage.
+    /// Turns the blocks of an unfinished transfer into garbage.
     fn drop(&mut self) {
         self.writing = None;
     }
@@ -53,15 +53,15 @@ impl CheckpointWriter {
         Self { home, head: None, received: 0, unwritten, writing: None, builder: None }
     }
 
-    /// Takes the next block; the first is the manifest.
+    /// Adds the next block. The first block is the manifest.
     ///
     /// # Errors
-    /// As [`CheckpointWriter::push_all`].
+    /// Same as [`CheckpointWriter::push_all`].
     pub async fn push(&mut self, block: Bytes) -> Result<(), CheckpointError> {
         self.push_all(vec![block]).await
     }
 
-    /// Takes the next blocks.
+    /// Adds the next blocks, in order.
     ///
     /// # Errors
     /// [`CheckpointError::Damaged`] when one is not the block that the manifest describes,
@@ -112,7 +112,8 @@ impl CheckpointWriter {
         let mut draft = self.written().await?;
         let (unwritten, log) = (std::mem::take(&mut self.unwritten), self.home.log.clone());
         self.writing = Some(Job::start(self.home.executor, move || {
-            // Reported here, since the transfer may break off before anybody waits for the result.
+            // Report the error here, since the transfer may be aborted before the result is
+            // awaited.
             let written = draft.write(unwritten);
             if let Some(error) = written.as_ref().err().filter(|error| !NoSpace::caused(error)) {
                 log.fail_unless_closing(RECEIVING, error);
@@ -126,8 +127,8 @@ impl CheckpointWriter {
         Ok(self.writing.take().ok_or_else(interrupted)?.result().await??)
     }
 
-    /// Ends: all blocks are there. Checks the state, so that nothing is handed to openraft
-    /// that could not be installed. The meta comes from the manifest.
+    /// Completes the transfer after the last block. Verifies the state, so that openraft never gets
+    /// a snapshot that cannot be installed. The snapshot metadata comes from the manifest.
     ///
     /// # Errors
     /// [`CheckpointError::Damaged`] when blocks are missing, or when they do not make the state that
@@ -137,8 +138,8 @@ impl CheckpointWriter {
         sealed.inspect_err(|error| self.stop_if_useless(error))
     }
 
-    /// Another try is of no use when the disk failed, or when the cluster is at a level that is not
-    /// known here.
+    /// Stops the coordinator if a retry cannot succeed: the disk failed, or the cluster's feature
+    /// level is unsupported.
     fn stop_if_useless(&self, error: &CheckpointError) {
         match error {
             error if error.is_out_of_space() => {}

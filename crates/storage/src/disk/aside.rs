@@ -8,8 +8,8 @@
 //! new.moving    the old data is archived   the new data moves into the directory
 //! ```
 //!
-//! Invariant: whoever takes the directory's lock finishes a committed replacement first, so it finds all of the old data or
-//! all of the new.
+//! Invariant: a process that takes the directory's lock first finishes any committed replacement,
+//! so it finds either all of the old data or all of the new.
 
 use std::{
     fs::{self, File},
@@ -51,7 +51,7 @@ const ARCHIVE_PREFIX: &str = "removed-";
 const NEW_PARTIAL: &str = "new.partial";
 const NEW_READY: &str = "new.ready";
 const NEW_MOVING: &str = "new.moving";
-/// Bytes of the trial write: enough for the small files that a command adds.
+/// Size of the write that tests access: enough for the small files that a command adds.
 const TRIAL_BYTES: usize = 16 << 10;
 
 /// The locked data directory of a stopped coordinator. Dropping it discards uncommitted new data.
@@ -65,7 +65,7 @@ impl DataDir {
     /// Locks a directory, which is created if it is missing, and checks that this user can write to it and move its data.
     ///
     /// # Errors
-    /// [`OpenError::Locked`] when a coordinator uses it; of the disk.
+    /// [`OpenError::Locked`] if a coordinator is using the directory. Also fails on an I/O error.
     pub fn lock(dir: &Path) -> Result<Self, OpenError> {
         naming(dir, || {
             private::create_dir_all(dir)?;
@@ -77,21 +77,22 @@ impl DataDir {
         Ok(locked)
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.dir
     }
 
-    /// Moves the data, and the `other` files, into a new subdirectory `removed-N`. None: there is nothing to move.
+    /// Moves the data, and the `other` files, into a new subdirectory `removed-N`, and returns its
+    /// path. Returns `None` if there is nothing to move.
     ///
     /// # Errors
-    /// Of the disk. Another call continues.
+    /// Fails on an I/O error. Calling it again resumes the move.
     pub fn archive(&self, other: &[&str]) -> io::Result<Option<PathBuf>> {
         archive(&self.dir, other)
     }
 
-    /// The subdirectory in which to write the data for [`DataDir::commit`].
+    /// Returns the subdirectory in which to stage the data for [`DataDir::commit`].
     #[must_use]
     pub fn staging(&self) -> PathBuf {
         self.dir.join(NEW_PARTIAL)
@@ -100,7 +101,7 @@ impl DataDir {
     /// Replaces the data with the staged data, which must be durable. Returns the archive of the old data, if there was any.
     ///
     /// # Errors
-    /// Of the disk. If the replacement was committed, the next start finishes it.
+    /// Fails on an I/O error. If the replacement was already committed, the next start finishes it.
     pub fn commit(self) -> io::Result<Option<PathBuf>> {
         rename(&self.staging(), &self.dir.join(NEW_READY))?;
         finish_replacement(&self.dir)
@@ -131,25 +132,25 @@ impl DataDir {
 
 impl Drop for DataDir {
     fn drop(&mut self) {
-        // The next owner of the lock tries again, and reports a failure.
+        // On failure, the next holder of the lock retries and reports the error.
         let _ = remove(&self.staging());
     }
 }
 
-/// Whether a directory holds the data of a member. Changes nothing.
+/// Returns whether a directory holds a member's data. Modifies nothing.
 ///
 /// # Errors
-/// Of the disk.
+/// Fails on an I/O error.
 pub fn holds_member(dir: &Path) -> io::Result<bool> {
     let marks = ["identity", "identity.copy", NEW_READY, NEW_MOVING];
     Ok(names_in(dir)?.iter().any(|name| marks.contains(&name.as_str())))
 }
 
-/// Whether a directory is missing, or holds only `lost+found`, archives, the `other` files, and what a coordinator writes
-/// before it becomes a member. Changes nothing.
+/// Returns whether a directory is missing, or holds only `lost+found`, archives, the `other` files,
+/// and what a coordinator writes before it becomes a member. Modifies nothing.
 ///
 /// # Errors
-/// Of the disk.
+/// Fails on an I/O error.
 pub fn is_vacant(dir: &Path, other: &[&str]) -> io::Result<bool> {
     let is_known = |name: &String| {
         is_data(name, other)
@@ -162,17 +163,18 @@ pub fn is_vacant(dir: &Path, other: &[&str]) -> io::Result<bool> {
 /// Durably marks the data in a directory for [`finish_archive`].
 ///
 /// # Errors
-/// Of the disk.
+/// Fails on an I/O error.
 pub fn begin_archive(dir: &Path) -> io::Result<()> {
     private::create_dir_all(&dir.join(PARTIAL_ARCHIVE))?;
     sync_dir(dir)
 }
 
 /// Moves marked data, and the `other` files, into a new subdirectory `removed-N`, and returns its
-/// path. None: nothing is marked. Call it before opening the storage: it resumes after a crash.
+/// path, or `None` if nothing is marked. Call it before opening the storage, to resume after a
+/// crash.
 ///
 /// # Errors
-/// [`OpenError::Locked`] when a coordinator uses the data; of the disk.
+/// [`OpenError::Locked`] if a coordinator is using the data. Also fails on an I/O error.
 pub fn finish_archive(dir: &Path, other: &[&str]) -> Result<Option<PathBuf>, OpenError> {
     if !dir.join(PARTIAL_ARCHIVE).try_exists()? {
         return Ok(None);
@@ -231,7 +233,7 @@ fn data_in(dir: &Path, other: &[&str]) -> io::Result<Vec<String>> {
     Ok(names_in(dir)?.into_iter().filter(|name| is_data(name, other)).collect())
 }
 
-/// Empty if the directory is missing.
+/// Lists a directory. A missing directory counts as empty.
 fn names_in(dir: &Path) -> io::Result<Vec<String>> {
     let entries = if_found(fs::read_dir(dir))?.into_iter().flatten();
     entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
@@ -243,11 +245,11 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
     naming(from, || fs::rename(from, to))
 }
 
-/// Renames a data directory and gives its new name, or None when there is none or nothing is in
-/// it. Nothing in it is changed.
+/// Renames a data directory without modifying its contents, and returns the new path. Returns
+/// `None` if the directory is missing or empty.
 ///
 /// # Errors
-/// [`OpenError::Locked`] when a coordinator uses it; of the disk.
+/// [`OpenError::Locked`] if a coordinator is using the directory. Also fails on an I/O error.
 pub fn set_aside(dir: &Path, suffix: &str) -> Result<Option<PathBuf>, OpenError> {
     let Some(_locks) = lock(dir)? else { return Ok(None) };
     let dir = dir.canonicalize()?;
@@ -265,15 +267,16 @@ pub fn set_aside(dir: &Path, suffix: &str) -> Result<Option<PathBuf>, OpenError>
     Ok(Some(aside))
 }
 
-/// Fails when a coordinator uses a data directory.
+/// Checks that no coordinator is using a data directory.
 ///
 /// # Errors
-/// [`OpenError::Locked`]; of the disk.
+/// [`OpenError::Locked`] if the directory is in use. Also fails on an I/O error.
 pub fn check_unused(dir: &Path) -> Result<(), OpenError> {
     lock(dir).map(drop)
 }
 
-/// Takes the locks that a coordinator would hold. None: nothing is there.
+/// Takes the locks that a coordinator would hold. Returns `None` if the directory is missing or
+/// empty.
 fn lock(dir: &Path) -> Result<Option<Vec<File>>, OpenError> {
     let mut entries = match fs::read_dir(dir) {
         Ok(entries) => entries,

@@ -1,5 +1,5 @@
-//! What the append-only layout needs beyond [`Disk`](super::Disk): databases that come and go, and
-//! immutable files.
+//! What the append-only layout needs beyond [`Disk`](super::Disk): creating and removing databases,
+//! and immutable files.
 //!
 //! Paths are relative to the data directory, with `/` between a folder and a name.
 
@@ -12,17 +12,19 @@ use crate::error::OpenError;
 
 /// A data directory, locked against other processes until it is closed or dropped.
 pub trait Directory: Send + Sync {
-    /// The names in a folder, in order. `""` is the directory itself; a missing folder is empty.
+    /// Lists the names in a folder, sorted. `""` is the directory itself; a missing folder is
+    /// empty.
     fn list(&self, folder: &str) -> io::Result<Vec<String>>;
 
     /// Writes a file atomically; durable when it returns. A crash may leave `PATH.new`.
     fn write(&self, path: &str, parts: &[Bytes]) -> io::Result<()>;
 
-    /// A file, or as much of a range as the file has. None: there is no such file.
+    /// Reads a file, or the part of `range` that lies within it. Returns `None` if the file is
+    /// missing.
     fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Option<Bytes>>;
 
-    /// Removes those of these files and databases that exist; durable when it returns. A crash may
-    /// leave any part of each.
+    /// Removes these files and databases, ignoring missing ones; durable when it returns. A crash
+    /// may leave any part of each.
     fn remove(&self, paths: &[String]) -> io::Result<()>;
 
     /// Creates a database. Until its [`Database::sync`] has returned, a crash may leave any part of
@@ -32,11 +34,11 @@ pub trait Directory: Send + Sync {
     /// Opens a temporary copy of a database for reading. The original is not changed.
     fn open_copy(&self, name: &str) -> Result<Arc<dyn Database>, OpenError>;
 
-    /// Its free space.
+    /// Returns the directory's free-space tracker.
     fn space(&self) -> Arc<Space> {
         Arc::default()
     }
 
-    /// Releases the lock. Everything else fails from then on. Idempotent.
+    /// Releases the lock. All later operations fail. Idempotent.
     fn close(&self);
 }

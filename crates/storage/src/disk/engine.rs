@@ -1,14 +1,14 @@
 //! sled as a [`Database`].
 //!
-//! sled's `flush` hands its buffers to the page cache and starts the writeback, but never calls
-//! fsync. So a barrier is a `flush` and then an `fdatasync` on a descriptor of our own, and the
-//! directories that make the files reachable are fsynced too.
+//! sled's `flush` writes its buffers to the page cache and starts writeback, but never calls fsync.
+//! A sync is therefore a `flush` followed by `fdatasync` on our own descriptor. The directories
+//! that make the files reachable are fsynced too.
 //!
-//! sled's background thread is off. Once half of the segments that a file ever had are free, that thread
-//! moves the last one again and again, also while nothing is written. Without it, sled moves one node for
-//! each that it splits, merges or writes again, which keeps up with the garbage.
+//! sled's background thread is disabled: once half of a file's segments are free, it keeps
+//! relocating the last one, even when idle. Without that thread, sled relocates one node for each
+//! node that it splits, merges or rewrites, which keeps up with the garbage.
 //!
-//! sled panics when it meets damage: every call is fenced (see `fence`).
+//! sled panics on corrupt data, so every call goes through `fence`, which turns panics into errors.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -33,39 +33,40 @@ use super::{
 };
 use crate::error::OpenError;
 
-/// Bytes of a segment of sled's file, in the databases that the in-place layout knows.
+/// sled's segment size in the databases of the in-place layout (`log` and `state`).
 const SEGMENT_BYTES: usize = 8 << 20;
-/// The same in all others. sled buffers, writes and recovers whole segments.
+/// The segment size in all other databases. sled buffers, writes and recovers whole segments.
 const SMALL_SEGMENT_BYTES: usize = 1 << 20;
 
-/// Changes in place between two barriers. sled reuses segments that it believes to be on disk, so less
-/// than one segment may be unsynced. It rewrites a node of up to 1 MiB on at most every other change.
+/// Maximum number of in-place changes between two syncs. sled reuses segments that it believes to
+/// be on disk, so less than one segment may be unsynced. It rewrites a node of up to 1 MiB on at
+/// most every other change.
 const UNSYNCED_CHANGES_MAX: usize = 8;
 
-/// How often each value is looked at again. sled counts a node against its cache only when 64 looks have come
-/// together in one of 256 parts, and values here are read and written once: without this, most of a
-/// database stays in memory.
+/// Number of extra lookups per value. sled counts a node against its cache only after 64 accesses
+/// have accumulated in one of 256 shards, and values here are read and written only once. Without
+/// the extra lookups, most of a database would stay in memory.
 const LOOKS: usize = 6;
-/// sled is told of this part of its cache. The rest is for what it does not count: nodes that still wait
-/// for their looks, and the buffers of its segments.
+/// sled's capacity is the configured cache size divided by this. The rest covers what sled does not
+/// count: nodes whose accesses are still queued, and its segment buffers.
 const COUNTED_PART: u64 = 8;
 /// sled panics with a smaller cache.
 const CACHE_BYTES_MIN: u64 = 256;
 
-/// The tree of the small keys.
+/// Name of the tree for small, frequently overwritten values.
 const SMALL: &str = "small";
 
-/// How often a lock that another process holds is tried.
+/// Retry interval for a lock that another process holds.
 pub(super) const LOCK_RETRY: Duration = Duration::from_millis(50);
 const UNLOCK_MAX: Duration = Duration::from_secs(1);
 
 /// What a database is opened for.
 pub(super) enum Role {
-    /// Overwritten and deleted from. After a crash it is recovered, so it syncs as it goes.
+    /// Updated and deleted from in place. It is recovered after a crash, so it syncs periodically.
     InPlace,
-    /// New, and synced once when it is complete.
+    /// Newly created, and synced once when it is complete.
     AppendOnly,
-    /// Read, and removed when it is closed.
+    /// A temporary copy for reading, removed when it is closed.
     Copy { original: PathBuf },
 }
 
@@ -110,7 +111,7 @@ impl Engine {
         Ok(database)
     }
 
-    /// The inner error is damage.
+    /// Opens a database, waiting for its lock. The inner error means corruption.
     fn open_when_unlocked(
         &self,
         path: &Path,
@@ -136,8 +137,8 @@ impl Engine {
     }
 }
 
-/// sled writes a whole node again after every few changes to it, so what is small and changes often
-/// must not be a neighbour of what is large.
+/// Two trees that separate small, frequently changed values from large ones, because sled rewrites
+/// a whole node after every few changes to it.
 struct Trees {
     large: sled::Db,
     /// Keys that begin with a capital letter.
@@ -155,13 +156,13 @@ fn is_small(key: &[u8]) -> bool {
 }
 
 pub(super) struct SledDatabase {
-    /// None: closed.
+    /// `None` once closed.
     trees: RwLock<Option<Trees>>,
-    /// A descriptor of sled's file, for barriers.
+    /// Our own descriptor of sled's file, for fsync.
     file: File,
     path: PathBuf,
     role: Role,
-    /// Changes since the last barrier.
+    /// Number of changes since the last sync.
     unsynced: AtomicUsize,
 }
 
@@ -172,8 +173,8 @@ impl SledDatabase {
         naming(&self.path, || fence(what, || use_it(trees)).map_err(io::Error::from))
     }
 
-    /// A writer thread of sled may hold the file a little longer. Its lock would say that the data
-    /// directory is in use.
+    /// Waits for sled's writer threads to release the file. Their lock would make the data
+    /// directory appear to be in use.
     fn await_unlock(&self) {
         let is_locked =
             || File::open(self.path.join("db")).and_then(|it| try_lock(&it)).is_ok_and(|got| !got);
@@ -190,7 +191,7 @@ impl SledDatabase {
         sync_with_parent(&self.path)
     }
 
-    /// Syncs the files in which sled keeps large values: none, as long as all values are small.
+    /// Syncs sled's blob files, which hold large values. There are none while all values are small.
     fn sync_blobs(&self) -> io::Result<()> {
         let (blobs, mut any) = (self.path.join("blobs"), false);
         for entry in fs::read_dir(&blobs)? {
@@ -257,7 +258,7 @@ impl Database for SledDatabase {
 
     fn close(&self) {
         let Some(trees) = self.trees.write().take() else { return };
-        // A database that met damage, or whose disk does not sync, panics when it is dropped.
+        // Dropping a database panics if it found corruption or its disk cannot sync.
         let closed = fence("close", || {
             drop(trees);
             Ok(())
@@ -282,16 +283,16 @@ impl Drop for SledDatabase {
     }
 }
 
-/// Lets sled count the node of a key: see [`LOOKS`].
+/// Looks a key up repeatedly, so that sled counts its node against the cache: see [`LOOKS`].
 fn look_again(tree: &sled::Tree, key: &[u8]) -> sled::Result<()> {
     (0..LOOKS).try_for_each(|_| tree.contains_key(key).map(drop))
 }
 
-/// A change of a batch.
+/// A key and its new value, or `None` to delete it.
 type Change = (Vec<u8>, Option<Bytes>);
 
-/// Applies changes, all or nothing. sled writes a batch to its file at once, in two parts and with
-/// a wake-up of another thread for each; a single change, which needs no batch, waits for a flush.
+/// Applies changes atomically. sled writes a batch to its file immediately, in two parts that each
+/// wake another thread. A single change needs no batch, and stays buffered until a flush.
 fn apply(tree: &sled::Tree, changes: &[Change]) -> sled::Result<()> {
     match changes {
         [] => Ok(()),
@@ -318,7 +319,7 @@ fn is_lock(error: &sled::Error) -> bool {
     matches!(error, sled::Error::Io(error) if error.to_string().contains("could not acquire lock"))
 }
 
-/// Whether an error of reading means that the file is not as it should be.
+/// Returns whether a read error indicates a corrupt file.
 fn is_damage(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData)
 }

@@ -1,9 +1,9 @@
-//! Calls of sled, which panics when it meets damage or when the disk fails it: here a panic is an
-//! error like any other, and nothing is printed of it.
+//! A panic boundary around sled, which panics on corruption and disk failures. A panic becomes an
+//! ordinary error, and is not printed.
 //!
-//! Owns the process's panic hook as far as it concerns threads that are in such a call: what they
-//! panic with goes to the caller. All other panics go where they went before. sled's own threads
-//! are not in a call. Must not know what is called.
+//! Wraps the process's panic hook: a panic inside a fenced call is returned to the caller. All
+//! other panics, including those on sled's own threads, go to the previous hook. Must not know what
+//! is called.
 
 use std::{
     cell::{Cell, RefCell},
@@ -14,13 +14,13 @@ use std::{
 };
 
 thread_local! {
-    /// Whether this thread is in a call.
+    /// Whether this thread is inside a fenced call.
     static IN_CALL: Cell<bool> = const { Cell::new(false) };
-    /// Where in the source its call panicked.
+    /// The source location of the call's panic.
     static PLACE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// What came of a call of sled.
+/// An error or a panic from a call into sled.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
     #[error("{0}")]
@@ -38,17 +38,17 @@ impl From<Fault> for io::Error {
     }
 }
 
-/// The original of an error that sled has cloned, which it does by way of its debug format.
+/// Recovers the OS error from an error that sled has cloned through its debug format.
 fn os_error(error: &io::Error) -> Option<io::Error> {
     let text = error.to_string();
     let (code, _) = text.split_once("Os { code: ")?.1.split_once(',')?;
     Some(io::Error::from_raw_os_error(code.parse().ok()?))
 }
 
-/// From now on panics in calls are not printed. To be called before any call; once is enough.
+/// Installs the hook that silences panics in fenced calls. Must precede the first call. Idempotent.
 pub(super) fn keep_quiet() {
     static KEPT: Once = Once::new();
-    // The hook cannot be changed by a thread that panics.
+    // A panicking thread cannot change the hook.
     if thread::panicking() {
         return;
     }
@@ -86,7 +86,7 @@ pub(super) fn fence<T>(what: &str, call: impl FnOnce() -> sled::Result<T>) -> Re
 
 fn note_place(panic: &PanicHookInfo<'_>) {
     let place = panic.location().map(ToString::to_string);
-    // At the end of a thread there is no room for it any more.
+    // The thread-local is unavailable while the thread exits.
     let noted = PLACE.try_with(|noted| noted.replace(place));
     drop(noted);
 }

@@ -27,9 +27,10 @@ use crate::error::OpenError;
 
 /// The file whose lock a coordinator holds.
 const LOCK: &str = "lock";
-/// The folder with the copies that sled recovers.
+/// The folder for the temporary copies on which sled's recovery runs.
 pub(super) const COPIES: &str = "recovery.tmp";
-/// What a start needs besides a copy: sled fills a segment of it, and the open database is rebuilt.
+/// Space that a start needs in addition to a copy: sled fills one of the copy's segments, and the
+/// open database is rebuilt.
 const SPARE_MIB: u64 = 48;
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
@@ -37,7 +38,7 @@ pub(super) struct LockedDirectory {
     dir: PathBuf,
     engine: Arc<Engine>,
     space: Arc<Space>,
-    /// None: closed. Every operation holds the read lock, so none outlasts the file lock.
+    /// `None` once closed. Every operation holds the read lock, so none outlasts the file lock.
     lock: RwLock<Option<File>>,
     copies: AtomicU64,
 }
@@ -175,12 +176,13 @@ impl Directory for LockedDirectory {
     }
 }
 
-/// Takes every lock that a coordinator of any release would hold. None: one of them is held.
+/// Takes every lock that a coordinator of any release would hold. Returns `None` if one is already
+/// held.
 pub(super) fn lock_all(dir: &Path) -> io::Result<Option<Vec<File>>> {
     lock_files(dir, &[LOCK.to_owned(), sled_file(LOG), sled_file(STATE)])
 }
 
-/// The file that sled locks. These are the only locks of released coordinators.
+/// Returns the file that sled locks. Released coordinators hold no other locks.
 fn sled_file(database: &str) -> String {
     format!("{database}/db")
 }

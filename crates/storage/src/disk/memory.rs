@@ -1,8 +1,8 @@
-//! A disk in memory, which can lose power. For tests and simulation.
+//! An in-memory disk with simulated power loss, for tests and simulation.
 //!
-//! It keeps the promises of [`Disk`] and no more: a crash keeps of every database a prefix of the
-//! batches that were not synced, and may tear the slot or the part of the journal that was being
-//! written. Of a database that [`Directory::create`] gave, it keeps any subset of those batches.
+//! It provides only the guarantees of `Disk`: a crash keeps a prefix of each database's unsynced
+//! batches, and may tear the slot or journal range that was being written. In a database from
+//! [`Directory::create`], any subset of those batches may survive.
 
 mod directory;
 
@@ -20,12 +20,12 @@ use crate::{error::OpenError, journal::SECTOR_BYTES};
 
 type Map = BTreeMap<Vec<u8>, Bytes>;
 
-/// A disk in memory. A clone is another handle of the same disk, to be given to a store: it fails
-/// once the disk has lost power, as everything that was opened before. The original goes on.
+/// An in-memory disk. A clone is a handle to the same disk, meant for a store: like everything
+/// opened before a crash, it fails after the crash. The original handle keeps working.
 #[derive(Default)]
 pub struct MemoryDisk {
     platter: Arc<Mutex<Platter>>,
-    /// None: any life.
+    /// The crash count for which this handle is valid. `None`: always valid.
     life: Option<u64>,
 }
 
@@ -37,12 +37,12 @@ impl Clone for MemoryDisk {
 
 #[derive(Default)]
 struct Platter {
-    /// Counts crashes; handles of an earlier life fail.
+    /// Number of crashes so far. Handles from before the last crash fail.
     life: u64,
     databases: BTreeMap<String, Contents>,
     slots: [Option<Bytes>; 2],
     journal: Option<Vec<u8>>,
-    /// The part of the journal that was being written when the power went off.
+    /// The journal write that was in flight at the power loss.
     torn: Option<(usize, Vec<u8>)>,
     files: BTreeMap<String, Bytes>,
     power: Power,
@@ -52,7 +52,7 @@ struct Platter {
 enum Power {
     #[default]
     On,
-    /// So many more writes succeed.
+    /// The power fails after this many more writes.
     Failing(u64),
     Off,
 }
@@ -67,14 +67,14 @@ struct Contents {
 }
 
 impl MemoryDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Loses power and gets it back: of every database a prefix of what was not synced stays,
-    /// drawn from `seed`. What was opened before fails from now on.
+    /// Simulates a power cycle. Each database keeps a prefix of its unsynced batches, chosen by
+    /// `seed`. Everything opened earlier fails from now on.
     pub fn crash(&self, seed: u64) {
         let mut platter = self.platter.lock();
         let platter = &mut *platter;
@@ -106,20 +106,19 @@ impl MemoryDisk {
         }
     }
 
-    /// Whether a frame of the journal is being written while the power is off: the next crash tears
-    /// it.
+    /// Returns whether the power failed during a journal write, which the next crash will tear.
     #[must_use]
     pub fn tears_frame(&self) -> bool {
         self.platter.lock().torn.is_some()
     }
 
-    /// The power goes off after so many more writes (batches, barriers, slots, frames, files): all
-    /// operations fail then, and what was being written in place is torn, until [`Self::crash`].
+    /// Cuts the power after `writes` more writes (batches, syncs, slots, frames, files). The
+    /// in-place write in flight is torn, and all operations fail until [`Self::crash`].
     pub fn fail_after(&self, writes: u64) {
         self.platter.lock().power = Power::Failing(writes);
     }
 
-    /// The disk as this handle may use it.
+    /// Locks the disk. Fails if this handle predates the last crash.
     fn live(&self) -> io::Result<MutexGuard<'_, Platter>> {
         let platter = self.platter.lock();
         if self.life.is_some_and(|life| life != platter.life) {
@@ -128,7 +127,7 @@ impl MemoryDisk {
         Ok(platter)
     }
 
-    /// Damages a bit of a slot, for tests of damage.
+    /// Flips a bit in a slot, for corruption tests.
     pub fn flip_slot(&self, slot: Slot) {
         if let Some(bytes) = &mut self.platter.lock().slots[slot as usize] {
             let mut damaged = bytes.to_vec();
@@ -137,8 +136,8 @@ impl MemoryDisk {
         }
     }
 
-    /// Damages one bit of what was written to the journal, for tests of damage. False: that byte is
-    /// zero.
+    /// Flips a bit in the journal, for corruption tests. Returns false, and changes nothing, if the
+    /// byte is zero or does not exist.
     pub fn flip_journal(&self, byte: usize, bit: u8) -> bool {
         let mut platter = self.platter.lock();
         let byte = platter.journal.as_mut().and_then(|journal| journal.get_mut(byte));
@@ -149,8 +148,8 @@ impl MemoryDisk {
         true
     }
 
-    /// Damages one bit of the log (`"log"`) or of the checkpoints (`"state"`), or of another database,
-    /// for tests of damage. False: there is no such byte.
+    /// Flips a bit in the log (`"log"`), the checkpoints (`"state"`) or another database, for
+    /// corruption tests. Returns false if there is no such byte.
     pub fn flip(&self, name: &str, byte: usize, bit: u8) -> bool {
         let platter = &mut *self.platter.lock();
         let mut skip = byte;
@@ -177,7 +176,7 @@ impl MemoryDisk {
 }
 
 impl Platter {
-    /// Whether one more write may happen.
+    /// Counts one write. Fails if the power is off or the write budget is used up.
     fn spend(&mut self) -> io::Result<()> {
         match self.power {
             Power::On => Ok(()),
@@ -318,7 +317,7 @@ struct MemoryDatabase {
 }
 
 impl MemoryDatabase {
-    /// A write of this handle: of an earlier life it fails, and costs this one nothing.
+    /// Counts one write. A handle from before the last crash fails without using up the budget.
     fn spend(&self) -> io::Result<()> {
         self.with(|_| ())?;
         self.platter.lock().spend()

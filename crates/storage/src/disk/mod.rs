@@ -1,5 +1,5 @@
-//! What storage needs of a disk: ordered databases with a barrier, two small slots and a journal
-//! that are overwritten in place, and small files that are replaced as a whole.
+//! The disk abstraction: ordered databases with a sync operation, two small slots and a journal
+//! that are overwritten in place, and small files that are replaced atomically.
 //!
 //! Invariants: writes to one database become durable in order: after a crash each database holds
 //! a prefix of what was applied to it, and at least what was applied before its last `sync`.
@@ -38,12 +38,12 @@ pub(crate) const STATE: &str = "state";
 /// The folder with the checkpoint files of the append-only layout.
 pub(crate) const CHECKPOINTS: &str = "checkpoints";
 
-/// The name of the log database that begins with this entry.
+/// Returns the name of the log database whose first entry has index `first`.
 pub(crate) fn log_name(first: u64) -> String {
     if first == 0 { LOG.to_owned() } else { format!("{LOG}.{first:020}") }
 }
 
-/// The first entry of the log database with this name. None: it is something else.
+/// Returns the first index of the log database with this name, or `None` for any other name.
 pub(crate) fn log_first(name: &str) -> Option<u64> {
     let first = name.split_once('.').map_or(Some(0), |(_, number)| number.parse().ok())?;
     (log_name(first) == name).then_some(first)
@@ -53,11 +53,11 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, "the database is closed")
 }
 
-/// Changes to a database, applied in order. Those to keys that begin with a capital letter come
-/// before the others; each of the two parts is applied all or nothing.
+/// Changes to a database, applied in order, except that keys beginning with a capital letter come
+/// first. Each of the two groups is applied atomically.
 #[derive(Debug, Clone, Default)]
 pub struct Batch {
-    /// None deletes.
+    /// Keys and their new values. `None` deletes the key.
     pub changes: Vec<(Vec<u8>, Option<Bytes>)>,
 }
 
@@ -72,14 +72,14 @@ impl Batch {
         self.changes.push((key.into(), None));
     }
 
-    /// Whether nothing changes.
+    /// Returns whether the batch has no changes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
 
-    /// Applies one change after the other, so that a crash may leave the first ones only. To apply
-    /// several at once, sled writes to its file twice and stops all databases of the process meanwhile.
+    /// Applies the changes one by one, so a crash may keep only a prefix. An atomic batch would
+    /// make sled write its file twice and stall all databases of the process meanwhile.
     pub(crate) fn apply_singly(self, db: &dyn Database) -> io::Result<()> {
         self.changes.into_iter().try_for_each(|change| db.apply(Self { changes: vec![change] }))
     }
@@ -89,123 +89,127 @@ impl Batch {
 pub type KeyValue = (Bytes, Bytes);
 
 /// An ordered database of small values (see [`VALUE_BYTES_MAX`]). Keys that begin with a capital
-/// letter are for what is overwritten often; a scan stays on one side.
+/// letter are for frequently overwritten values. A scan covers either those keys or the others.
 pub trait Database: Send + Sync {
-    /// Applies a batch. Seen by every later read; durable after the next [`Database::sync`].
+    /// Applies a batch. It is visible to every later read, and durable after the next
+    /// [`Database::sync`].
     ///
     /// # Errors
-    /// Of the disk. Nothing is known of the batch then.
+    /// Fails on an I/O error. The batch may or may not have been applied.
     fn apply(&self, batch: Batch) -> io::Result<()>;
 
-    /// One value.
+    /// Returns the value of a key, or `None` if it is missing.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>>;
 
-    /// The first keys at or after `from` and before `to`, in order, at most `limit`. Both begin with a
-    /// capital letter, or neither does.
+    /// Returns the first `limit` pairs with keys in `from..to`, in order. Either both bounds begin
+    /// with a capital letter, or neither does.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<KeyValue>>;
 
-    /// The full barrier: everything applied before is durable when it returns.
+    /// Makes all previously applied batches durable (fsync).
     ///
     /// # Errors
-    /// Of the disk. Nothing is known of what was applied since the last barrier then.
+    /// Fails on an I/O error. Batches applied since the last sync may or may not be durable.
     fn sync(&self) -> io::Result<()>;
 
-    /// Lets go of the files and the lock. Everything else fails from then on. Idempotent.
+    /// Releases the files and the lock. All later operations fail. Idempotent.
     fn close(&self);
 }
 
-/// The largest value that a [`Database`] is given. With 8 MiB segments, sled writes a node (up to
-/// some 20 values) of more than 2 MiB to a file of its own, which no barrier would cover.
+/// The largest value stored in a [`Database`]. With 8 MiB segments, sled writes a node (up to about
+/// 20 values) larger than 2 MiB to a separate file, which the fsync of its main file would not
+/// cover.
 pub const VALUE_BYTES_MAX: usize = 80 << 10;
 
-/// Which of the two slots.
+/// One of the two slots of the durability record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Slot {
-    /// The first.
+    /// The first slot.
     A,
-    /// The second.
+    /// The second slot.
     B,
 }
 
-/// Bytes of a slot.
+/// Size of a slot.
 pub const SLOT_BYTES: usize = 4096;
 
-/// A disk.
+/// The persistent storage of one coordinator: databases, slots, a journal and small files.
 pub trait Disk: Send + Sync {
-    /// Opens a database, creating it when it is not there.
+    /// Opens a database, creating it if it is missing.
     ///
     /// # Errors
-    /// [`OpenError`].
+    /// Fails with [`OpenError`] if the database is locked, corrupt or unreadable.
     fn open(&self, name: &str) -> Result<Arc<dyn Database>, OpenError>;
 
-    /// Opens two databases. Of two processes that do so at once, one gets both.
+    /// Opens two databases. If two processes call this concurrently, one of them gets both.
     ///
     /// # Errors
-    /// [`OpenError`].
+    /// Fails with [`OpenError`] if a database is locked, corrupt or unreadable.
     fn open_both(&self, [one, other]: [&str; 2]) -> Result<[Arc<dyn Database>; 2], OpenError> {
         Ok([self.open(one)?, self.open(other)?])
     }
 
-    /// Locks the disk for the append-only layout. None: it supports only the in-place layout.
+    /// Locks the disk for the append-only layout. Returns `None` if it supports only the in-place
+    /// layout.
     #[doc(hidden)]
     fn directory(&self) -> Result<Option<Arc<dyn Directory>>, OpenError> {
         Ok(None)
     }
 
-    /// Whether a database is there.
+    /// Returns whether a database exists.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     fn exists(&self, name: &str) -> io::Result<bool>;
 
-    /// What a slot holds, [`SLOT_BYTES`] long; None: it was never written.
+    /// Returns `None` if a slot was never written, or else its contents, of length [`SLOT_BYTES`].
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     fn read_slot(&self, slot: Slot) -> io::Result<Option<Bytes>>;
 
     /// Overwrites a slot in place with at most [`SLOT_BYTES`]; durable when it returns. A crash may
-    /// leave this slot damaged, never the other one.
+    /// corrupt this slot, but never the other one.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     fn write_slot(&self, slot: Slot, bytes: &[u8]) -> io::Result<()>;
 
-    /// The journal; None: it was not created.
+    /// Reads the whole journal. Returns `None` if it was never created.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     fn read_journal(&self) -> io::Result<Option<Bytes>>;
 
-    /// Creates the journal, or makes it new, with this content. Durable
-    /// when it returns; a crash may leave a part of it.
+    /// Creates or replaces the journal with `content`; durable when it returns. A crash may leave
+    /// only part of it.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     fn create_journal(&self, content: &[u8]) -> io::Result<()>;
 
-    /// Overwrites a part of the journal in place; durable when it returns. A crash may leave each
-    /// sector of 512 bytes of this part as it was before. The disks of this crate also extend it.
+    /// Overwrites a range of the journal in place; durable when it returns. After a crash, each
+    /// 512-byte sector of the range has either its old or its new content. This crate's disks also
+    /// extend the journal.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     fn write_journal(&self, offset: usize, bytes: &[u8]) -> io::Result<()>;
 
-    /// A small file; None: not there.
+    /// Reads a small file. Returns `None` if it is missing.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     fn read_file(&self, name: &str) -> io::Result<Option<Bytes>>;
 
-    /// Replaces a small file, all or nothing; durable when it returns.
+    /// Replaces a small file atomically; durable when it returns.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     fn write_file(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
 }

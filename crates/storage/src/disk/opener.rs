@@ -14,7 +14,8 @@ const FLUSHES: usize = 64;
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// The idle threads of one disk: as many as it has run opens concurrently.
+/// A disk's pool of idle threads for opening databases. It grows to the peak number of concurrent
+/// opens.
 #[derive(Debug, Default)]
 pub(super) struct Openers(Mutex<Vec<Opener>>);
 

@@ -25,7 +25,7 @@ use crate::{
     executor::{Executor, both},
 };
 
-/// A write of so many bytes may be cached as large pages, all of which each barrier would look through.
+/// A write of this size may be cached in large pages, which every later fsync would scan in full.
 const LARGE_WRITE_BYTES: usize = 256 << 10;
 
 /// The file with the two slots.
@@ -34,12 +34,12 @@ const SLOTS: &str = "durability";
 /// The file with the journal.
 pub(super) const JOURNAL: &str = "journal";
 
-/// How sled is used.
+/// Settings for the sled databases.
 #[derive(Debug, Clone)]
 pub struct SledOptions {
     /// Bytes of cache per database.
     pub cache_bytes: u64,
-    /// How long to wait for another process to let go of the lock.
+    /// How long to wait for another process to release the lock.
     pub lock_wait: Duration,
 }
 
@@ -63,7 +63,7 @@ impl SledDisk {
     /// Uses a directory, and creates it with mode 0700 if it is missing.
     ///
     /// # Errors
-    /// When it cannot be created.
+    /// Fails if the directory cannot be created.
     pub fn new(dir: impl Into<PathBuf>, options: SledOptions) -> io::Result<Self> {
         fence::keep_quiet();
         let dir = dir.into();
@@ -74,8 +74,8 @@ impl SledDisk {
         Ok(Self { dir, engine, space, slots: Mutex::default(), journal: Mutex::default() })
     }
 
-    /// Locks the directory against other processes that open its databases. None: the file system
-    /// cannot lock directories.
+    /// Locks the directory against other processes that open its databases. Returns `None` if the
+    /// file system cannot lock directories.
     fn turn_to_open(&self) -> Result<Option<File>, OpenError> {
         let (dir, began) = (File::open(&self.dir)?, Instant::now());
         let waited = self.engine.options.lock_wait;
@@ -91,8 +91,9 @@ impl SledDisk {
         }
     }
 
-    /// Reads a file that is overwritten in place, which must be possible. It is synced first: what a killed
-    /// process wrote and did not sync must not count and then be lost.
+    /// Reads a file that is overwritten in place, and checks that it is writable. Syncs it first,
+    /// so that recovery never relies on unsynced writes of a killed process, which could still be
+    /// lost.
     fn read_synced(&self, name: &str) -> io::Result<Option<Bytes>> {
         let path = self.dir.join(name);
         naming(&path, || {
@@ -102,7 +103,7 @@ impl SledDisk {
         self.read_file(name)
     }
 
-    /// Repeats a write with space from the reserve file, if the disk is full.
+    /// Runs a write. If the disk is full, retries it with space from the reserve file.
     fn using_reserve(&self, bytes: &[u8], write: impl Fn() -> io::Result<()>) -> io::Result<()> {
         match write() {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
@@ -113,7 +114,7 @@ impl SledDisk {
         }
     }
 
-    /// The file with the slots, created with its full size so that no later write changes its
+    /// Returns the slot file. It is created at full size, so that no later write changes its
     /// metadata.
     fn slots(&self) -> io::Result<Arc<File>> {
         let mut slots = self.slots.lock();
@@ -130,14 +131,14 @@ impl SledDisk {
         Ok(slots.insert(Arc::new(file)).clone())
     }
 
-    /// The file with the journal, which exists already.
+    /// Returns the journal file, which must exist.
     fn journal(&self) -> io::Result<Arc<File>> {
         let mut journal = self.journal.lock();
         if let Some(file) = &*journal {
             return Ok(file.clone());
         }
         let file = OpenOptions::new().write(true).open(self.dir.join(JOURNAL))?;
-        // It was read or written whole: see `LARGE_WRITE_BYTES`.
+        // The whole file was just read or written: see `LARGE_WRITE_BYTES`.
         drop_cached_pages(&file);
         Ok(journal.insert(Arc::new(file)).clone())
     }
@@ -148,7 +149,8 @@ impl Disk for SledDisk {
         Ok(Arc::new(self.engine.open(&self.dir.join(name), Role::InPlace)?))
     }
 
-    /// In parallel: sled reads all that was written since it was last opened.
+    /// Opens both in parallel, because sled reads everything written since a database was last
+    /// opened.
     fn open_both(&self, [one, other]: [&str; 2]) -> Result<[Arc<dyn Database>; 2], OpenError> {
         let Some(_turn) = self.turn_to_open()? else {
             return Ok([self.open(one)?, self.open(other)?]);
@@ -185,7 +187,7 @@ impl Disk for SledDisk {
         self.read_synced(JOURNAL)
     }
 
-    /// Written in place and not renamed into place: it counts only once a slot was written.
+    /// Needs no atomic rename: the journal is not used until a slot has been written.
     fn create_journal(&self, content: &[u8]) -> io::Result<()> {
         let path = self.dir.join(JOURNAL);
         naming(&path, || {
@@ -227,7 +229,7 @@ impl Disk for SledDisk {
     }
 }
 
-/// Puts the path in front of an error of the work.
+/// Runs `work`, and prefixes its error with `path`.
 pub(super) fn naming<T>(path: &Path, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     work().map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }

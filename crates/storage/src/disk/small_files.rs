@@ -1,11 +1,13 @@
-//! sled's small files, which can be made anew: `conf` with three constants, and `snap.*`, which makes an open
-//! quick.
+//! Repairs sled's regenerable files: `conf`, which holds three constants, and `snap.*`, which
+//! speeds up opening.
 //!
-//! sled takes damage in them for a damaged database, though everything is in its file `db`: without a `snap.*`
-//! it reads all of that, and it writes a `conf` that is missing. So what is damaged is put aside before an open.
-//! Whether everything is there is checked afterwards, against the durability record.
+//! sled treats corruption in them as a corrupt database, although all data is in its file `db`:
+//! without a `snap.*` it scans that file, and it recreates a missing `conf`. So corrupt files are
+//! renamed before opening. The data is checked for completeness afterwards, against the durability
+//! record.
 //!
-//! Invariants: nothing is touched while a process has the database open; nothing that is damaged is deleted.
+//! Invariants: nothing is touched while a process has the database open; corrupt files are never
+//! deleted.
 
 use std::{
     fs::{self, File},
@@ -17,26 +19,27 @@ use quorate_platform::try_lock;
 
 use super::sled::sync_dir;
 
-/// How the names of files end that sled has not finished writing.
+/// Suffix of files that sled has not finished writing.
 const UNFINISHED: &str = ".generating";
-/// How the names of sled's snapshots begin.
+/// Prefix of sled's snapshot files.
 const SNAPSHOT: &str = "snap.";
 const CONF: &str = "conf";
-/// What is put in front of the name of a damaged file. sled would take any name that begins with `snap.`.
+/// Prefix for renamed corrupt files. A suffix would not do: sled uses any name that begins with
+/// `snap.`.
 const DAMAGED: &str = "damaged.";
-/// Length and checksum at the end of a snapshot.
+/// Size of a snapshot's trailer: length and checksum.
 const SNAPSHOT_END: usize = 12;
-/// The checksum at the end of `conf`.
+/// Size of the checksum at the end of `conf`.
 const CONF_END: usize = 4;
 
-/// Puts aside what is damaged, and removes what sled was writing when the disk was full or the process died.
+/// Renames corrupt files, and removes partial files left by a full disk or a crash.
 pub(super) fn tidy(path: &Path) -> io::Result<()> {
     let file = match File::open(path.join("db")) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     };
-    // Whoever has the database open may be writing one just now.
+    // A process that has the database open may be writing one of these files.
     if !try_lock(&file)? {
         return Ok(());
     }
@@ -54,7 +57,7 @@ pub(super) fn tidy(path: &Path) -> io::Result<()> {
     if is_damaged(&path.join(CONF), CONF_END)? {
         put_aside(path, CONF)?;
     }
-    // sled reads the newest. An older one may speak of what was overwritten since.
+    // sled reads the newest snapshot. Older ones may refer to data that was overwritten since.
     if let Some(newest) = snapshots.iter().max()
         && is_damaged(&path.join(newest), SNAPSHOT_END)?
     {
@@ -65,7 +68,7 @@ pub(super) fn tidy(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a file does not have the checksum that it ends with. `end`: bytes that the checksum does not cover.
+/// Returns whether a file fails its trailing checksum, which does not cover the last `end` bytes.
 fn is_damaged(file: &Path, end: usize) -> io::Result<bool> {
     let bytes = match fs::read(file) {
         Ok(bytes) => bytes,

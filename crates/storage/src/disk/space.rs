@@ -1,13 +1,14 @@
 //! The free space of a data directory: a reserve file, and backpressure on the log.
 //!
-//! | the free space and the reserve file are below | effect |
+//! | free space plus the reserve file is below | effect |
 //! | --- | --- |
 //! | two floors and the next checkpoint | space is short: the log slows down |
-//! | the floor | a follower takes no large entries that are committed without it |
+//! | the floor | a follower accepts no large entries that are committed without it |
 //! | half the floor | the log and checkpoints wait |
 //!
-//! The floor is what a start needs: a copy of the largest log database. The reserve file holds two floors, so
-//! that another program cannot take them. It shrinks just before each write that would not fit otherwise.
+//! The floor is the space that a start needs: a copy of the largest log database. The reserve file
+//! holds twice the floor, so that another program cannot take that space. It shrinks just before
+//! each write that would not fit otherwise.
 //!
 //! Invariant: the file is touched only while the directory is locked. Must not know about other members.
 
@@ -27,11 +28,12 @@ use tokio::time::{Instant, sleep};
 use super::{CHECKPOINTS, STATE, locked::COPIES, log_first, sled::JOURNAL};
 
 const MIB: u64 = 1 << 20;
-/// The reserve file. It is among the temporary copies, so every start frees it, also one of an older release.
+/// Name of the reserve file. It is among the temporary copies, so every start frees it, even with
+/// an older release.
 const RESERVE: &str = "reserve";
-/// With more available space there is no reserve file.
+/// Above this much spare space, no reserve file is allocated.
 const PLENTY_BYTES: u64 = 4 << 30;
-/// Kept free besides each write, since sled writes whole segments.
+/// Headroom kept free in addition to each write, since sled writes whole segments.
 const MARGIN_BYTES: u64 = 10 * MIB;
 /// The journal grows to at most the budget divided by this.
 const DISK_PER_JOURNAL_BYTE: u64 = 32;
@@ -49,9 +51,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub struct Space {
     dir: PathBuf,
-    /// None: the directory is not locked.
+    /// `None` while the directory is not locked.
     reserve: Mutex<Option<Reserve>>,
-    /// The free space and the reserve file.
+    /// The free space plus the reserve file, in bytes.
     available: AtomicU64,
     budget: AtomicU64,
     floor: AtomicU64,
@@ -61,14 +63,15 @@ pub struct Space {
     /// Whether the last checkpoint did not fit.
     is_blocked: AtomicBool,
     is_dispensable: AtomicBool,
-    /// Until when no entry is admitted while space is short.
+    /// While space is short, no entry is admitted before this time.
     paused_until: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Default)]
 struct Reserve {
     bytes: u64,
-    /// The most that a write has asked for since the last measurement. The file does not take that back.
+    /// The largest amount that a write has requested since the last measurement. Refilling the
+    /// reserve leaves this much free.
     promised: u64,
 }
 
@@ -84,7 +87,8 @@ pub struct Measurement {
     pub is_plenty: bool,
 }
 
-/// A checkpoint file that does not fit. Nothing of it is left, so the checkpoint can be tried again.
+/// The error for a checkpoint file that does not fit. No partial file remains, so the checkpoint
+/// can be retried.
 #[derive(Debug, thiserror::Error)]
 #[error("not enough disk space for a checkpoint: {} MiB are available", .0 / MIB)]
 pub(crate) struct NoSpace(u64);
@@ -117,15 +121,15 @@ impl Space {
         }
     }
 
-    /// Whether it tracks a real directory, which is open.
+    /// Returns whether this tracks a real directory that has been opened.
     pub fn is_tracked(&self) -> bool {
         self.budget.load(Relaxed) != u64::MAX
     }
 
-    /// Measures the directory, and fills the reserve file as far as there is space. Blocks.
+    /// Measures the directory, and refills the reserve file as far as space allows. Blocks.
     ///
     /// # Errors
-    /// Of the disk, or when the directory is closed.
+    /// Fails on an I/O error, or if the directory is closed.
     pub fn maintain(&self) -> io::Result<Measurement> {
         let measurement = self.measure()?;
         let mut reserve = self.reserve.lock();
@@ -142,31 +146,33 @@ impl Space {
         Ok(measurement)
     }
 
-    /// Whether the log must shrink, so that the next checkpoint and the next start fit.
+    /// Returns whether the log must shrink, so that the next checkpoint and the next start fit.
     pub fn is_short(&self) -> bool {
         self.available.load(Relaxed) < self.needed()
     }
 
-    /// The bytes of log after which a checkpoint is due on this disk.
+    /// Returns the bytes of log after which a checkpoint is due on this disk.
     pub fn log_bytes_max(&self) -> u64 {
         (self.budget.load(Relaxed) / DISK_PER_LOG_BYTE).max(MIB)
     }
 
-    /// Says whether a majority of the disks has much more space than this one.
+    /// Records whether a majority of the members has much more disk space than this one.
     pub fn set_dispensable(&self, is_dispensable: bool) {
         self.is_dispensable.store(is_dispensable, Relaxed);
     }
 
-    /// Waits until a follower's log may grow by this many bytes: immediately, unless space is short.
-    /// `is_committed`: the others have committed these entries, so no write waits for this member.
+    /// Waits until a follower's log may grow by `bytes`. Returns immediately unless space is short.
+    /// `is_committed` means that the other members have committed these entries, so no write waits
+    /// for this member.
     pub async fn admit(&self, bytes: u64, is_committed: bool) {
         while self.is_short() && !self.try_admit(bytes, is_committed, Instant::now()) {
             sleep(RECHECK_INTERVAL).await;
         }
     }
 
-    /// Waits until entries of this many bytes, which are in the log already, are paid for. A leader does that, since
-    /// a large entry that waited beforehand would block the deletes behind it.
+    /// Applies backpressure for `bytes` of entries that are already in the log. A leader waits
+    /// after appending, since a large entry that waited beforehand would block the deletes behind
+    /// it.
     pub async fn pace(&self, bytes: u64) {
         while self.is_short() && !self.try_pace(bytes, 0, Instant::now()) {
             sleep(RECHECK_INTERVAL).await;
@@ -177,12 +183,14 @@ impl Space {
         if bytes <= SMALL_BYTES_MAX || !is_committed {
             return self.try_pace(bytes, 2 * bytes, now);
         }
-        // A member that the others can do without keeps its space for the checkpoint that it will be sent.
+        // A member that the quorum does not need saves its space for the checkpoint that it will be
+        // sent.
         let above = self.floor.load(Relaxed) / 2 + 2 * bytes;
         !self.is_dispensable.load(Relaxed) && self.try_pace(bytes, above, now)
     }
 
-    /// Admits an entry if the pause after the previous one is over, and `above` bytes are spare.
+    /// Admits an entry if the pause after the previous one is over and more than `above` bytes are
+    /// spare.
     fn try_pace(&self, bytes: u64, above: u64, now: Instant) -> bool {
         let spare = self.available.load(Relaxed).saturating_sub(self.floor.load(Relaxed) / 2);
         let mut paused_until = self.paused_until.lock();
@@ -195,29 +203,30 @@ impl Space {
         true
     }
 
-    /// How much of the journal may be used.
+    /// Returns how many bytes of the journal may be used.
     pub(crate) fn journal_bytes_max(&self) -> u64 {
         let bytes = self.budget.load(Relaxed) / DISK_PER_JOURNAL_BYTE / MIB * MIB;
         bytes.clamp(MIB, JOURNAL_BYTES_MAX)
     }
 
-    /// Notes the size of the state, which the next checkpoint will have at most.
+    /// Records the size of the state, an upper bound for the next checkpoint.
     pub(crate) fn note_state(&self, state: &State) {
         self.state_bytes.store(store_quota(state).used_bytes + state.history().bytes(), Relaxed);
     }
 
-    /// Notes that a checkpoint was completed or given up.
+    /// Records that a checkpoint was completed or abandoned. `is_blocked` means that it did not
+    /// fit.
     pub(crate) fn note_checkpoint(&self, is_blocked: bool) {
         self.drafted.store(0, Relaxed);
         self.is_blocked.store(is_blocked, Relaxed);
     }
 
-    /// Notes a part of a checkpoint that is being built.
+    /// Records that `bytes` more of the checkpoint in progress are being written.
     pub(crate) fn note_draft(&self, bytes: u64) {
         self.drafted.fetch_add(bytes, Relaxed);
     }
 
-    /// Fails if a checkpoint or a part of it would leave too little for the log.
+    /// Fails if `bytes` of checkpoint data would leave too little space for the log.
     pub(crate) fn check_fits(&self, bytes: u64) -> io::Result<()> {
         let is_too_large = self.available.load(Relaxed) < bytes + self.floor.load(Relaxed) / 2;
         if is_too_large { Err(self.no_space()) } else { Ok(()) }
@@ -227,7 +236,8 @@ impl Space {
         io::Error::new(io::ErrorKind::StorageFull, NoSpace(self.available.load(Relaxed)))
     }
 
-    /// Shrinks the reserve file as far as a write of this size needs it. If that fails, the write reports why. Blocks.
+    /// Shrinks the reserve file enough for a write of `bytes`. If that fails, the write itself
+    /// reports the error. Blocks.
     pub(crate) fn make_room(&self, bytes: u64) {
         let Some(reserve) = &mut *self.reserve.lock() else { return };
         let wanted = bytes + MARGIN_BYTES;
@@ -241,13 +251,13 @@ impl Space {
         }
     }
 
-    /// Reads the free space again, after files were removed. Blocks.
+    /// Refreshes the free space after files were removed. Blocks.
     pub(super) fn note_removal(&self) {
-        // The next measurement reports a failure.
+        // Errors are left for the next measurement to report.
         drop(self.reserve.lock().as_ref().map(|reserve| self.refresh(reserve)));
     }
 
-    /// Begins to track the directory, which is locked and has no reserve file. Blocks.
+    /// Starts tracking the directory, which must be locked and have no reserve file. Blocks.
     pub(super) fn open(&self) {
         *self.reserve.lock() = Some(Reserve::default());
         if let Err(error) = self.measure() {
@@ -267,7 +277,7 @@ impl Space {
     fn measure(&self) -> io::Result<Measurement> {
         let (mut own, mut log, mut largest) = (0, 0, 0);
         let device = fs::metadata(&self.dir)?.dev();
-        // The directory may be a mount point, with the files of others.
+        // The directory may be a mount point that holds unrelated files.
         for entry in fs::read_dir(&self.dir)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             let bytes = || allocated(&self.dir.join(&name), device);
@@ -294,7 +304,7 @@ impl Space {
         })
     }
 
-    /// Returns the free space.
+    /// Updates `available`, and returns the free space without the reserve file.
     fn refresh(&self, reserve: &Reserve) -> io::Result<u64> {
         let space = disk_space(&self.dir)?;
         // Some network and FUSE file systems report no size.
@@ -320,7 +330,8 @@ impl Space {
     }
 }
 
-/// The bytes that a file or folder takes on a device. What is removed meanwhile counts as nothing.
+/// Returns the bytes allocated to a file or folder on `device`. Files removed concurrently count as
+/// 0.
 fn allocated(path: &Path, device: u64) -> u64 {
     let Some(metadata) = fs::metadata(path).ok().filter(|it| it.dev() == device) else { return 0 };
     let entries = metadata.is_dir().then(|| fs::read_dir(path).ok()).flatten();

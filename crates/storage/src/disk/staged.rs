@@ -1,7 +1,8 @@
 //! A database of the in-place layout, which is read from a copy until it is first written.
 //!
-//! sled's recovery erases what follows the first damage. A start reads and checks everything before
-//! it writes, so recovery runs on the original only after it has succeeded on the copy.
+//! sled's recovery erases everything after the first corruption. Startup reads and verifies
+//! everything before it writes, so recovery runs on the original only after it has succeeded on the
+//! copy.
 
 use std::{io, sync::Arc};
 
@@ -10,7 +11,8 @@ use parking_lot::Mutex;
 
 use super::{Batch, Database, Directory, Disk, KeyValue};
 
-/// See the module. An error of opening is an [`io::Error`] that wraps the [`crate::OpenError`].
+/// A database that opens a copy on the first read, and the original on the first write. A failed
+/// open returns an `io::Error` that wraps the [`crate::OpenError`].
 pub(crate) struct Staged {
     disk: Arc<dyn Disk>,
     directory: Arc<dyn Directory>,
@@ -26,7 +28,7 @@ enum Stage {
 }
 
 impl Staged {
-    /// Opens nothing yet.
+    /// Creates the wrapper without opening the database.
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
         directory: Arc<dyn Directory>,
@@ -53,7 +55,7 @@ impl Staged {
         match &*stage {
             Stage::Original(db) => Ok(db.clone()),
             Stage::Closed => Err(super::closed()),
-            // The copy goes with its last reader.
+            // The copy is removed when its last reader drops it.
             Stage::Unopened | Stage::Copy(_) => {
                 let original = self.disk.open(self.name).map_err(io::Error::other)?;
                 *stage = Stage::Original(original.clone());

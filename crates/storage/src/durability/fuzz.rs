@@ -1,4 +1,4 @@
-//! Journals and slots from bytes that nobody wrote.
+//! Fuzz tests for the journal and the slots.
 
 use std::sync::Arc;
 
@@ -13,10 +13,9 @@ use crate::{
     journal::SECTOR_BYTES,
 };
 
-/// Bytes of the journal.
 const JOURNAL_BYTES: usize = 16 << 10;
 
-/// A disk on which so many frames were written since the last settlement.
+/// Returns a disk with `frames` frames written since the last settlement.
 fn written(frames: u64) -> Arc<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::new());
     let mut keeper = Keeper::open(disk.clone()).unwrap();
@@ -31,7 +30,7 @@ fn written(frames: u64) -> Arc<MemoryDisk> {
     disk
 }
 
-/// The same disk with another journal and other slots.
+/// Returns a disk with the given journal and slots.
 fn with(journal: &[u8], slots: [&[u8]; 2]) -> Arc<MemoryDisk> {
     let disk = MemoryDisk::new();
     disk.create_journal(journal).unwrap();
@@ -53,7 +52,7 @@ fn slots(disk: &MemoryDisk) -> [Bytes; 2] {
     [Slot::A, Slot::B].map(|slot| disk.read_slot(slot).unwrap().unwrap())
 }
 
-/// Makes whole sectors of it, each with its checksum.
+/// Resizes the input to a whole journal, and recomputes each sector's checksum.
 fn repair(bytes: &mut Vec<u8>) {
     bytes.resize(JOURNAL_BYTES, 0);
     for sector in bytes.chunks_exact_mut(SECTOR_BYTES) {
@@ -64,7 +63,7 @@ fn repair(bytes: &mut Vec<u8>) {
 
 #[test]
 fn journals() {
-    // All with one id in their sectors: the newest slots belong to each of them.
+    // All samples have the same journal id in their sectors, so the same slots match each of them.
     let disk = written(3);
     let (journal, slots) = (disk.read_journal().unwrap().unwrap(), slots(&disk));
     let slots = [&slots[0][..], &slots[1][..]];
@@ -85,7 +84,7 @@ fn slots_of_the_record() {
     let journal = disk.read_journal().unwrap().unwrap();
     let [one, other] = slots(&disk);
     let record = |bytes: &[u8]| Layout::AppendOnly.decode(bytes).unwrap();
-    // The newer one is damaged; the older one is there to fall back on.
+    // Corrupt the newer slot, and keep the older one as the fallback.
     let (older, newer) =
         if record(&one).sequence < record(&other).sequence { (one, other) } else { (other, one) };
     let sealed = Layout::AppendOnly.encode(&record(&newer));

@@ -1,4 +1,4 @@
-//! Sealed values from bytes that nobody wrote: identity, vote, positions, membership.
+//! Fuzz tests for sealed values: identity, vote, positions and membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +56,7 @@ fn sealed_values() {
         Target::new("sealed values", samples).repaired_by(|bytes| repair(bytes)).run(|bytes| {
             let membership = comes_back::<StoredMembershipRecord>(bytes);
             let restored = membership.and_then(StoredMembershipRecord::restore).map(drop);
-            // Whatever it was to be, it is taken for nothing worse than something else.
+            // Decode the input as every type. At worst, it is accepted as a different type.
             let refusals = [
                 restored,
                 comes_back::<NodeIdentity>(bytes).map(drop),

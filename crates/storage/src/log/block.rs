@@ -5,8 +5,8 @@
 //! entry: term u64 | kind u8 | length u32 | payload
 //! ```
 //!
-//! All numbers are little-endian. The chain is a hash over all entries from the first one that
-//! the log ever held: `xxh3(entry, seed = chain before it)`.
+//! All numbers are little-endian. The chain is a rolling hash over all entries since the first one
+//! that the log ever held: `xxh3(entry, seed = chain before it)`.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
@@ -17,10 +17,10 @@ use crate::{
     raft_types::{Entry, LogId, Proposal},
 };
 
-/// The version that is written.
+/// The block format version that this build writes.
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 25;
-/// Bytes in front of an entry's payload.
+/// Size of an entry's header.
 pub(crate) const ENTRY_BYTES: usize = 13;
 
 const BLANK: u8 = 0;
@@ -36,7 +36,7 @@ pub(crate) struct Block {
     pub(crate) last: u64,
     /// The term of its last entry.
     pub(crate) last_term: u64,
-    /// The chain after its last entry.
+    /// The chained hash after its last entry.
     pub(crate) chain: u64,
     /// The encoded block.
     pub(crate) bytes: Bytes,
@@ -52,7 +52,7 @@ pub(crate) struct BlockBuilder {
 }
 
 impl BlockBuilder {
-    /// Starts a block.
+    /// Starts a block at index `first`. `chain` is the chained hash before that entry.
     pub(crate) fn new(first: u64, chain: u64) -> Self {
         let mut bytes = BytesMut::with_capacity(4096);
         bytes.put_u8(VERSION);
@@ -87,17 +87,16 @@ impl BlockBuilder {
         self.bytes.put_slice(payload);
     }
 
-    /// Bytes so far.
+    /// Returns the encoded size so far.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether it has no entry yet.
     pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Ends the block. It must not be empty.
+    /// Fills in the count and the checksum, and returns the block, which must not be empty.
     pub(crate) fn finish(mut self) -> Block {
         debug_assert!(self.count > 0);
         self.bytes[21..25].copy_from_slice(&self.count.to_le_bytes());
@@ -118,13 +117,13 @@ impl BlockBuilder {
 pub(crate) struct Decoded {
     /// The index of its first entry.
     pub(crate) first: u64,
-    /// The chain before its first entry.
+    /// The chained hash before its first entry.
     pub(crate) chain_before: u64,
-    /// The entries with the chain after each. They share the block's bytes.
+    /// The entries, each with the chained hash after it. They share the block's buffer.
     pub(crate) entries: Vec<(Entry, u64)>,
 }
 
-/// Decodes a block and checks it.
+/// Verifies and decodes a block.
 pub(crate) fn decode(mut bytes: Bytes) -> Result<Decoded, FormatError> {
     if bytes.len() < HEADER_BYTES {
         return Err(FormatError(format!("a log block of {} bytes is too short", bytes.len())));
@@ -174,7 +173,7 @@ fn decode_entry(index: u64, bytes: &mut Bytes) -> Result<Entry, FormatError> {
     Ok(Entry { log_id: LogId::new_term_index(term, index), payload })
 }
 
-/// Bytes that an entry takes, in memory and on disk, about.
+/// Returns the approximate size of an entry, in memory and on disk.
 pub(crate) fn entry_bytes(entry: &Entry) -> usize {
     let payload = match &entry.payload {
         EntryPayload::Blank => 0,

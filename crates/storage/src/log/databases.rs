@@ -1,9 +1,9 @@
 //! The sled databases of the log, each named after its first entry.
 //!
-//! Blocks are appended to the open database. A settlement seals it: it is synced, closed and never
-//! written again. Until then the journal holds all of its acknowledged blocks, so a start discards
-//! it. A sealed database is read from a copy, and removed as a whole. Entries that were truncated
-//! stay in it: it counts only up to where the next one begins.
+//! Blocks are appended to the open database. A settlement (journal rotation) seals it: it is
+//! synced, closed and never written again. Until then the journal holds all of its acknowledged
+//! blocks, so a start discards it. A sealed database is read from a copy, and removed as a whole.
+//! Truncated entries stay in it, so it is valid only up to the first index of the next database.
 //!
 //! The in-place layout has one open database, which `in_place` writes. Sealing it is the migration.
 //!
@@ -20,12 +20,13 @@ use crate::{
     fragment,
 };
 
-/// Blocks wait until they are so many, or have so many bytes, and go to sled together.
+/// Blocks are buffered until they reach this count or `PENDING_BYTES_MAX`, then written to sled
+/// together.
 const PENDING_BLOCKS_MAX: usize = 64;
 const PENDING_BYTES_MAX: usize = 512 << 10;
 
 pub(crate) struct Databases {
-    /// None: the disk supports only the in-place layout.
+    /// `None` if the disk supports only the in-place layout.
     directory: Option<Arc<dyn Directory>>,
     pub(crate) space: Arc<Space>,
     open: Mutex<Option<Open>>,
@@ -34,24 +35,25 @@ pub(crate) struct Databases {
 
 struct Open {
     first: u64,
-    /// Created for the first blocks that go to sled.
+    /// Created when the first blocks are written to sled.
     database: Option<Arc<dyn Database>>,
-    /// Blocks by their first entry.
+    /// Buffered blocks, each with the index of its first entry.
     pending: Vec<(u64, Bytes)>,
 }
 
-/// The copy of a sealed database, while somebody reads it.
+/// The temporary copy of a sealed database, opened on demand for readers.
 type Sealed = Arc<Mutex<Option<Arc<dyn Database>>>>;
 
 impl Databases {
-    /// The one database of the in-place layout.
+    /// Wraps the single database of the in-place layout.
     pub(crate) fn in_place(directory: Option<Arc<dyn Directory>>, log: Arc<dyn Database>) -> Self {
         let open = Open { first: 0, database: Some(log), pending: Vec::new() };
         let space = directory.as_ref().map(|it| it.space()).unwrap_or_default();
         Self { directory, space, open: Mutex::new(Some(open)), sealed: Mutex::default() }
     }
 
-    /// The databases in a directory. Which of them count is up to the durability record.
+    /// Lists the databases in a directory. The durability record determines which of them are
+    /// valid.
     pub(crate) fn list(directory: Arc<dyn Directory>) -> io::Result<Self> {
         let firsts = directory.list("")?.into_iter().filter_map(|name| log_first(&name));
         let sealed = Mutex::new(firsts.map(|first| (first, Sealed::default())).collect());
@@ -67,13 +69,14 @@ impl Databases {
         self.directory.as_ref().ok_or_else(|| io::Error::other("the disk has no directory"))
     }
 
-    /// The sealed databases that hold entries of this range. Each is given from its first entry up to
-    /// where it counts.
+    /// Returns the sealed databases that hold entries in `entries`, each as the range from its
+    /// first index to the end of its valid part.
     pub(super) fn holding(&self, entries: Range<u64>) -> Vec<Range<u64>> {
         holding(&self.sealed.lock().keys().copied().collect::<Vec<_>>(), entries)
     }
 
-    /// Forgets the sealed databases without an entry of this range, and gives their names.
+    /// Stops tracking the sealed databases that hold no entry in `entries`, and returns their
+    /// names.
     pub(super) fn retain(&self, entries: Range<u64>) -> Vec<String> {
         let (kept, mut gone) = (self.holding(entries), Vec::new());
         self.sealed.lock().retain(|first, _| {
@@ -84,13 +87,13 @@ impl Databases {
         gone
     }
 
-    /// Appends a block, which is readable at once.
+    /// Appends a block, which is readable immediately.
     pub(super) fn push(&self, first: u64, block: Bytes) {
         let new = || Open { first, database: None, pending: Vec::new() };
         self.open.lock().get_or_insert_with(new).pending.push((first, block));
     }
 
-    /// Gives the pending blocks to sled, if there are enough.
+    /// Writes the pending blocks to sled, if enough have accumulated.
     pub(super) fn write_if_due(&self) -> io::Result<()> {
         let mut open = self.open.lock();
         let Some(open) = &mut *open else { return Ok(()) };
@@ -101,7 +104,8 @@ impl Databases {
         Ok(())
     }
 
-    /// sled rewrites a node with all its values when it splits. So the keys are created empty first.
+    /// Writes the pending blocks. Inserts the keys with empty values first, because sled rewrites
+    /// all values of a node when it splits.
     fn write(&self, open: &mut Open) -> io::Result<Arc<dyn Database>> {
         // sled can write a value twice.
         self.space.make_room(open.pending.iter().map(|(_, block)| 2 * block.len() as u64).sum());
@@ -120,7 +124,8 @@ impl Databases {
         Ok(database)
     }
 
-    /// Makes all blocks so far durable. The next one begins a new database.
+    /// Seals the open database, which makes all blocks so far durable. The next block starts a new
+    /// database.
     pub(super) fn seal(&self) -> io::Result<()> {
         let mut guard = self.open.lock();
         let Some(open) = &mut *guard else { return Ok(()) };
@@ -132,7 +137,7 @@ impl Databases {
         Ok(())
     }
 
-    /// The block that begins with this entry. None: it is gone.
+    /// Returns the block that starts at index `first`, or `None` if it was removed.
     pub(super) fn get(&self, first: u64) -> io::Result<Option<Bytes>> {
         let key = block_key(first);
         if let Some(open) = self.open.lock().as_ref().filter(|open| open.first <= first) {
@@ -151,11 +156,12 @@ impl Databases {
         };
         let Some(((start, copy), previous)) = found else { return Ok(None) };
         let read = self.copy(start, &copy, previous).and_then(|copy| fragment::get(&*copy, &key));
-        // It may have been removed meanwhile.
+        // The database may have been removed concurrently.
         if self.sealed.lock().contains_key(&start) { read } else { Ok(None) }
     }
 
-    /// Readers go forward: one that needs a new copy is done with the previous one.
+    /// Returns the copy of a sealed database, creating it if needed. Readers move forward, so a new
+    /// copy releases the previous database's.
     fn copy(
         &self,
         first: u64,

@@ -1,5 +1,5 @@
-//! The flusher: writes what was submitted to the log, in order, with one barrier for all that
-//! waits, and then tells everybody.
+//! The flusher: writes queued log operations in order, makes each batch durable with one barrier
+//! (fsync, as a group commit), and then notifies the waiters.
 //!
 //! ```text
 //! queue: append, append, vote, append | taken together
@@ -8,12 +8,12 @@
 //!        the same blocks to the open database, when enough have come together
 //! ```
 //!
-//! A barrier for which the journal has no room is a settlement instead: the database is sealed, then
-//! the record written to its slot. So is a truncation and a purge, which are recorded before anything
-//! is removed.
+//! If a batch does not fit in the journal, a settlement (journal rotation) replaces the barrier:
+//! the database is sealed, then the record is written to its slot. Truncations and purges also
+//! settle, so that they are recorded before anything is removed.
 //!
-//! Invariant: `chain` and `last` describe what was given to the database; the record describes
-//! what is durable. A failure is final: nothing is retried.
+//! Invariant: `chain` and `last` describe what was passed to the database; the record describes
+//! what is durable. A failure is fatal: nothing is retried.
 
 use std::{
     io, panic,
@@ -46,35 +46,35 @@ use crate::{
     storage::SimulatedBarrier,
 };
 
-/// Writes what was submitted.
+/// The log's single writer.
 pub(crate) struct Flusher {
     shared: Arc<Shared>,
     keeper: Keeper,
     executor: Executor,
     tail_bytes_max: usize,
-    /// Some while the log has that layout.
+    /// `Some` while the log has the in-place layout.
     in_place: Option<InPlace>,
-    /// The last entry given to the database, or what was purged when there is none after it.
+    /// The last entry passed to the database, or the last purged entry if none follows it.
     last: Option<Position>,
-    /// The chain after it.
+    /// The chained hash after `last`.
     chain: u64,
     vote: Option<VoteRecord>,
-    /// The checkpoint that is to be current.
+    /// The checkpoint to record as current.
     checkpoint: Option<Pointer>,
-    /// How far the log is committed.
+    /// The last committed entry.
     committed: Option<Position>,
-    /// Entries that are not given to the database yet.
+    /// The block being built, with entries not yet passed to the database.
     open: Option<BlockBuilder>,
-    /// The blocks given to the database since the last barrier.
+    /// The blocks passed to the database since the last barrier.
     fresh: Vec<Bytes>,
-    /// Removes the databases of the last purge, so that no write waits for that.
+    /// The thread that removes the last purge's databases, so that writes do not wait for it.
     remover: Option<JoinHandle<()>>,
-    /// Set when a write failed: nothing is written any more.
+    /// Set after a write error, which stops all further writes.
     failed: bool,
 }
 
 impl Flusher {
-    /// Goes on after what the keeper's record describes.
+    /// Creates a flusher that continues from the keeper's record.
     pub(crate) fn new(
         shared: Arc<Shared>,
         keeper: Keeper,
@@ -109,7 +109,7 @@ impl Flusher {
         self.end();
     }
 
-    /// Runs as a task until the log is closed; each barrier takes so long.
+    /// Runs as a task until the log is closed. `barrier` is the simulated fsync latency.
     pub(crate) async fn run_task(mut self, barrier: SimulatedBarrier) {
         while let Some(ops) = self.shared.take(self.is_tidy()).await {
             let barrier = barrier.get();
@@ -127,7 +127,7 @@ impl Flusher {
         self.failed || self.in_place.as_ref().is_none_or(|log| log.purged.is_empty())
     }
 
-    /// Leaves nothing to the journal, so that the next open is quick.
+    /// Settles at shutdown, so that the next open has no journal to replay.
     fn end(&mut self) {
         while !self.is_tidy() {
             self.tidy();
@@ -140,7 +140,7 @@ impl Flusher {
         self.join_remover();
     }
 
-    /// Writes and syncs, and tells everybody. Then does what nobody waits for.
+    /// Makes `ops` durable and notifies their waiters, then does deferred work.
     fn flush(&mut self, ops: Vec<Op>) {
         if !ops.is_empty() {
             self.barrier(ops);
@@ -205,12 +205,12 @@ impl Flusher {
             self.shared.metrics.journal_full.fetch_add(1, Ordering::Relaxed);
         }
         self.settle()?;
-        // What is told of now must not depend on one slot alone.
+        // Add a frame, so that this acknowledgement does not depend on a single slot.
         self.keeper.journal(&[]).map(drop)
     }
 
-    /// Leaves the in-place layout once no member can go back to a release that needs it. Its database
-    /// becomes the first sealed one, so one write of a slot changes the layout.
+    /// Migrates from the in-place layout once no member can roll back to a release that needs it.
+    /// Its database becomes the first sealed one, so a single slot write switches the layout.
     fn migrate(&mut self) -> io::Result<()> {
         if self.in_place.is_some()
             && self.shared.level() >= APPEND_ONLY_LEVEL
@@ -224,7 +224,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// Makes the databases durable with everything so far, and records it.
+    /// Makes everything so far durable in the databases, and records that in a slot.
     fn settle(&mut self) -> io::Result<()> {
         self.write_open()?;
         match &mut self.in_place {
@@ -239,7 +239,7 @@ impl Flusher {
         self.keeper.settle()
     }
 
-    /// Brings the record up to what was given to the database.
+    /// Updates the in-memory record to match what was passed to the database.
     fn describe(&mut self) {
         let record = &mut self.keeper.record;
         (record.last, record.chain, record.committed) = (self.last, self.chain, self.committed);
@@ -278,12 +278,12 @@ impl Flusher {
         Ok(())
     }
 
-    /// Gives the open block to the database.
+    /// Finishes the open block and passes it to the database.
     fn write_open(&mut self) -> io::Result<()> {
         let Some(open) = self.open.take().filter(|open| !open.is_empty()) else { return Ok(()) };
         let block = open.finish();
         let pieces = match &self.in_place {
-            // The first release finds no values in small pieces.
+            // The first release cannot read values stored in small pieces.
             Some(log) if self.shared.level() == Level::RELEASED => {
                 log.put(&block, fragment::PIECE_BYTES)?
             }
@@ -307,7 +307,7 @@ impl Flusher {
         changed
     }
 
-    /// Removes the entries from `from` on.
+    /// Removes the entries at index `from` and later.
     fn truncate(&mut self, from: u64) -> io::Result<()> {
         self.write_open()?;
         if self.last.is_none_or(|last| last.index < from) {
@@ -333,7 +333,7 @@ impl Flusher {
                 info.pieces = log.replace(info.pieces, kept)?;
             }
         } else {
-            // At once: the next database may get the name of one of these.
+            // Remove them synchronously: the next database may reuse one of their names.
             let databases = &self.shared.databases;
             databases.directory()?.remove(&databases.retain(self.keeper.record.entries()))?;
         }
@@ -343,7 +343,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// A block with its entries before `end` only.
+    /// Re-encodes the block at `first` with only its entries before `end`.
     fn beginning(&self, first: u64, end: u64) -> io::Result<block::Block> {
         let bytes = self.shared.databases.get(first)?.ok_or_else(|| missing(first))?;
         let decoded = block::decode(bytes).map_err(damaged)?;
@@ -354,7 +354,8 @@ impl Flusher {
         Ok(builder.finish())
     }
 
-    /// Removes the entries up to `upto`: whole blocks only, the rest is skipped by readers.
+    /// Purges the entries up to and including `upto`. Only whole blocks are removed; readers skip
+    /// the rest.
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
         self.write_open()?;
         let upto = Position::from(upto);
@@ -385,7 +386,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// A crash leaves what is not removed yet to the next open.
+    /// Removes purged databases. After a crash, the next open removes any that remain.
     fn remove_purged(&mut self) -> io::Result<()> {
         let gone = self.shared.databases.retain(self.keeper.record.entries());
         let directory = self.shared.databases.directory()?.clone();
@@ -409,7 +410,7 @@ impl Flusher {
         }
     }
 
-    /// Forgets old entries that are durable.
+    /// Evicts old durable entries from the in-memory tail.
     fn evict(&mut self) {
         let durable = self.last.map_or(0, |last| last.index + 1);
         let mut view = self.shared.view();
@@ -418,7 +419,7 @@ impl Flusher {
     }
 }
 
-/// The chain of a log that begins after this position.
+/// Returns the initial chained hash of a log that begins after `after`.
 pub(super) fn restart(after: Position) -> u64 {
     xxh3_64_with_seed(&after.term.to_le_bytes(), after.index)
 }
@@ -427,7 +428,7 @@ fn missing(first: u64) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the log block of entry {first} is gone"))
 }
 
-/// A block that is not what was written.
+/// Creates the error for a corrupt block.
 pub(crate) fn damaged(error: FormatError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }

@@ -1,4 +1,4 @@
-//! Log blocks, and the batches in their entries, from bytes that nobody wrote.
+//! Fuzz tests for log blocks and the batches in their entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use quorate_fuzz::Target;
 use super::block::{BlockBuilder, decode};
 use crate::raft_types::{Entry, LogId, MemberAddress, Membership, Proposal};
 
-/// Where the checksum is, and what it is of.
+/// Offsets of the checksum and of the bytes that it covers.
 const SUM_AT: usize = 1;
 const SUMMED_FROM: usize = 5;
 
@@ -86,7 +86,7 @@ fn log_blocks() {
                 assert_eq!(entry, other);
             }
             assert_eq!(again.entries.len(), decoded.entries.len());
-            // What an entry carries is decoded when it is applied.
+            // An entry's payload is decoded only when it is applied, so decode it here too.
             for (entry, _) in &decoded.entries {
                 if let EntryPayload::Normal(proposal) = &entry.payload {
                     let _ = proposal.decode();

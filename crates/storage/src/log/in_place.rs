@@ -1,7 +1,8 @@
 //! Writes the log in the layout of the released versions: blocks, vote and commit position in one
-//! database, from which what was truncated or purged is deleted.
+//! database, from which truncated and purged blocks are deleted.
 //!
-//! It is kept up while a member may go back to such a version, and on disks without a directory.
+//! This layout is used while a member may roll back to such a version, and on disks without a
+//! directory.
 
 use std::{collections::VecDeque, io, sync::Arc};
 
@@ -12,22 +13,22 @@ use crate::{
     fragment,
 };
 
-/// How many barriers share one write of the commit position. One that is old costs a restart that
-/// it applies a little less until a leader says what is committed; writing it costs every barrier.
+/// Number of barriers (fsyncs) per write of the commit position. A stale position only makes a
+/// restart apply fewer entries until a leader reports the commit index, while a write costs time in
+/// its barrier.
 const BARRIERS_PER_COMMITTED: u32 = 32;
 
-/// Purged blocks that are deleted between two barriers.
+/// Maximum number of purged blocks to delete between two barriers.
 const DELETES_PER_BARRIER: usize = 4;
 
 pub(crate) struct InPlace {
     pub(super) db: Arc<dyn Database>,
     /// Barriers since the commit position was written.
     barriers: u32,
-    /// Blocks before the beginning of the log that are still in the database. A crash leaves them to the
-    /// next open.
+    /// Purged blocks that are still in the database. After a crash, the next open deletes them.
     pub(super) purged: VecDeque<(u64, BlockInfo)>,
-    /// Set when the end of the log was cut off since the last settlement: what the journal adds to the
-    /// database at open must meet it as it was.
+    /// Whether the log was truncated since the last settlement. This forces another settlement,
+    /// because replaying the journal requires the database as it was when the frames were written.
     pub(super) is_cut: bool,
 }
 
@@ -36,15 +37,15 @@ impl InPlace {
         Self { db, barriers: 0, purged: VecDeque::new(), is_cut: false }
     }
 
-    /// Adds a block, and gives the number of its pieces. A crash may leave a part of it, which the next
-    /// open drops.
+    /// Adds a block, and returns the number of its pieces. A crash may leave a partial block, which
+    /// the next open drops.
     pub(super) fn put(&self, block: &Block, piece_bytes: usize) -> io::Result<u16> {
         let (mut batch, key) = (Batch::default(), block_key(block.first));
         let pieces = fragment::put_in(&mut batch, &key, &block.bytes, piece_bytes)?;
         batch.apply_singly(&*self.db).map(|()| pieces)
     }
 
-    /// Replaces a block of so many pieces atomically, and gives the number of the new pieces.
+    /// Atomically replaces a block that has `old` pieces, and returns the new number of pieces.
     pub(super) fn replace(&self, old: u16, block: &Block) -> io::Result<u16> {
         let (mut batch, key) = (Batch::default(), block_key(block.first));
         fragment::delete(&mut batch, &key, old);
@@ -61,7 +62,7 @@ impl InPlace {
         })
     }
 
-    /// Deletes some of the blocks that were purged.
+    /// Deletes up to `DELETES_PER_BARRIER` purged blocks.
     pub(super) fn tidy(&mut self) -> io::Result<()> {
         let mut batch = Batch::default();
         for (first, info) in self.purged.drain(..self.purged.len().min(DELETES_PER_BARRIER)) {
@@ -74,8 +75,8 @@ impl InPlace {
         self.set(VOTE_KEY, seal(&vote))
     }
 
-    /// Counts a barrier, and writes the commit position if that is due or `now`. To be called after the
-    /// entries that it speaks of were put: what a crash leaves of the database is a prefix.
+    /// Counts a barrier, and writes the commit position if it is due or `now` is set. Call it after
+    /// writing the entries that the position covers, since a crash keeps a prefix of the writes.
     pub(super) fn save_committed(&mut self, at: Option<Position>, now: bool) -> io::Result<()> {
         self.barriers += 1;
         if now || self.barriers >= BARRIERS_PER_COMMITTED {

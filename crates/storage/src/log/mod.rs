@@ -7,17 +7,17 @@
 //!        |                      | tail in memory ............... | last
 //! ```
 //!
-//! - `block`: runs of entries as they are on disk
+//! - `block`: the on-disk format of runs of entries
 //! - `tail`: the newest entries in memory
 //! - `shared`: the log as readers see it, and the queue to the flusher
-//! - `databases`: where the blocks are
-//! - `in_place`: how the released versions keep them
-//! - `flush`: writes the queue, one barrier for all that waits
-//! - `reader`: what apply and replication read
-//! - `recover`: what is on disk at open, checked against the durability record
+//! - `databases`: the sled databases that hold the blocks
+//! - `in_place`: the layout of the released versions
+//! - `flush`: writes the queue, with one fsync per batch
+//! - `reader`: reads entries for apply and replication
+//! - `recover`: reads the log at open, and checks it against the durability record
 //!
 //! Invariants: votes and entries go through one queue, in order; entries are readable as soon as
-//! `append` returns; nothing is reported durable before its barrier. Must not know what an entry
+//! `append` returns; nothing is reported durable before its fsync. Must not know what an entry
 //! means.
 
 mod block;
@@ -50,23 +50,23 @@ pub(crate) use self::{
 };
 use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
 
-/// Bytes of a block, unless a single entry is larger: what fits into one value.
+/// Maximum size of a block, unless a single entry is larger. Chosen to fit in one database value.
 const BLOCK_BYTES: usize = crate::fragment::SINGLE_BYTES;
 
-/// The largest entry. A request is far smaller, and so is a batch of them.
+/// Maximum size of an entry. Requests and batches of them are far smaller.
 const ENTRY_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes of entries that wait for the disk at most; `append` waits while there are more.
+/// Maximum bytes of entries queued for the disk. At the limit, `append` waits (backpressure).
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// Where the vote is, in the in-place layout.
+/// The key of the vote in the in-place layout.
 const VOTE_KEY: &[u8] = b"V";
-/// Where the committed position is, in the in-place layout.
+/// The key of the commit position in the in-place layout.
 const COMMITTED_KEY: &[u8] = b"C";
-/// What the keys of blocks begin with.
+/// The key prefix of blocks.
 const BLOCK_PREFIX: u8 = b'b';
 
-/// The key of the block that begins with this entry.
+/// Returns the key of the block that starts at index `first`.
 fn block_key(first: u64) -> [u8; 9] {
     let mut key = [BLOCK_PREFIX; 9];
     key[1..].copy_from_slice(&first.to_be_bytes());
@@ -107,8 +107,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         wait(saved).await
     }
 
-    /// In memory; it reaches the disk with the next barrier, or at close. One that is lost makes a
-    /// restart apply a little less until a leader says what is committed.
+    /// Saves the commit position in memory. It reaches the disk with the next fsync, or at close.
+    /// Losing it only makes a restart apply fewer entries until a leader reports the commit index.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.shared.save_committed(committed);
         Ok(())

@@ -1,4 +1,4 @@
-//! Reads the log: from memory, and what is no longer there from blocks on disk.
+//! Reads log entries from memory, or from blocks on disk if they were evicted.
 
 use std::{
     fmt::Debug,
@@ -22,8 +22,8 @@ use crate::{
     raft_types::{Entry, TypeConfig, Vote},
 };
 
-/// How often a read starts again when the blocks that it wanted were just removed. More often than
-/// one read can meet truncations and purges.
+/// Maximum number of attempts for a read whose blocks are removed concurrently. More than the
+/// truncations and purges that one read can overlap with.
 const ATTEMPTS: usize = 100;
 const SPACE_WAIT: Duration = Duration::from_millis(200);
 
@@ -35,14 +35,14 @@ pub struct LogReader {
     payload_bytes_max: usize,
 }
 
-/// What a read takes from where.
+/// Which parts of a read come from disk, and which from memory.
 struct Plan {
     /// First and last indices of the blocks to read.
     blocks: Vec<(u64, u64)>,
-    /// The entries wanted.
+    /// The requested range, `from..to`.
     from: u64,
     to: u64,
-    /// Those that are in memory.
+    /// The requested entries that are in memory.
     tail: Vec<Entry>,
 }
 
@@ -51,7 +51,7 @@ impl LogReader {
         Self { shared, executor, payload_bytes_max }
     }
 
-    /// The entries of `from..to` that the log holds; at most so many bytes, but at least one.
+    /// Returns the entries in `from..to` that the log holds, up to `bytes_max` but at least one.
     async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         for attempt in 1..=ATTEMPTS {
             let plan = self.plan(from, to, bytes_max);
@@ -102,7 +102,8 @@ fn is_disk_full(error: &io::Error) -> bool {
     error.get_ref().and_then(|cause| cause.downcast_ref()).is_some_and(OpenError::is_disk_full)
 }
 
-/// Reads blocks and adds what is in memory. None: a block was removed meanwhile.
+/// Reads the planned blocks and appends the in-memory entries. Returns `None` if a block was
+/// removed concurrently.
 fn read_blocks(shared: &Shared, plan: Plan, bytes_max: usize) -> io::Result<Option<Vec<Entry>>> {
     let disk_to = plan.tail.first().map_or(plan.to, |entry| entry.log_id.index());
     let mut entries: Vec<Entry> = Vec::new();
@@ -145,7 +146,8 @@ impl RaftLogReader<TypeConfig> for LogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        // What a follower is sent must begin where it ends: nothing when that was purged meanwhile.
+        // Entries sent to a follower must continue its log, so return none if `start` was purged
+        // concurrently.
         let entries = self.read(start, end, self.payload_bytes_max).await?;
         let begins = entries.first().is_some_and(|entry| entry.log_id.index() == start);
         Ok(if begins { entries } else { Vec::new() })
@@ -173,7 +175,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
     }
 }
 
-/// The indices of a range as `from..to`.
+/// Converts range bounds to a half-open `from..to`.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(&from) => from,

@@ -1,16 +1,17 @@
-//! Reads the log at open, checks it against the durability record and the checkpoint, and adds what
-//! only the journal has.
+//! Log recovery: reads the log at open, checks it against the durability record and the checkpoint,
+//! and replays the journal.
 //!
-//! What the record of the last settlement covers must be in the databases, to the bit. The blocks after
-//! it come from the journal. In the in-place layout the database may have them too: they are taken when
-//! they are whole, and dropped when their end was cut off. What the newest record does not cover was
-//! told to nobody.
+//! The databases must hold exactly the entries that the last settlement recorded. Later blocks come
+//! from the journal. In the in-place layout the database may have them too: complete ones are kept,
+//! and torn ones are dropped. Anything that the newest record does not cover was never
+//! acknowledged.
 //!
-//! A log that ends before the checkpoint begins anew after it: a crash came between the install of
-//! the checkpoint and the purge, and what the log holds was replaced, or is in the checkpoint. Its last
-//! entry may be of a later term than the checkpoint: openraft would take the log for the newer one.
+//! A log that ends before the checkpoint is reset to begin after it. This follows a crash between
+//! installing a checkpoint and purging: the log's entries are either superseded or in the
+//! checkpoint. Its last entry may have a later term than the checkpoint, so openraft would
+//! otherwise treat the log as newer.
 //!
-//! Invariant: everything is checked before anything is changed.
+//! Invariant: everything is verified before anything is modified.
 
 use std::io;
 
@@ -33,27 +34,27 @@ use crate::{
     raft_types::{LogId, Vote},
 };
 
-/// A log that was read and checked, and what is left to do before it is used.
+/// A verified log, and the changes to make before it is used.
 pub(crate) struct Recovery {
     view: LogView,
-    /// What is to be recorded.
+    /// The durability record to write.
     record: Record,
-    /// What a purge or a crash left behind: first entries and pieces.
+    /// Blocks left behind by a purge or a crash: first index and piece count.
     stale: Vec<(u64, u16)>,
     /// The blocks that only the journal has.
     missing: Vec<(u64, Bytes)>,
     /// The vote, when only the journal has it.
     vote: Option<VoteRecord>,
-    /// Blocks that go once the record says so.
+    /// Blocks to delete after the record is written.
     gone: Vec<(u64, u16)>,
 }
 
 impl Recovery {
-    /// Reads the log and checks it against the record, and against the last entry that the
-    /// checkpoint covers. Changes nothing.
+    /// Reads the log, and checks it against the record and against `covered`, the checkpoint's last
+    /// entry. Modifies nothing on disk.
     ///
     /// # Errors
-    /// [`OpenError`].
+    /// Fails with [`OpenError`] if durable data is missing, corrupt or unreadable.
     pub(crate) fn read(
         databases: &Databases,
         in_place: Option<&InPlace>,
@@ -105,7 +106,7 @@ impl Recovery {
         databases.directory()?.remove(&databases.retain(keeper.settled.entries()))
     }
 
-    /// Lets the log begin anew after this entry.
+    /// Resets the log to begin after `covered`.
     fn begin_after(&mut self, covered: Position) {
         let blocks = std::mem::take(&mut self.view.blocks);
         self.missing.clear();
@@ -127,11 +128,11 @@ impl Recovery {
         }
     }
 
-    /// Makes the log durable as it was read, and brings the record up to date. Gives the log as
-    /// readers see it.
+    /// Makes the recovered log durable, and updates the record. Returns the readers' view of the
+    /// log.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on an I/O error.
     pub(crate) fn apply(
         self,
         databases: &Databases,
@@ -179,7 +180,7 @@ fn read_vote(db: &dyn Database) -> Result<Option<VoteRecord>, OpenError> {
     Ok(Some(vote))
 }
 
-/// The vote found must be at least the one recorded.
+/// Checks that the vote found is at least as new as the recorded one.
 fn check_vote(found: Option<VoteRecord>, record: &Record) -> Result<(), OpenError> {
     if found >= record.vote {
         return Ok(());
@@ -195,32 +196,32 @@ fn check_vote(found: Option<VoteRecord>, record: &Record) -> Result<(), OpenErro
     )))
 }
 
-/// The log as far as it was read.
+/// The log as read so far during recovery.
 struct Log<'a> {
-    /// What the database must hold.
+    /// The record of what the databases must hold.
     settled: &'a Record,
-    /// What it must hold with the journal.
+    /// The record of what the databases and the journal must hold together.
     newest: &'a Record,
     /// The last entry that the checkpoint covers.
     covered: Option<Position>,
-    /// What the log holds at that index.
+    /// The log's entry at the index of `covered`.
     there: Option<Position>,
     view: LogView,
-    /// The index of the entry to come.
+    /// The index of the next expected entry.
     next: u64,
     last: Option<Position>,
     chain: u64,
-    /// The first entry of the first block, and the chain before it.
+    /// The first index of the first block, and the chained hash before it.
     base: (u64, u64),
-    /// Whether the record says with which entry the log begins. Otherwise the first block found
-    /// says it: the log never held an entry that was told of.
+    /// Whether the log's first index is known. If the record does not give it, the log never held
+    /// an acknowledged entry, and the first block found determines it.
     begun: bool,
     tail_bytes_max: usize,
-    /// Set when the end of the log was cut off: nothing may follow.
+    /// Set after a torn block, which no other block may follow.
     cut: bool,
-    /// From this index on, what the database being read holds was truncated.
+    /// Entries at or after this index in the current database were truncated.
     end: u64,
-    /// See [`Recovery`].
+    /// As in [`Recovery`].
     stale: Vec<(u64, u16)>,
     missing: Vec<(u64, Bytes)>,
 }
@@ -232,7 +233,7 @@ impl<'a> Log<'a> {
         covered: Option<Position>,
         tail_bytes_max: usize,
     ) -> Self {
-        // In its first lap only the frames know where the log begins.
+        // Before the first settlement with entries, only the frames record where the log begins.
         let first = if settled.last.is_some() { settled } else { newest };
         Self {
             settled,
@@ -267,7 +268,7 @@ impl<'a> Log<'a> {
             return Ok(());
         }
         if self.settled.last.is_some() && first < self.settled.base {
-            // Purged before the crash: recorded as gone, not deleted yet.
+            // Purged before the crash, but not yet deleted.
             self.stale.push((first, found.pieces));
             return Ok(());
         }
@@ -287,7 +288,7 @@ impl<'a> Log<'a> {
         self.add(decoded, found.pieces)
     }
 
-    /// Adds a block of the journal, unless the database has it.
+    /// Adds a block from the journal, unless the database already has it.
     fn replay(&mut self, bytes: Bytes) -> Result<(), OpenError> {
         let decoded = block::decode(bytes.clone())
             .map_err(|error| damaged(format!("a log block in the journal: {error}")))?;
@@ -340,7 +341,8 @@ impl<'a> Log<'a> {
         Ok(())
     }
 
-    /// Whether the log goes on after the checkpoint, or joins it; false: it ends before it.
+    /// Returns true if the log contains or directly follows the checkpoint's last entry, and false
+    /// if it ends before that entry. Fails on a gap or a conflict.
     fn joined(&self) -> Result<bool, OpenError> {
         let (covered, purged) = (self.covered, self.settled.purged);
         if let Some(purged) = purged
@@ -364,7 +366,7 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// Whether the database must hold this entry.
+    /// Returns whether the databases must hold the entry at `index`.
     fn recorded(&self, index: u64) -> bool {
         self.settled.last.is_some_and(|last| index <= last.index)
     }
@@ -377,7 +379,7 @@ impl<'a> Log<'a> {
         ))
     }
 
-    /// Everything that was recorded must have been found.
+    /// Checks that the log reaches the last entry in `record`.
     fn check_end(&self, record: &Record) -> Result<(), OpenError> {
         let Some(recorded) = record.last else { return Ok(()) };
         if self.next > recorded.index {
@@ -398,7 +400,7 @@ fn damaged(message: String) -> OpenError {
     OpenError::Damaged(message)
 }
 
-/// Whether a database holds a log at all.
+/// Returns whether a database holds any log block or vote.
 pub(crate) fn holds_log(db: &dyn Database) -> io::Result<bool> {
     let some_block = db.scan(&block_key(0), &[BLOCK_PREFIX + 1], 1)?;
     Ok(!some_block.is_empty() || db.get(VOTE_KEY)?.is_some())

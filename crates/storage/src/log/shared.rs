@@ -1,8 +1,8 @@
-//! What the log's handles share: the log as readers see it, and the queue to the flusher.
+//! State shared by the log's handles: the readers' view of the log, and the queue to the flusher.
 //!
-//! Invariants: what is submitted is visible at once and reaches the disk in the order of
-//! submission; once a barrier has failed nothing is accepted any more. The lock is held for
-//! memory operations only.
+//! Invariants: a submitted operation is visible immediately, and reaches the disk in submission
+//! order; after a failed write or fsync, nothing more is accepted. The lock is never held during
+//! I/O.
 
 use std::{
     collections::BTreeMap,
@@ -26,24 +26,24 @@ use crate::{
     raft_types::{Entry, LogId, TypeConfig, Vote},
 };
 
-/// Tells the result of an operation that somebody waits for.
+/// Sends an operation's result to its waiter.
 pub(crate) type Done = oneshot::Sender<Result<(), Fatal>>;
 
-/// What is to be done on disk.
+/// A queued disk operation.
 pub(crate) enum Op {
-    /// Append entries; tell when they are durable.
+    /// Append entries, and call back when they are durable.
     Append(Vec<Entry>, IOFlushed<TypeConfig>),
     /// Save a vote.
     Vote(Vote, Done),
     /// Remove the entries from this index on.
     Truncate(u64),
-    /// Remove the entries up to this one.
+    /// Remove the entries up to and including this one.
     Purge(LogId),
-    /// Save how far the log is committed. No reason to wake the flusher: it goes with what comes
-    /// next. In the queue, so that it is on disk only if the entries that it speaks of are.
+    /// Save the commit position. Does not wake the flusher, and is written with the next operation.
+    /// It is queued so that it reaches the disk only if the entries that it covers do.
     Committed(Option<LogId>),
-    /// Make a checkpoint the current one, unless that is as new. Everything submitted before is
-    /// durable before it.
+    /// Make a checkpoint current, unless the current one is at least as new. All operations
+    /// submitted earlier are durable first.
     Checkpoint(Pointer, Done),
 }
 
@@ -52,9 +52,10 @@ pub(crate) enum Op {
 pub(crate) struct BlockInfo {
     /// The index of its last entry that was not truncated.
     pub(crate) last: u64,
-    /// The chain before its first entry.
+    /// The chained hash before its first entry.
     pub(crate) chain_before: u64,
-    /// The pieces that it is kept in. Only the in-place layout needs them, to delete it.
+    /// Number of pieces in which it is stored. Only the in-place layout needs this, to delete the
+    /// block.
     pub(crate) pieces: u16,
 }
 
@@ -90,23 +91,24 @@ impl LogView {
         }
     }
 
-    /// Forgets old entries, all before `durable`, which blocks on disk hold.
+    /// Evicts old entries from the tail. Only entries before index `durable` qualify, since they
+    /// are on disk.
     pub(crate) fn evict(&mut self, durable: u64, bytes_max: usize) {
-        // While a truncation waits, the blocks hold other entries at these indices than the tail.
+        // While a truncation is queued, the blocks on disk and the tail differ at the same indices.
         if !self.queue.iter().any(|op| matches!(op, Op::Truncate(_))) {
             self.tail.evict(durable, bytes_max);
-            // Only a member that lags asks for committed entries again.
+            // Only a lagging member needs committed entries again.
             let committed = self.committed.map_or(0, |committed| committed.index());
             self.tail.evict(durable.min(committed), bytes_max / 4);
         }
     }
 
-    /// How far the log is known to be committed.
+    /// Returns the last entry of this log that is known to be committed.
     ///
-    /// The position is on disk only after the entries that it speaks of. As a second line it counts
-    /// only as far as the log is the one that it speaks of: the entry itself is there, or the log
-    /// ends earlier in the same term (then both come from the one leader of that term). What is no
-    /// longer in memory is not looked up.
+    /// The commit position reaches the disk only after the entries that it covers. As a second
+    /// safeguard, it is trusted only if this log matches it: the entry itself is present, or the
+    /// log ends earlier in the same term (so both came from that term's leader). Entries that are
+    /// no longer in memory are not checked.
     pub(crate) fn committed_in_log(&self) -> Option<LogId> {
         let (committed, last) = (self.committed?, self.last?);
         if committed.committed_leader_id() == last.committed_leader_id() {
@@ -118,20 +120,21 @@ impl LogView {
         (same || index < self.tail.first()).then_some(committed)
     }
 
-    /// The index of the entry to come; None: any, since the log never held one.
+    /// Returns the index of the next entry, or `None` if the log never held one, so any index is
+    /// valid.
     pub(crate) fn next(&self) -> Option<u64> {
         self.last.map(|last| last.index() + 1)
     }
 }
 
-/// What the handles share.
+/// State shared by the log store, its readers and the flusher.
 pub(crate) struct Shared {
     view: Mutex<LogView>,
     wake_thread: Condvar,
     wake_task: Notify,
-    /// Tells that the queue was taken.
+    /// Notified when the flusher drains the queue.
     taken: Notify,
-    /// The level in force.
+    /// The cluster's active feature level.
     level: AtomicU8,
     pub(crate) databases: Arc<Databases>,
     pub(crate) metrics: Arc<Metrics>,
@@ -161,7 +164,8 @@ impl Shared {
         self.view.lock()
     }
 
-    /// Tells the level in force. The log stays readable for the releases that know this level.
+    /// Records the active feature level. The log stays readable by the releases that support this
+    /// level.
     pub(crate) fn know_level(&self, level: Level) {
         self.level.fetch_max(level.get(), Ordering::Relaxed);
     }
@@ -170,12 +174,12 @@ impl Shared {
         Level::new(self.level.load(Ordering::Relaxed))
     }
 
-    /// How many sealed databases hold entries after this one.
+    /// Returns the number of sealed databases that hold entries after `index`.
     pub(crate) fn databases_after(&self, index: u64) -> usize {
         self.databases.holding(index.saturating_add(1)..u64::MAX).len()
     }
 
-    /// Changes the view and queues what is to be done on disk, in one step.
+    /// Atomically updates the view and queues the corresponding disk operation.
     pub(crate) fn submit(
         &self,
         change: impl FnOnce(&mut LogView) -> io::Result<Op>,
@@ -195,7 +199,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Notes how far the log is committed: see [`Op::Committed`].
+    /// Records the commit position: see [`Op::Committed`].
     pub(crate) fn save_committed(&self, committed: Option<LogId>) {
         let mut view = self.view.lock();
         view.committed = committed;
@@ -207,7 +211,7 @@ impl Shared {
         }
     }
 
-    /// Waits until the queue is not overfull: the back-pressure of a disk that is too slow.
+    /// Waits until the queue has capacity. This is the backpressure from a slow disk.
     pub(crate) async fn room(&self) {
         loop {
             let taken = self.taken.notified();
@@ -222,7 +226,7 @@ impl Shared {
         }
     }
 
-    /// Appends entries to the view.
+    /// Appends entries to the view, and queues them for the disk.
     pub(crate) fn append(
         &self,
         entries: Vec<Entry>,
@@ -255,15 +259,15 @@ impl Shared {
         })
     }
 
-    /// Makes a checkpoint the current one: see [`Op::Checkpoint`].
+    /// Durably makes a checkpoint current: see [`Op::Checkpoint`].
     pub(crate) async fn flip(&self, pointer: Pointer) -> io::Result<()> {
         let (done, flipped) = oneshot::channel();
         self.submit(|_| Ok(Op::Checkpoint(pointer, done)))?;
         wait(flipped).await
     }
 
-    /// Takes everything that waits, and blocks until there is something unless there is other work. None:
-    /// closed, nothing left.
+    /// Drains the queue. If it is empty and `may_wait` is set, blocks until there is work. Returns
+    /// `None` once the log is closed and drained.
     pub(crate) fn take_blocking(&self, may_wait: bool) -> Option<Vec<Op>> {
         let mut view = self.view.lock();
         loop {
@@ -276,7 +280,7 @@ impl Shared {
         }
     }
 
-    /// As [`Self::take_blocking`], in a task.
+    /// The async version of [`Self::take_blocking`].
     pub(crate) async fn take(&self, may_wait: bool) -> Option<Vec<Op>> {
         loop {
             match self.take_now(&mut self.view.lock()) {
@@ -303,27 +307,28 @@ impl Shared {
         }
     }
 
-    /// Accepts nothing any more; what was accepted is still done.
+    /// Rejects new operations. Queued ones are still completed.
     pub(crate) fn close(&self) {
         self.view.lock().closing = true;
         self.wake_thread.notify_one();
         self.wake_task.notify_one();
     }
 
-    /// Whether it was closed, or has failed.
+    /// Returns whether the log is closed or has failed.
     pub(crate) fn has_ended(&self) -> bool {
         let view = self.view.lock();
         view.closing || view.failed.is_some()
     }
 
-    /// As [`Self::fail`], unless the log is being closed: what fails then fails because of that.
+    /// Like [`Self::fail`], but does nothing while the log is closing, since closing causes such
+    /// errors.
     pub(crate) fn fail_unless_closing(&self, what: &str, error: &dyn std::fmt::Display) {
         if !self.view.lock().closing {
             self.fail(&Fatal(format!("storage failed: {what}: {error}")));
         }
     }
 
-    /// Ends everything: nothing is accepted any more, everybody who waits and the node are told.
+    /// Fails the log permanently: rejects new operations, and notifies all waiters and the node.
     pub(crate) fn fail(&self, fatal: &Fatal) {
         tracing::error!(error = %fatal, "storage failed, this coordinator must stop");
         let waiting = {
@@ -347,14 +352,14 @@ enum Taken {
     Closed,
 }
 
-/// Tells everybody who waits, in order.
+/// Sends `result` to the waiters of `ops`, in order.
 pub(crate) fn complete(ops: Vec<Op>, result: &Result<(), Fatal>) {
     for op in ops {
         match op {
             Op::Append(_, flushed) => {
                 flushed.io_completed(result.clone().map_err(io::Error::from));
             }
-            // Nobody waits any more when the receiver is gone.
+            // The waiter may have been cancelled.
             Op::Vote(_, done) | Op::Checkpoint(_, done) => drop(done.send(result.clone())),
             Op::Truncate(_) | Op::Purge(_) | Op::Committed(_) => {}
         }

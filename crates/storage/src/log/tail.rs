@@ -1,6 +1,6 @@
-//! The newest entries, in memory: what apply and replication read.
+//! An in-memory cache of the newest entries, for apply and replication.
 //!
-//! Invariant: consecutive; every entry of the log that is not here is in a block on disk.
+//! Invariants: the entries are consecutive; every other entry of the log is in a block on disk.
 
 use std::collections::VecDeque;
 
@@ -9,34 +9,34 @@ use crate::raft_types::Entry;
 
 /// The newest entries.
 pub(crate) struct Tail {
-    /// The index of the first entry here, or of the next one to come.
+    /// The index of the first entry, or of the next entry if the tail is empty.
     first: u64,
     entries: VecDeque<Entry>,
     bytes: usize,
 }
 
 impl Tail {
-    /// An empty tail of a log whose next entry has this index.
+    /// Creates an empty tail whose next entry has index `next`.
     pub(crate) fn new(next: u64) -> Self {
         Self { first: next, entries: VecDeque::new(), bytes: 0 }
     }
 
-    /// The index of the first entry here.
+    /// Returns the index of the first entry, or of the next entry if the tail is empty.
     pub(crate) fn first(&self) -> u64 {
         self.first
     }
 
-    /// The index of the entry to come.
+    /// Returns the index of the next entry.
     pub(crate) fn next(&self) -> u64 {
         self.first + self.entries.len() as u64
     }
 
-    /// Bytes of the entries here.
+    /// Returns the total size of the entries.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Adds the next entry. Into an empty tail goes any.
+    /// Appends the next entry. An empty tail accepts any index.
     pub(crate) fn push(&mut self, entry: Entry) {
         if self.entries.is_empty() {
             self.first = entry.log_id.index();
@@ -46,7 +46,7 @@ impl Tail {
         self.entries.push_back(entry);
     }
 
-    /// The entries of `from..to` that are here, at most so many bytes of them, but at least one.
+    /// Returns the cached entries in `from..to`, up to `bytes_max` but at least one.
     pub(crate) fn range(&self, from: u64, to: u64, bytes_max: usize) -> Vec<Entry> {
         let (from, to) = (from.max(self.first), to.min(self.next()));
         let mut bytes = 0;
@@ -64,7 +64,7 @@ impl Tail {
         found
     }
 
-    /// Forgets the entries from `index` on; the next one to come has that index.
+    /// Drops the entries at `index` and later, so that `index` comes next.
     pub(crate) fn truncate(&mut self, index: u64) {
         while self.next() > index
             && let Some(entry) = self.entries.pop_back()
@@ -76,7 +76,7 @@ impl Tail {
         }
     }
 
-    /// Forgets the entries before `index`.
+    /// Drops the entries before `index`.
     pub(crate) fn purge(&mut self, index: u64) {
         while self.first < index && self.pop_front() {}
         if self.entries.is_empty() && self.first < index {
@@ -84,7 +84,8 @@ impl Tail {
         }
     }
 
-    /// Forgets the oldest entries, none of `from` or after, until at most so many bytes are left.
+    /// Evicts the oldest entries until at most `bytes_max` remain. Never evicts index `from` or
+    /// later.
     pub(crate) fn evict(&mut self, from: u64, bytes_max: usize) {
         while self.bytes > bytes_max && self.first < from && self.pop_front() {}
     }

@@ -66,7 +66,7 @@ impl Directory for MemoryDirectory {
     fn remove(&self, paths: &[String]) -> io::Result<()> {
         let mut platter = self.platter()?;
         for path in paths {
-            // What a power cut leaves of a database that is being removed.
+            // Simulate a partially removed database, in case the power fails now.
             if let Some(contents) = platter.databases.get_mut(path) {
                 contents.durable.pop_first();
             }
@@ -89,7 +89,7 @@ impl Directory for MemoryDirectory {
         self.disk.open(name).map_err(io::Error::other)
     }
 
-    /// The database itself: opening it changes nothing here.
+    /// Opens the database itself, since opening modifies nothing on this disk.
     fn open_copy(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
         if !self.platter()?.databases.contains_key(name) {
             return Err(OpenError::Damaged(format!("the {name} database is missing")));
