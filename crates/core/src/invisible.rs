@@ -1,6 +1,7 @@
 //! Names the characters that break a configuration file although editors show them as a space, or not at all.
 
-/// A remark about the first such character in the line that contains `offset`.
+/// Returns a hint about the first such character in the line that contains `offset`, if there is
+/// one.
 #[must_use]
 pub fn invisible_character(text: &str, offset: usize) -> Option<String> {
     let start = text.get(..offset)?.rfind('\n').map_or(0, |at| at + 1);

@@ -1,7 +1,8 @@
-//! Keys: a kind and the bytes of an id, in one order over all kinds.
+//! Keys: a record kind and the bytes of an id, totally ordered across all kinds.
 //!
 //! Entry keys are the user's bytes. The other kinds use their id's text: `net`, `net/0`,
-//! `net/0->net/1`, `pool/17`. [`Key::id`] reads the id back; nobody else reads the bytes of a key.
+//! `net/0->net/1`, `pool/17`. [`Key::id`] parses the id; no other code should parse the bytes of a
+//! key.
 
 use std::{borrow::Cow, fmt, ops::Bound};
 
@@ -20,30 +21,30 @@ use crate::{
     throughput::Throughput,
 };
 
-/// Names one record.
+/// The key of one record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key {
-    /// The kind of record. Comes first in the order.
+    /// The kind of record. Keys sort by kind first.
     pub kind: Kind,
     /// The user's bytes, or the id's text.
     pub bytes: Bytes,
 }
 
 impl Key {
-    /// The key of a kind of record, by its value's type: `Key::of::<Partition>(&id)`.
+    /// Builds a key from an id, with the kind given by the value type: `Key::of::<Partition>(&id)`.
     #[must_use]
     pub fn of<T: RecordValue + ?Sized>(id: &T::Id) -> Self {
         Self { kind: T::KIND, bytes: id.to_key() }
     }
 
-    /// The id in a key of a kind of record, by its value's type: `key.id::<Partition>()`. None: the
-    /// key is of another kind, or its bytes are no id in its one form.
+    /// Parses the key's id, with the kind given by the value type: `key.id::<Partition>()`. Returns
+    /// `None` if the key has another kind, or its bytes are not a canonical id.
     #[must_use]
     pub fn id<T: RecordValue + ?Sized>(&self) -> Option<T::Id> {
         (self.kind == T::KIND).then(|| T::Id::from_key(&self.bytes)).flatten()
     }
 
-    /// The id as text, for people. What is no UTF-8 is replaced.
+    /// Returns the id as text for display. Invalid UTF-8 is replaced.
     #[must_use]
     pub fn text(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.bytes)
@@ -61,7 +62,7 @@ impl Key {
         Self::of::<Session>(&id)
     }
 
-    /// The session that a key of kind session names.
+    /// Returns the session id, if this is a session's key.
     #[must_use]
     pub fn as_session(&self) -> Option<SessionId> {
         self.id::<Session>()
@@ -85,7 +86,7 @@ impl Key {
         Self::of::<Load>(of)
     }
 
-    /// The key of what went through the processes of a partition.
+    /// The key of a partition's throughput record.
     #[must_use]
     pub fn throughput(id: &PartitionId) -> Self {
         Self::of::<Throughput>(id)
@@ -103,7 +104,7 @@ impl Key {
         Self::of::<Allocation>(id)
     }
 
-    /// The allocation that a key of kind allocation names.
+    /// Returns the allocation id, if this is an allocation's key.
     #[must_use]
     pub fn as_allocation(&self) -> Option<AllocationId> {
         self.id::<Allocation>()
@@ -135,7 +136,7 @@ impl Key {
         Self::of::<Partition>(id)
     }
 
-    /// The partition that a key of kind partition names.
+    /// Returns the partition id, if this is a partition's key.
     #[must_use]
     pub fn as_partition(&self) -> Option<PartitionId> {
         self.id::<Partition>()
@@ -147,13 +148,13 @@ impl Key {
         Self::of::<Connection>(id)
     }
 
-    /// The key of the state of a connection.
+    /// The key of a connection's status.
     #[must_use]
     pub fn connection_status(id: &ConnectionId) -> Self {
         Self::of::<ConnectionStatus>(id)
     }
 
-    /// The connection that a key of kind connection or connection status names.
+    /// Returns the connection id, if this is the key of a connection or of its status.
     #[must_use]
     pub fn as_connection(&self) -> Option<ConnectionId> {
         self.id::<Connection>().or_else(|| self.id::<ConnectionStatus>())
@@ -172,7 +173,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// Names a partition: `net/0`.
+/// The id of a partition: `net/0`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PartitionId {
     /// The network.
@@ -188,7 +189,7 @@ impl fmt::Display for PartitionId {
 }
 
 impl PartitionId {
-    /// Reads `net/0`. None when the text is no partition id, or not in its one canonical form.
+    /// Parses `net/0`. Returns `None` if `text` is invalid or not in canonical form.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (network, index) = text.split_once('/')?;
@@ -197,15 +198,15 @@ impl PartitionId {
     }
 }
 
-/// Names an allocation: `pool/17`, or `pool/17.1` when the same command made several of the pool.
-/// Its revision as number needs no counter, and ids sort in the order of arrival.
+/// The id of an allocation: `pool/17`, or `pool/17.1` if one command created several in the pool.
+/// Using the revision as the number needs no counter, and sorts ids in order of arrival.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AllocationId {
     /// The pool.
     pub pool: Name,
-    /// The revision at which it was asked for.
+    /// The revision at which the allocation was requested.
     pub number: u64,
-    /// Which of those that were made of the pool at that revision, from 0.
+    /// The zero-based index among the pool's allocations created at that revision.
     pub part: u32,
 }
 
@@ -220,7 +221,7 @@ impl fmt::Display for AllocationId {
 }
 
 impl AllocationId {
-    /// Reads `pool/17`. None when the text is no allocation id, or not in its one canonical form.
+    /// Parses `pool/17`. Returns `None` if `text` is invalid or not in canonical form.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (pool, numbers) = text.split_once('/')?;
@@ -231,8 +232,8 @@ impl AllocationId {
     }
 }
 
-/// Whose load it is: a worker's name, the id of a partition or connection, or an allocation's id after `allocation:`. A
-/// name has neither slash nor colon.
+/// The subject of a load: a worker name, a partition id, a connection id, or `allocation:` followed
+/// by an allocation id. These are unambiguous because names contain neither slash nor colon.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LoadId {
     /// A worker.
@@ -241,7 +242,7 @@ pub enum LoadId {
     Partition(PartitionId),
     /// An allocation.
     Allocation(AllocationId),
-    /// A connection: how much of its window is taken.
+    /// A connection. Its load is the used fraction of its flow-control window.
     Connection(ConnectionId),
 }
 
@@ -257,10 +258,10 @@ impl fmt::Display for LoadId {
 }
 
 impl LoadId {
-    /// What comes before an allocation's id.
+    /// The prefix of an allocation's id.
     pub(crate) const ALLOCATION: &'static str = "allocation:";
 
-    /// Reads a worker's name, or the id of a partition, a connection or an allocation.
+    /// Parses a worker name, or the id of a partition, a connection or an allocation.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if let Some(id) = text.strip_prefix(Self::ALLOCATION) {
@@ -276,7 +277,7 @@ impl LoadId {
     }
 }
 
-/// Names a connection: `net/0->net/1`. Both ends are of the same network.
+/// The id of a connection: `net/0->net/1`. Both ends are in the same network.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConnectionId {
     /// The network.
@@ -295,13 +296,13 @@ impl fmt::Display for ConnectionId {
 }
 
 impl ConnectionId {
-    /// The partition that sends, and the one that receives.
+    /// Returns the sending and the receiving partition.
     #[must_use]
     pub fn ends(&self) -> [PartitionId; 2] {
         [self.from, self.to].map(|index| PartitionId { network: self.network.clone(), index })
     }
 
-    /// Reads `net/0->net/1`. None when the text is no connection id, or not in its canonical form.
+    /// Parses `net/0->net/1`. Returns `None` if `text` is invalid or not in canonical form.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (from, to) = text.split_once("->")?;
@@ -314,8 +315,8 @@ impl ConnectionId {
     }
 }
 
-/// Names the window of a session. Its key is the session's bytes, so that windows are in the order
-/// in which sessions were opened.
+/// The id of a session's deduplication window. Its key is the session's bytes, so windows sort in
+/// the order in which sessions were opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WindowId(pub SessionId);
 
@@ -329,12 +330,12 @@ impl RecordId for WindowId {
     }
 }
 
-/// Names a reply that is kept for a session. Its key is the session's bytes, then the serial's.
+/// The id of a cached reply. Its key is the session's bytes followed by the sequence number's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplyId {
     /// The session.
     pub session: SessionId,
-    /// The request to which it is the reply.
+    /// The sequence number of the request.
     pub serial: Serial,
 }
 
@@ -357,7 +358,7 @@ pub enum KeyRange {
     Single(Key),
     /// Every key of the kind that begins with these bytes.
     Prefix(Kind, Bytes),
-    /// Every key of the kind in [start, end); an empty end is no bound.
+    /// Every key of the kind in [start, end). An empty end means no upper bound.
     Bounds {
         /// The kind of records.
         kind: Kind,
@@ -369,32 +370,33 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
-    /// Every key of a kind.
+    /// Returns the range of all keys of a kind.
     #[must_use]
     pub const fn all(kind: Kind) -> Self {
         Self::Prefix(kind, Bytes::new())
     }
 
-    /// Every key of a kind in a network; none when the kind is in no network.
+    /// Returns the range of a network's keys of one kind. It is empty if the kind does not belong
+    /// to networks.
     #[must_use]
     pub fn in_network(kind: Kind, network: &Name) -> Self {
         let nothing = || Self::Bounds { kind, start: "0".into(), end: "0".into() };
         kind.place().map_or_else(nothing, |place| place.range(kind, network))
     }
 
-    /// The allocations of a pool.
+    /// Returns the range of a pool's allocations.
     #[must_use]
     pub fn of_pool(pool: &Name) -> Self {
         Self::Prefix(Kind::Allocation, format!("{pool}/").into())
     }
 
-    /// The connections that begin at a partition.
+    /// Returns the range of a partition's outgoing connections.
     #[must_use]
     pub fn from_partition(id: &PartitionId) -> Self {
         Self::Prefix(Kind::Connection, format!("{id}->").into())
     }
 
-    /// The kind of records that it names.
+    /// Returns the kind of the records in the range.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self {
@@ -403,7 +405,7 @@ impl KeyRange {
         }
     }
 
-    /// Whether the range holds this key.
+    /// Returns whether the range contains this key.
     #[must_use]
     pub fn contains(&self, key: &Key) -> bool {
         match self {
@@ -415,7 +417,7 @@ impl KeyRange {
         }
     }
 
-    /// Where to start in the map, and for how long to go on: `start..` while [`Self::contains`].
+    /// Returns the lower bound for a scan. Iterate from it while [`Self::contains`] holds.
     #[must_use]
     pub fn start(&self) -> Bound<Key> {
         Bound::Included(match self {

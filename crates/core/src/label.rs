@@ -1,21 +1,21 @@
-//! Labels: what is said of workers, and what processes require of them.
+//! Labels: key-value attributes that workers declare and processes require.
 
 use std::collections::BTreeMap;
 
 use crate::{component::COMPONENT_LABEL, network::COMPONENT_BYTES_MAX, rejection::Rejection};
 
-/// Most labels of a worker, and most that a process requires.
+/// Maximum number of labels that a worker has, or that a process requires.
 pub const LABELS_MAX: usize = 64;
-/// Most bytes of the name of a label, and of its value.
+/// Maximum length of a label's name and of its value, in bytes.
 pub const LABEL_BYTES_MAX: usize = 256;
 
-/// Most labels of a worker that name components.
+/// Maximum number of component labels per worker.
 pub const COMPONENTS_MAX: usize = 1_024;
 
-/// Checks the labels of a worker, of which those that name components count apart.
+/// Validates a worker's labels. Component labels have their own limits.
 ///
 /// # Errors
-/// The rule that is broken, with the field.
+/// Fails with the violated rule and its field.
 pub(crate) fn validate_worker(labels: &BTreeMap<String, String>) -> Result<(), Rejection> {
     let is_component = |name: &str| name.starts_with(COMPONENT_LABEL);
     let (components, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -33,10 +33,10 @@ pub(crate) fn validate_worker(labels: &BTreeMap<String, String>) -> Result<(), R
     validate("labels", &others)
 }
 
-/// Checks labels that stand in a field.
+/// Validates labels, and reports errors under `field`.
 ///
 /// # Errors
-/// The rule that is broken, with the field.
+/// Fails with the violated rule and its field.
 pub(crate) fn validate(field: &str, labels: &BTreeMap<String, String>) -> Result<(), Rejection> {
     if labels.len() > LABELS_MAX {
         return Err(Rejection::invalid(field, format!("at most {LABELS_MAX}")));

@@ -1,4 +1,4 @@
-//! The pure domain of Quorate.
+//! Quorate's deterministic state machine and its data model.
 //!
 //! Owns the records, the commands, [`State`] and the one function that changes it, [`apply()`].
 //! The same commands in the same order give the same state, byte for byte, on every replica.

@@ -1,15 +1,15 @@
-//! Faults that can be planted, to show that the tests would find them.
+//! Mutation testing: deliberate bugs that can be enabled to show that the tests detect them.
 //!
 //! With the feature `mutations`, which no release build has, `plant` breaks one rule in the whole
-//! process. Without it [`planted`] is `false` at compile time, and every place that asks is
-//! compiled away. `cargo run --release -p quorate-testkit --features mutations --bin mutants`
-//! plants one after the other, and tells what caught each.
+//! process. Without it [`planted`] is `false` at compile time, and every check is compiled away.
+//! `cargo run --release -p quorate-testkit --features mutations --bin mutants` enables each in
+//! turn, and reports what caught it.
 //!
-//! Must not be asked for anything but a fault: what a build does without one is what it does.
+//! Must be used only to inject faults: a build with no active mutation behaves like a normal one.
 
 use std::fmt;
 
-/// A rule that is broken.
+/// A deliberate bug that breaks one rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each says what it breaks: see `Mutation::broken`")]
 pub enum Mutation {
@@ -34,7 +34,7 @@ pub enum Mutation {
 }
 
 impl Mutation {
-    /// Those of the flow of messages between workers.
+    /// The mutations of the message flow between workers.
     pub const OF_MESSAGES: [Self; 5] = [
         Self::FinishedEarly,
         Self::ForgottenResend,
@@ -43,7 +43,7 @@ impl Mutation {
         Self::CountedTwice,
     ];
 
-    /// Those of coordinators.
+    /// The mutations of coordinators.
     pub const ALL: [Self; 13] = [
         Self::StaleRead,
         Self::ReadWithoutQuorum,
@@ -60,7 +60,7 @@ impl Mutation {
         Self::KeptEpoch,
     ];
 
-    /// What it is called on a command line.
+    /// Returns the mutation's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -85,7 +85,7 @@ impl Mutation {
         }
     }
 
-    /// What it breaks, for a person.
+    /// Returns a human-readable description of what the mutation breaks.
     #[must_use]
     pub const fn broken(self) -> &'static str {
         match self {
@@ -120,7 +120,7 @@ impl fmt::Display for Mutation {
 #[cfg(feature = "mutations")]
 pub use on::{plant, planted};
 
-/// Whether this rule is broken: no.
+/// Returns whether a mutation is active: always false without the feature `mutations`.
 #[cfg(not(feature = "mutations"))]
 #[inline(always)]
 #[must_use]
@@ -134,19 +134,19 @@ mod on {
 
     use super::Mutation;
 
-    /// 0: none; else one more than the mutation's place.
+    /// The active mutation's index plus one, or 0 if none is active.
     static PLANTED: AtomicU8 = AtomicU8::new(0);
 
     fn number(mutation: Mutation) -> u8 {
         mutation as u8 + 1
     }
 
-    /// Breaks this rule, and no other, in the whole process from now on. None: no rule.
+    /// Makes this the only active mutation in the whole process. `None` deactivates all.
     pub fn plant(mutation: Option<Mutation>) {
         PLANTED.store(mutation.map_or(0, number), Ordering::Relaxed);
     }
 
-    /// Whether this rule is broken.
+    /// Returns whether this mutation is active.
     #[must_use]
     pub fn planted(mutation: Mutation) -> bool {
         PLANTED.load(Ordering::Relaxed) == number(mutation)

@@ -1,6 +1,7 @@
 //! Names of networks, processes, workers and settings.
 //!
-//! Invariant: a [`Name`] matches `[A-Za-z0-9][A-Za-z0-9._-]{0,127}`; it is checked once, when made.
+//! Invariant: a [`Name`] matches `[A-Za-z0-9][A-Za-z0-9._-]{0,127}`; it is validated once, on
+//! construction.
 
 use std::{fmt, sync::Arc};
 
@@ -10,24 +11,24 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(Arc<str>);
 
-/// The text is no valid name.
+/// The error for a string that is not a valid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a name: it must match {}", Name::PATTERN)]
 pub struct InvalidName {
-    /// The text, cut to at most 64 characters.
+    /// The rejected string, truncated to 64 characters.
     pub text: String,
 }
 
 impl Name {
-    /// What a name looks like, for error messages.
+    /// The pattern of valid names, for error messages.
     pub const PATTERN: &'static str = "[A-Za-z0-9][A-Za-z0-9._-]{0,127}";
-    /// Most bytes of a name.
+    /// Maximum length of a name, in bytes.
     pub const LEN_MAX: usize = 128;
 
-    /// Checks and makes a name.
+    /// Validates `text` as a name.
     ///
     /// # Errors
-    /// [`InvalidName`] when the text does not match [`Name::PATTERN`].
+    /// Fails with `InvalidName` if `text` does not match [`Name::PATTERN`].
     pub fn new(text: &str) -> Result<Self, InvalidName> {
         let valid = text.len() <= Self::LEN_MAX
             && text.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -39,7 +40,7 @@ impl Name {
         }
     }
 
-    /// The text.
+    /// Returns the name as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

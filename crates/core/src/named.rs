@@ -1,7 +1,7 @@
-//! Enums without data that callers read: states, outcomes, reasons. One definition gives the names in
-//! text and JSON and the numbers on the wire, so that nobody else lists them.
+//! Fieldless enums that clients read: states, outcomes, reasons. One definition provides the names
+//! in text and JSON and the numbers on the wire, so no other code lists them.
 //!
-//! Invariant: on disk and on the wire they are known by their place in the list. New ones go to the end.
+//! Invariant: on disk and on the wire, variants are identified by position. New ones go at the end.
 
 macro_rules! named_enums {
     ($(
@@ -9,7 +9,7 @@ macro_rules! named_enums {
         $name:ident {
             $($(#[$variant_doc:meta])+ $variant:ident = $text:literal,)+
         }
-        // Variants that are not in `ALL`, whose length was released.
+        // Variants that are not in `ALL`, because its length is released API.
         $(added { $($(#[$added_doc:meta])+ $added:ident = $added_text:literal,)+ })?
     )+) => {$(
         $(#[$doc])+
@@ -23,10 +23,10 @@ macro_rules! named_enums {
         }
 
         impl $name {
-            /// All of them as of release 0.1, in this order.
+            /// All variants as of release 0.1, in declaration order.
             pub const ALL: [Self; [$($text),+].len()] = [$(Self::$variant),+];
 
-            /// Its name in text and JSON.
+            /// Returns the name used in text and JSON.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
@@ -35,13 +35,13 @@ macro_rules! named_enums {
                 }
             }
 
-            /// Its number on the wire: its place in the list, from 1.
+            /// Returns the number used on the wire: the variant's position, starting at 1.
             #[must_use]
             pub const fn number(self) -> i32 {
                 self as i32 + 1
             }
 
-            /// The one with this number on the wire. None: there is none.
+            /// Returns the variant with this wire number, if any.
             #[must_use]
             pub fn from_number(number: i32) -> Option<Self> {
                 let mut all = Self::ALL.into_iter()$(.chain([$(Self::$added),+]))?;

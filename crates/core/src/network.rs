@@ -1,7 +1,7 @@
-//! What a valid network description is, and its canonical form.
+//! Validation and canonical form of network specs.
 //!
-//! Used by apply, and by whoever wants to tell early: errors name the field in the order in which
-//! the caller gave it. Must not know how networks are partitioned.
+//! Used by apply, and by callers that want to fail early. Errors refer to fields by their position
+//! in the caller's input. Must not know how networks are partitioned.
 
 use std::collections::BTreeMap;
 
@@ -13,28 +13,28 @@ use crate::{
     setting::Settings,
 };
 
-/// Longest name of a component, bytes.
+/// Maximum length of a component name, in bytes.
 pub const COMPONENT_BYTES_MAX: usize = 256;
-/// Most parallel instances of a process.
+/// Maximum number of parallel instances of a process.
 pub const PARALLELISM_MAX: u32 = 4096;
-/// Most kinds of resources that a process may need.
+/// Maximum number of distinct resources that a process may need.
 pub const RESOURCES_MAX: usize = 32;
 
 impl NetworkSpec {
-    /// Brings it into canonical order: processes by id, connections by (from, to). Two valid specs
-    /// mean the same if and only if their canonical forms are equal.
+    /// Sorts the spec into canonical order: processes by id, connections by (from, to). Two valid
+    /// specs are equivalent if and only if their canonical forms are equal.
     pub fn canonicalize(&mut self) {
         self.processes.sort_by(|a, b| a.id.cmp(&b.id));
         self.connections.sort_by(|a, b| (&a.from, &a.to).cmp(&(&b.from, &b.to)));
     }
 
-    /// Checks it, in any order of processes and connections. A policy that leaves choices open is
-    /// valid here; see [`NetworkSpec::validate_chosen`].
+    /// Validates the spec, whose processes and connections may be in any order. A policy that
+    /// leaves choices open is valid here; see [`NetworkSpec::validate_chosen`].
     ///
     /// A connection from a process to itself is valid: it never crosses partitions.
     ///
     /// # Errors
-    /// The first rule that is broken, with the path of the field.
+    /// Fails with the first violated rule and the path of its field.
     pub fn validate(&self, limits: &Settings) -> Result<(), Rejection> {
         let processes = self.processes.len() as u64;
         if processes == 0 {
@@ -51,10 +51,11 @@ impl NetworkSpec {
         self.validate_connections(&ids)
     }
 
-    /// Checks what [`NetworkSpec::validate`] leaves open: that the policy is chosen.
+    /// Checks that the policy names a partition count and a strategy, which
+    /// [`NetworkSpec::validate`] does not require.
     ///
     /// # Errors
-    /// The rule that is broken, with the path of the field.
+    /// Fails with the violated rule and the path of its field.
     pub fn validate_chosen(&self) -> Result<(), Rejection> {
         if self.policy.partitions == 0 {
             return Err(Rejection::invalid("policy.partitions", "must be at least 1"));
@@ -90,7 +91,7 @@ impl NetworkSpec {
         }
     }
 
-    /// Checks each process and their sum; gives each id's place.
+    /// Validates each process and their total demand. Returns each id's index.
     fn validate_processes(&self) -> Result<BTreeMap<&Name, usize>, Rejection> {
         let mut ids = BTreeMap::new();
         let mut total = BTreeMap::new();
@@ -159,7 +160,7 @@ fn validate_process(at: usize, process: &Process) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// What a network needs must be countable, resource by resource.
+/// Adds a process's demand to `total`. Fails if the sum of a resource overflows.
 fn add_demand(
     total: &mut BTreeMap<Name, u64>,
     at: usize,
@@ -176,13 +177,14 @@ fn add_demand(
     Ok(())
 }
 
-/// The entry that says of a network what is not part of its description: how it is scaled and what workers must know.
+/// Returns the key of the entry that holds a network's options, which are not part of its spec:
+/// scaling and worker configuration.
 #[must_use]
 pub fn options_key(network: &Name) -> String {
     format!("networks/{network}/options")
 }
 
-/// The demand of all processes at their least parallelism.
+/// Returns the total demand of the processes at their minimum parallelism.
 pub(crate) fn demand<'a>(processes: impl IntoIterator<Item = &'a Process>) -> Resources {
     let mut demand = Resources::default();
     for process in processes {

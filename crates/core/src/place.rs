@@ -1,5 +1,5 @@
-//! Where in a network a record is, as its key says: what filters by network and by partition look
-//! at, and the ranges in which they can match.
+//! The position of a record within a network, derived from its key. Filters by network and by
+//! partition use it to match keys and to choose the ranges to scan.
 //!
 //! ```text
 //! Network       net
@@ -7,7 +7,7 @@
 //! Connection    net/0->net/1
 //! ```
 //!
-//! Invariant: many filters look at every change, so nothing is allocated for one.
+//! Invariant: matching does not allocate, because many filters inspect every change.
 
 use crate::{
     key::{Key, KeyRange, PartitionId},
@@ -15,7 +15,7 @@ use crate::{
     name::Name,
 };
 
-/// What the keys of a kind say of networks. Keys of another form are in no network.
+/// The form in which a kind's keys refer to a network. Keys of any other form belong to no network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     /// A network.
@@ -27,7 +27,7 @@ pub(crate) enum Place {
 }
 
 impl Place {
-    /// Whether a key is in a network.
+    /// Returns whether a key belongs to `network`.
     pub(crate) fn is_in(self, key: &[u8], network: &Name) -> bool {
         let Some(rest) = key.strip_prefix(network.as_str().as_bytes()) else { return false };
         match self {
@@ -36,7 +36,7 @@ impl Place {
         }
     }
 
-    /// Whether a key names a partition, alone or with another one.
+    /// Returns whether a key names `partition`, alone or as one end of a connection.
     pub(crate) fn touches(self, key: &[u8], partition: &PartitionId) -> bool {
         match self {
             Self::Network => false,

@@ -1,7 +1,7 @@
-//! Pools of resources, who shares them, and what was asked for and granted of them.
+//! Resource pools, their tenants and their allocations.
 //!
-//! Owns the shapes. How they change is in `apply`, the rules that span records in
-//! [`crate::invariant`].
+//! Defines the types. `apply` changes them, and [`crate::invariant`] checks the rules that span
+//! records.
 
 use std::collections::BTreeMap;
 
@@ -16,69 +16,71 @@ use crate::{
     sums::Sums,
 };
 
-/// What there is of some resources, and who may have it.
+/// A pool of resources that tenants share.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pool {
-    /// What there is. Of a resource that is absent there is nothing.
+    /// The total amount of each resource. An absent resource has capacity 0.
     pub capacity: Resources,
-    /// Who may have it, by name. All guarantees together are at most the capacity.
+    /// The tenants, by name. Their guarantees total at most the capacity.
     pub tenants: BTreeMap<Name, Tenant>,
-    /// How it is shared.
+    /// The timeouts that govern sharing.
     pub policy: PoolPolicy,
 }
 
-/// Somebody who shares a pool.
+/// A tenant's entitlements in a pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
-    /// How much it counts beside the others; at least 1.
+    /// The tenant's fair-share weight relative to the others. At least 1.
     pub weight: u64,
-    /// What it is served first, and others may lose grants for.
+    /// Capacity reserved for this tenant. Other tenants' grants may be preempted to provide it.
     pub guarantee: Resources,
-    /// The most it is granted, by resource. Without a limit for those that are absent.
+    /// The maximum granted to this tenant, by resource. An absent resource is unlimited.
     pub limit: BTreeMap<Name, u64>,
-    /// Who takes turns before others; higher first.
+    /// The scheduling priority among tenants. Higher values are served first.
     pub priority: u32,
 }
 
 impl Default for Tenant {
-    /// One that counts once, with no guarantee and no limit.
+    /// Returns a tenant with weight 1, no guarantee and no limit.
     fn default() -> Self {
         Self { weight: 1, guarantee: Resources::default(), limit: BTreeMap::new(), priority: 0 }
     }
 }
 
-/// How a pool is shared.
+/// The timeouts that govern how a pool is shared.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolPolicy {
-    /// How long the holder of a grant that is revoked may keep it, milliseconds.
+    /// The time for which the holder of a revoked grant may keep it, in milliseconds.
     pub grace_ms: u64,
-    /// After which wait room is held for an allocation, milliseconds; 0: never.
+    /// The waiting time after which capacity is reserved for an allocation, in milliseconds. 0
+    /// means never.
     pub starving_after_ms: u64,
-    /// After which time without use a grant ends, milliseconds; 0: never.
+    /// The time without use after which a grant ends, in milliseconds. 0 means never.
     pub idle_timeout_ms: u64,
 }
 
-/// An amount of a pool that a tenant asked for. It is granted whole or not at all.
+/// A tenant's request for resources from a pool. It is granted in full or not at all.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allocation {
-    /// For whom it counts.
+    /// The tenant that the allocation is charged to.
     pub tenant: Name,
-    /// How much. Never nothing.
+    /// The requested resources. Never empty.
     pub amount: Resources,
-    /// Who goes first among the same tenant's; higher first.
+    /// The priority among the same tenant's requests. Higher values are served first.
     pub priority: u32,
-    /// With whom it ends.
+    /// The allocation is released when this holder ends.
     pub holder: Holder,
-    /// Since when it waits, or waited for its grant; milliseconds since 1970.
+    /// When the allocation last began to wait for a grant, in milliseconds since the Unix epoch.
     pub waiting_since_ms: u64,
-    /// What became of it so far.
+    /// The current lifecycle state.
     pub state: AllocationState,
-    /// Whether a network's policy requires it for a partition, and nobody asked for it.
+    /// Whether a network's policy requires the allocation for a partition, as opposed to a client
+    /// requesting it.
     pub required: bool,
 }
 
 impl Allocation {
-    /// Its grant, when it has one.
+    /// Returns the current grant, including one that is being revoked.
     #[must_use]
     pub fn grant(&self) -> Option<&AllocationGrant> {
         match &self.state {
@@ -89,7 +91,7 @@ impl Allocation {
         }
     }
 
-    /// The session with which it, or its grant, ends.
+    /// Returns the session that the allocation or its grant is bound to.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         match self.holder {
@@ -99,37 +101,37 @@ impl Allocation {
     }
 }
 
-/// With whom an allocation ends.
+/// The session or partition that an allocation's lifetime is bound to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Holder {
-    /// It is gone with the session.
+    /// The allocation is deleted when this session ends.
     Session(SessionId),
-    /// It is gone with the partition. Its grant ends with the ownership of the partition, and it
-    /// waits for another one then.
+    /// The allocation is deleted with this partition. Its grant ends with the partition's
+    /// ownership, and it then waits for a new grant.
     Partition(PartitionId),
 }
 
-/// What became of an allocation so far.
+/// The lifecycle state of an allocation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum AllocationState {
-    /// It waits for its turn.
+    /// The allocation is waiting for a grant.
     Waiting,
-    /// It may be used.
+    /// The resources may be used.
     Granted(AllocationGrant),
-    /// It may be used until it ends, which its holder is asked for.
+    /// The holder has been asked to release the grant, and may use it until it ends.
     Revoking {
         /// The grant.
         grant: AllocationGrant,
-        /// Until when, milliseconds since 1970.
+        /// The end of the grace period, in milliseconds since the Unix epoch.
         until_ms: u64,
-        /// Why.
+        /// The reason for the preemption.
         why: Preemption,
     },
 }
 
 impl AllocationState {
-    /// Its name in text and JSON.
+    /// Returns the name used in text and JSON.
     #[must_use]
     pub const fn as_str(&self) -> &'static str {
         match self {
@@ -139,7 +141,7 @@ impl AllocationState {
         }
     }
 
-    /// Its number on the wire.
+    /// Returns the number used on the wire.
     #[must_use]
     pub const fn number(&self) -> i32 {
         match self {
@@ -153,33 +155,33 @@ impl AllocationState {
 /// A grant of an allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllocationGrant {
-    /// Which: grows with every grant and is never reused.
+    /// The grant's fencing token. It increases with every grant and is never reused.
     pub epoch: Epoch,
-    /// Whose it is: the holder's session, or that of its partition's owner.
+    /// The session that holds the grant: the holder's, or that of the partition's owner.
     pub session: SessionId,
     /// When it was granted, milliseconds since 1970.
     pub at_ms: u64,
 }
 
-/// Why a grant is revoked: another tenant is below its guarantee.
+/// The reason why a grant is revoked: another tenant is below its guarantee.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preemption {
-    /// The allocation that waits for it.
+    /// The waiting allocation that needs the resources.
     pub request: AllocationId,
-    /// Who is below its guarantee.
+    /// The tenant that is below its guarantee.
     pub tenant: Name,
     /// A resource that is lacking.
     pub resource: Name,
 }
 
-/// Most resources of one pool, and of one amount.
+/// Maximum number of distinct resources in a pool or an amount.
 pub(crate) const RESOURCES_MAX: usize = 64;
 
 impl Pool {
-    /// Checks what can be checked without looking at what is granted.
+    /// Validates the pool without regard to existing grants.
     ///
     /// # Errors
-    /// The rejection that names the field and the rule.
+    /// Fails with the violated rule and its field.
     pub(crate) fn validate(&self) -> Result<(), Rejection> {
         if self.capacity.len() > RESOURCES_MAX {
             let rule = format!("at most {RESOURCES_MAX} resources, not {}", self.capacity.len());
@@ -216,10 +218,10 @@ impl Pool {
     }
 }
 
-/// An amount that can be asked for.
+/// Validates the amount of an allocation.
 ///
 /// # Errors
-/// The rejection that names the rule.
+/// Fails with the violated rule.
 pub(crate) fn validate_amount(amount: &Resources) -> Result<(), Rejection> {
     match amount.len() {
         0 => Err(Rejection::invalid("amount", "something of at least one resource")),

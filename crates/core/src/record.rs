@@ -1,7 +1,7 @@
-//! What records hold, but for those kinds that have a module of their own.
+//! The value types of records, except for kinds that have their own module.
 //!
-//! Owns the shapes. Which kinds there are is in [`crate::kind`], the rules that span records in
-//! [`crate::invariant`].
+//! Defines only the types. `crate::kind` lists the kinds, and [`crate::invariant`] checks the rules
+//! that span records.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,13 +23,13 @@ use crate::{
 /// A value with its revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versioned<T> {
-    /// The revision that created it.
+    /// The revision that created the record.
     pub created: Revision,
-    /// The revision that changed it last.
+    /// The revision of the record's last change.
     pub modified: Revision,
-    /// How many times it was written since it was created: 1 after creation.
+    /// The number of writes since the record was created, starting at 1.
     pub version: u64,
-    /// What it holds.
+    /// The stored value.
     pub value: T,
 }
 
@@ -38,7 +38,8 @@ pub struct Versioned<T> {
 pub struct Entry {
     /// The user's bytes.
     pub value: Bytes,
-    /// The session with which the entry ends. None: it stays until it is deleted.
+    /// The session that the entry is bound to and deleted with. `None` keeps it until it is deleted
+    /// explicitly.
     pub session: Option<SessionId>,
 }
 
@@ -49,28 +50,28 @@ impl<T: Into<Bytes>> From<T> for Entry {
     }
 }
 
-/// A client that shows that it is alive.
+/// A client's lease, which stays alive through keep-alives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
-    /// How long it lives after its last keep-alive, milliseconds.
+    /// The time to live after the last keep-alive, in milliseconds.
     pub ttl_ms: u64,
-    /// What its holder calls itself. May be empty.
+    /// A label that identifies the client. May be empty.
     pub label: Arc<str>,
 }
 
 /// An observed load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
-    /// Parts per million of what it could take.
+    /// The utilization, in parts per million of capacity.
     pub load_ppm: u64,
 }
 
-/// A coordinator that was added or removed at run time. Keeps its id from being used again.
+/// A coordinator that was added or removed at run time. The record prevents reuse of its id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Where its peers reach it, host:port. Empty for an initial member that was removed.
+    /// The address for peers, as `host:port`. Empty for an initial member that was removed.
     pub peer: String,
-    /// Where clients reach it, host:port. Empty for an initial member that was removed.
+    /// The address for clients, as `host:port`. Empty for an initial member that was removed.
     pub client: String,
     /// Whether it may be part of the cluster.
     pub state: MemberState,
@@ -86,36 +87,37 @@ named_enums! {
     }
 }
 
-/// How far the holder of a session has the replies to its requests.
+/// A session's deduplication window: how far its holder has acknowledged replies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Window {
-    /// It has the replies to all serials up to this one; they are forgotten.
+    /// The sequence number up to which the holder has all replies. Those replies are no longer
+    /// cached.
     pub acknowledged: Serial,
-    /// What the replies kept count for against `session_reply_bytes_max`.
+    /// The accounted size of the cached replies, which `session_reply_bytes_max` limits.
     pub bytes: u64,
 }
 
-/// The first reply to a request of a session.
+/// The cached first reply to a request, which is returned to retries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptReply {
     /// The digest of the request.
     pub digest: u64,
-    /// What it came to.
+    /// The outcome of the request.
     pub outcome: Outcome,
 }
 
 /// A process that can own partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Worker {
-    /// Where its peers reach it, host:port.
+    /// The address for other workers, as `host:port`.
     pub address: String,
-    /// What it can give.
+    /// The resources that the worker offers.
     pub capacity: Resources,
-    /// What placement may ask for, such as zone=a.
+    /// Labels that placement matches against the requirements of processes, such as `zone=a`.
     pub labels: BTreeMap<String, String>,
     /// Whether partitions may be placed on it.
     pub state: WorkerState,
-    /// The session that registered it. None: it is down.
+    /// The session that registered the worker. `None` if the worker is down.
     pub session: Option<SessionId>,
 }
 
@@ -124,11 +126,11 @@ named_enums! {
     WorkerState {
         /// Registered, not ready yet.
         Joining = "joining",
-        /// Takes partitions.
+        /// Accepts partitions.
         Active = "active",
-        /// Gives its partitions away and takes none.
+        /// Releases its partitions and accepts no new ones.
         Draining = "draining",
-        /// Lost or gone.
+        /// Its session has ended.
         Down = "down",
     }
 }
@@ -136,42 +138,42 @@ named_enums! {
 /// A network of processes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// What the user described, in canonical order.
+    /// The user's spec, in canonical order.
     pub spec: NetworkSpec,
-    /// Counts the changes of the spec, from 1.
+    /// The version of the spec. Starts at 1 and increases with every change.
     pub generation: Generation,
 }
 
-/// What a user describes.
+/// The user's description of a network.
 ///
-/// Canonical: processes sorted by id, connections sorted by (from, to). What is valid is in
-/// [`crate::network`].
+/// In canonical form, processes are sorted by id and connections by (from, to). [`crate::network`]
+/// defines what is valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkSpec {
     /// The processes.
     pub processes: Vec<Process>,
     /// The directed connections between them.
     pub connections: Vec<ProcessEdge>,
-    /// How it is partitioned.
+    /// The partitioning policy.
     pub policy: PartitionPolicy,
-    /// By which rules its partitions are connected; what it does not say, the settings do.
+    /// The policy of connections between partitions. Unset fields default to the cluster's
+    /// settings.
     pub connection: ConnectionPolicy,
 }
 
-/// How a network is partitioned. Chosen: the first two fields were filled in when the network was
-/// applied.
+/// The partitioning policy of a network. It is *chosen* once `partitions` and `strategy` are filled
+/// in, which happens when the network is applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionPolicy {
-    /// How many partitions, 1 to the number of processes.
+    /// The number of partitions, from 1 to the number of processes.
     pub partitions: u32,
     /// The strategy's name.
     pub strategy: Name,
-    /// How large the partitions are to be in proportion to each other, by number; each at least 1.
-    /// Empty: all alike.
+    /// The relative size of each partition, by number; each at least 1. Empty means equal sizes.
     pub shares: Vec<u32>,
-    /// The pool of which each partition requires what it needs. None: of none.
+    /// The pool from which each partition's demand is allocated, if any.
     pub pool: Option<Name>,
-    /// For which of the pool's tenants that counts. Given exactly when the pool is.
+    /// The tenant that those allocations are charged to. Set if and only if `pool` is.
     pub tenant: Option<Name>,
 }
 
@@ -179,7 +181,8 @@ impl PartitionPolicy {
     /// The strategy's name that leaves the choice to the coordinator. Never in a stored network.
     pub const CHOOSE: &'static str = "default";
 
-    /// How many partitions it asks for: one per share where it gives no number. 0: it does not say.
+    /// Returns the requested number of partitions: `partitions`, or else the number of shares. 0
+    /// means unspecified.
     #[must_use]
     pub fn count(&self) -> u32 {
         match self.partitions {
@@ -188,15 +191,15 @@ impl PartitionPolicy {
         }
     }
 
-    /// The pool that it names, with the tenant.
+    /// Returns the pool and the tenant, if the policy names them.
     #[must_use]
     pub fn source(&self) -> Option<(&Name, &Name)> {
         self.pool.as_ref().zip(self.tenant.as_ref())
     }
 }
 
-/// Left to the coordinator, as in a spec that does not say: 0 partitions, all alike, the strategy
-/// [`PartitionPolicy::CHOOSE`]; of no pool.
+/// Leaves all choices to the coordinator, like a spec without a policy: 0 partitions, equal sizes,
+/// the strategy [`PartitionPolicy::CHOOSE`] and no pool.
 impl Default for PartitionPolicy {
     fn default() -> Self {
         let strategy = Name::new(Self::CHOOSE).expect("the text is a valid name");
@@ -207,17 +210,18 @@ impl Default for PartitionPolicy {
 /// One process of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
-    /// Unique in its network.
+    /// The process id, unique within its network.
     pub id: Name,
-    /// What runs: a name that the worker knows.
+    /// The name of the component to run, which the worker must know.
     pub component: String,
-    /// What one instance of it needs.
+    /// The resources that one instance needs.
     pub needs: Resources,
     /// How many instances may run in parallel.
     pub parallelism: Parallelism,
     /// The labels that its worker must have.
     pub requires: BTreeMap<String, String>,
-    /// Its affinity group: all its processes are in one partition. Groups are those of one network.
+    /// Its affinity group, whose processes all share one partition. Groups are scoped to one
+    /// network.
     pub affinity: Option<Name>,
     /// Its anti-affinity group: no two of its processes are in one partition, and no two of those
     /// partitions on one worker.
@@ -225,7 +229,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// One that needs nothing, runs once and has no constraints.
+    /// Creates a process with one instance, no resource needs and no constraints.
     #[must_use]
     pub fn new(id: Name, component: impl Into<String>) -> Self {
         Self {
@@ -243,9 +247,9 @@ impl Process {
 /// Bounds of parallelism: `1 <= min <= max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parallelism {
-    /// The fewest instances.
+    /// The minimum number of instances.
     pub min: u32,
-    /// The most instances.
+    /// The maximum number of instances.
     pub max: u32,
 }
 
@@ -265,18 +269,18 @@ pub struct ProcessEdge {
 pub struct Partition {
     /// The processes, sorted by id. Never empty.
     pub processes: Vec<PlacedProcess>,
-    /// What they need together, parallelism included.
+    /// The total resources that the processes need, including their parallelism.
     pub demand: Resources,
-    /// Declared load: [`Resources::dominant_share_ppm`] of what the network needs at the least
-    /// parallelism of its processes, so that scaling one changes no other partition.
+    /// The declared load: the [`Resources::dominant_share_ppm`] of the network's demand at minimum
+    /// parallelism, so that scaling one process changes no other partition.
     pub load_ppm: u64,
-    /// Who owns it.
+    /// The current owner, if any.
     pub owner: Option<Owner>,
-    /// The epoch of its last grant, or of its owner's last change of processes.
+    /// The epoch of the last grant, or of the last change to the processes while owned.
     pub epoch: Option<Epoch>,
-    /// What it is doing.
+    /// The ownership state.
     pub state: PartitionState,
-    /// The worker that is to have it next, when it is being moved.
+    /// The target worker, while the partition is being moved.
     pub target: Option<Name>,
     /// The labels that its worker must have: all that its processes require.
     pub requires: BTreeMap<String, String>,
@@ -285,7 +289,7 @@ pub struct Partition {
     pub apart: BTreeSet<Name>,
 }
 
-/// Who owns a partition: one incarnation of a worker.
+/// The owner of a partition: one incarnation of a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     /// The worker.
@@ -304,16 +308,16 @@ pub struct PlacedProcess {
 }
 
 named_enums! {
-    /// What a partition is doing.
+    /// The ownership state of a partition.
     PartitionState {
-        /// Nobody owns it.
+        /// The partition has no owner.
         Unassigned = "unassigned",
         /// Its owner runs it.
         Assigned = "assigned",
         /// Its owner is asked to release it.
         Releasing = "releasing",
-        /// Its network does not have it any more; its owner is asked to release it. Goes with the
-        /// ownership.
+        /// A tombstone: the network no longer has the partition, and its owner is asked to release
+        /// it. The record is deleted when the ownership ends.
         Deleted = "deleted",
     }
 }

@@ -1,8 +1,9 @@
-//! Why a command was rejected. A rejection is a deterministic answer: logged with the command,
-//! replayed with it, returned to the caller. It changed nothing.
+//! Rejections of commands. A rejection is a deterministic outcome: replaying the log reproduces it,
+//! and it is returned to the caller. A rejected command changes nothing.
 //!
-//! Invariant: members of different releases make the same texts while they apply. The reply that a session
-//! keeps has them, and counts in the state hash: such a text changes only as an apply rule does.
+//! Invariant: members of different releases produce identical rejection texts in apply. Cached
+//! replies contain those texts and are part of the state hash, so changing one needs a feature
+//! level, like any rule of apply.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,12 +17,12 @@ pub struct Rejection {
     pub field: String,
     /// The rule that it broke: `at most 1048576 bytes`. May be empty.
     pub rule: String,
-    /// The whole story for a person.
+    /// The full human-readable message.
     pub message: String,
 }
 
 impl Rejection {
-    /// A field broke a rule.
+    /// Creates the rejection for a field that violates a rule.
     #[must_use]
     pub fn invalid(field: impl Into<String>, rule: impl Into<String>) -> Self {
         let (field, rule) = (field.into(), rule.into());
@@ -29,7 +30,8 @@ impl Rejection {
         Self { reason: Reason::InvalidField, field, rule, message }
     }
 
-    /// A limit was exceeded: `field` has `actual`, the `limit` setting allows `max`.
+    /// Creates the rejection for an exceeded limit: `field` has `actual`, and the setting `limit`
+    /// allows `max`.
     #[must_use]
     pub fn limit(field: impl Into<String>, limit: &str, actual: u64, max: u64) -> Self {
         let field = field.into();
@@ -38,8 +40,8 @@ impl Rejection {
         Self { reason: Reason::LimitExceeded, field, rule, message }
     }
 
-    /// The same, told to a caller whose request is only the part of the command at `path`:
-    /// `success[0].put.value` becomes `value` within `success[0].put`.
+    /// Makes the field path relative to `path`, for a caller whose request is only that part of the
+    /// command: `success[0].put.value` becomes `value` within `success[0].put`.
     #[must_use]
     pub fn seen_from(mut self, path: &str) -> Self {
         if let Some(rest) = self.field.strip_prefix(path).and_then(|rest| rest.strip_prefix('.')) {
@@ -49,7 +51,7 @@ impl Rejection {
         self
     }
 
-    /// Any other rejection.
+    /// Creates a rejection without a field or a rule.
     #[must_use]
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, field: String::new(), rule: String::new(), message: message.into() }
@@ -63,25 +65,25 @@ named_enums! {
         InvalidField = "INVALID_FIELD",
         /// A limit was exceeded.
         LimitExceeded = "LIMIT_EXCEEDED",
-        /// What was asked for does not exist.
+        /// The requested object does not exist.
         NotFound = "NOT_FOUND",
-        /// What was to be created exists.
+        /// The object to be created already exists.
         AlreadyExists = "ALREADY_EXISTS",
-        /// What the plan was based on has changed.
+        /// The state that the plan was based on has changed.
         StalePlan = "STALE_PLAN",
         /// A rule that spans records would be broken.
         PreconditionFailed = "PRECONDITION_FAILED",
         /// The session has ended.
         SessionExpired = "SESSION_EXPIRED",
-        /// The serial is at or below what the session has acknowledged.
+        /// The request's sequence number is at or below the one that the session has acknowledged.
         SerialTooOld = "SERIAL_TOO_OLD",
         /// The ownership epoch is not the newest, or the ownership has ended.
         StaleEpoch = "STALE_EPOCH",
-        /// There is not as much of a resource.
+        /// A resource has insufficient capacity.
         CapacityExceeded = "CAPACITY_EXCEEDED",
-        /// Some member may not know what was asked for.
+        /// The request needs a higher feature level, which some member may not support.
         LevelTooLow = "LEVEL_TOO_LOW",
-        /// Who asks may not do that.
+        /// The caller lacks a required permission.
         PermissionDenied = "PERMISSION_DENIED",
     }
     added {

@@ -1,4 +1,4 @@
-//! What the caller of a command gets back. Part of the replicated history: same on every replica.
+//! The results of commands. They are deterministic, and identical on every replica.
 
 use std::sync::Arc;
 
@@ -21,75 +21,75 @@ pub type KeyedRecord = (Key, Arc<Versioned<Record>>);
 pub struct Outcome {
     /// The revision of the state right after the command.
     pub revision: Revision,
-    /// What came of it.
+    /// The reply, or the reason why the command was rejected.
     pub result: Result<Reply, Rejection>,
 }
 
-/// What an accepted command returns.
+/// The result of an accepted command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Reply {
-    /// Of a transaction.
+    /// The result of a transaction.
     Transaction(TransactionReply),
-    /// Of a network that was applied.
+    /// The result of applying a network.
     ApplyNetwork {
-        /// What was done.
+        /// Whether the network was created, updated or unchanged.
         outcome: ApplyOutcome,
         /// The network's generation now.
         generation: Generation,
     },
-    /// Of a network that was deleted.
+    /// The result of deleting a network.
     DeleteNetwork {
-        /// How many partitions went with it.
+        /// The number of partitions that were deleted with it.
         partitions: u32,
-        /// How many connections went with it.
+        /// The number of connections that were deleted with it.
         connections: u32,
     },
-    /// Of a session that was opened.
+    /// The result of opening a session.
     OpenSession {
         /// The session.
         id: SessionId,
-        /// How long it lives after its last keep-alive, milliseconds.
+        /// The time to live after the last keep-alive, in milliseconds.
         ttl_ms: u64,
     },
-    /// Of a command that only says that it was done.
+    /// Success, for a command that returns no data.
     Done,
-    /// Of a command about several records.
+    /// The result of a command that affects several records.
     Changed {
-        /// How many were changed.
+        /// The number of records that were changed.
         changed: u32,
     },
-    /// Of reports on connections.
+    /// The result of reporting connections.
     ReportConnections {
-        /// How many were news.
+        /// The number of reports that changed a status.
         changed: u32,
-        /// How many were of other epochs, or of a connection that is not there.
+        /// The number of reports for other epochs, or for connections that do not exist.
         stale: u32,
     },
-    /// Of an allocation that was asked for.
+    /// The result of requesting an allocation.
     RequestAllocation {
-        /// Which it is.
+        /// The id of the new allocation.
         id: AllocationId,
     },
-    /// Of a network that was applied with its options.
+    /// The result of applying a network with its options.
     #[non_exhaustive]
     DefineNetwork {
-        /// What happened to its spec.
+        /// Whether the spec was created, updated or unchanged.
         outcome: ApplyOutcome,
         /// The network's generation now.
         generation: Generation,
         /// Whether its options changed.
         options_changed: bool,
     },
-    /// Of a session that was evicted.
+    /// The result of evicting a session.
     #[non_exhaustive]
     Evict {
         /// The session.
         id: SessionId,
-        /// How long it lives after its last renewal, milliseconds.
+        /// The time to live after the last renewal, in milliseconds.
         ttl_ms: u64,
     },
-    /// Of a command of etcd's API.
+    /// The result of a command of etcd's API.
     Etcd(EtcdReply),
 }
 
@@ -117,23 +117,23 @@ pub struct TransactionReply {
 /// The result of one operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationReply {
-    /// Of a get.
+    /// The result of a get.
     Get {
         /// The records, in key order.
         records: Vec<KeyedRecord>,
         /// Whether the limit left records out.
         more: bool,
     },
-    /// Of a put.
+    /// The result of a put.
     Put {
-        /// Only when asked for, and only if the key existed.
+        /// The previous record, if `return_previous` was set and the key existed.
         previous: Option<Arc<Versioned<Record>>>,
     },
-    /// Of a delete.
+    /// The result of a delete.
     Delete {
         /// How many records were deleted.
         deleted: u64,
-        /// Only when asked for.
+        /// The deleted records if `return_previous` was set, otherwise empty.
         previous: Vec<KeyedRecord>,
     },
 }

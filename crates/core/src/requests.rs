@@ -1,10 +1,10 @@
-//! What is kept of the requests of each session: its window, and the replies in it.
+//! The deduplication state of each session: its window and its cached replies.
 //!
-//! Apart from the other records, since every request changes it: by number instead of by text, in
-//! small maps of their own. Checkpoints, backups, comparisons and the state's hash see it as
-//! records of the internal kinds, which come after all others in key order.
+//! It is stored separately from the other records because every request changes it: in small
+//! dedicated maps, keyed by number instead of text. Checkpoints, backups, comparisons and the state
+//! hash see it as records of the internal kinds, which sort after all others.
 //!
-//! Invariant: `count`, `sum` and `bytes` are those of the records as which it is seen.
+//! Invariant: `count`, `sum` and `bytes` match that view as records.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{
     record::{KeptReply, Record, Versioned, Window},
 };
 
-/// What is kept of all requests. A clone is cheap and shares everything.
+/// The deduplication state of all sessions. Clones are cheap and share structure.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Requests {
     lines: OrdMap<SessionId, Line>,
@@ -26,14 +26,14 @@ pub(crate) struct Requests {
     bytes: u64,
 }
 
-/// What is kept of one session's requests.
+/// The deduplication state of one session.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Line {
     window: Option<Stored<Window>>,
     replies: OrdMap<Serial, Stored<Arc<KeptReply>>>,
 }
 
-/// A value with what its record has beside it.
+/// A value with the metadata of its record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stored<T> {
     value: T,
@@ -44,7 +44,7 @@ struct Stored<T> {
 }
 
 impl Requests {
-    /// How many records there are.
+    /// Returns the number of records.
     pub(crate) fn count(&self) -> usize {
         self.count
     }
@@ -54,7 +54,7 @@ impl Requests {
         self.sum
     }
 
-    /// What the replies of all sessions count for.
+    /// Returns the accounted size of all sessions' cached replies.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -65,12 +65,12 @@ impl Requests {
         window.map_or_else(Window::default, |stored| stored.value)
     }
 
-    /// The reply that is kept for a serial.
+    /// Returns the cached reply for a sequence number.
     pub(crate) fn reply(&self, session: SessionId, serial: Serial) -> Option<&Arc<KeptReply>> {
         self.lines.get(&session)?.replies.get(&serial).map(|stored| &stored.value)
     }
 
-    /// Keeps a reply, with the window that then is.
+    /// Caches a reply and stores the updated window.
     pub(crate) fn keep(
         &mut self,
         session: SessionId,
@@ -89,8 +89,8 @@ impl Requests {
         self.set_window(session, window, at);
     }
 
-    /// Forgets the replies up to a serial. Gives the window that then is, with `bytes_of` of each
-    /// of them less.
+    /// Drops the replies up to and including `upto`. Returns the updated window, whose size is
+    /// reduced by `bytes_of` each dropped reply.
     pub(crate) fn acknowledge(
         &mut self,
         session: SessionId,
@@ -113,7 +113,7 @@ impl Requests {
         window
     }
 
-    /// Forgets everything that is kept for a session.
+    /// Drops a session's window and replies.
     pub(crate) fn forget(&mut self, session: SessionId) {
         let Some(line) = self.lines.remove(&session) else { return };
         self.count -= line.count();
@@ -136,7 +136,7 @@ impl Requests {
         self.lines.entry(session).or_default()
     }
 
-    /// All of it at or after a key, in key order.
+    /// Returns the windows and replies at or after a key, as records in key order.
     pub(crate) fn records_from(
         &self,
         start: &Key,
@@ -177,10 +177,10 @@ impl Requests {
         })
     }
 
-    /// Adds what was seen as a record. It was not there before.
+    /// Adds a record from a checkpoint. It must not be present already.
     ///
     /// # Errors
-    /// When it cannot have been seen; says why.
+    /// Fails with the reason if the record is not a valid window or reply.
     pub(crate) fn restore(&mut self, key: &Key, record: &Versioned<Record>) -> Result<(), String> {
         let Versioned { created, modified, version, value } = record;
         let canonical = key_parts(key).ok_or("no key of its kind")?;
@@ -204,7 +204,7 @@ impl Requests {
         Ok(())
     }
 
-    /// The keys of what differs from an older one, in key order.
+    /// Returns the keys that differ from `older`, in key order.
     pub(crate) fn changed_since(&self, older: &Self) -> Vec<Key> {
         let none = Line::default();
         let (mut windows, mut replies) = (Vec::new(), Vec::new());
@@ -239,10 +239,10 @@ impl Line {
     }
 }
 
-/// Before all sessions and serials.
+/// A lower bound for all sessions and sequence numbers.
 const LOWEST: (SessionId, Serial) = (SessionId::LOWEST, Serial(0));
 
-/// The record as which a value is seen.
+/// Wraps a value as a record written once at revision `at`.
 fn seen(at: Revision, value: Record) -> Arc<Versioned<Record>> {
     Arc::new(Versioned { created: at, modified: at, version: 1, value })
 }
@@ -258,7 +258,8 @@ fn key_parts(key: &Key) -> Option<(SessionId, Option<Serial>)> {
     window.or_else(|| key.id::<KeptReply>().map(reply))
 }
 
-/// The first session and serial whose keys may be at or after one of any length.
+/// Returns the first session and sequence number whose keys may be at or after `key`, which may
+/// have any length.
 fn first_at(key: &Key) -> (SessionId, Serial) {
     let mut bytes = [0; 24];
     let len = key.bytes.len().min(24);

@@ -1,7 +1,8 @@
-//! What a partition requires of a pool: what it needs, when its network's policy names one.
+//! A partition's requirement: its demand, to be allocated from the pool that its network's policy
+//! names.
 //!
-//! Follows from the records alone. Whether there is an allocation that says the same is another matter:
-//! apply makes it when it is told to look, and the leader looks where it is not so.
+//! A requirement derives from the records alone, and a matching allocation may not exist yet. The
+//! leader finds such mismatches and proposes a command, on which apply creates the allocation.
 
 use crate::{
     key::{AllocationId, Key, PartitionId},
@@ -11,19 +12,19 @@ use crate::{
     state::State,
 };
 
-/// An amount of a pool, for a tenant of it.
+/// The resources that a partition requires from a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Requirement {
     /// The pool.
     pub pool: Name,
-    /// For which of its tenants it counts.
+    /// The tenant that the resources are charged to.
     pub tenant: Name,
-    /// How much. Never nothing.
+    /// The required resources. Never empty.
     pub amount: Resources,
 }
 
 impl Requirement {
-    /// Whether an allocation says the same.
+    /// Returns whether an allocation has this pool, tenant and amount.
     pub(crate) fn is(&self, state: &State, id: &AllocationId) -> bool {
         let same =
             |it: &crate::pool::Allocation| it.tenant == self.tenant && it.amount == self.amount;
@@ -32,8 +33,8 @@ impl Requirement {
 }
 
 impl State {
-    /// What a partition requires. None: nothing, since it needs nothing, its network names no pool, or it
-    /// is gone.
+    /// Returns a partition's requirement. `None` if it has no demand, its network names no pool, or
+    /// it is deleted.
     #[must_use]
     pub fn requirement(&self, id: &PartitionId) -> Option<Requirement> {
         let Record::Network(network) = &self.get(&Key::network(&id.network))?.value else {
@@ -46,13 +47,14 @@ impl State {
         live.then(|| Requirement { pool, tenant, amount: partition.demand.clone() })
     }
 
-    /// The allocations that were made because a partition required them. At most one.
+    /// Returns the allocations that were created for a partition's requirement. There is at most
+    /// one.
     pub fn required_by(&self, id: &PartitionId) -> impl Iterator<Item = &AllocationId> {
         self.allocations_of(id).filter(|id| self.allocation(id).is_some_and(|it| it.required))
     }
 
-    /// Whether there is exactly the allocation that a partition requires, or none when it requires
-    /// nothing; granted or not.
+    /// Returns whether a partition has exactly the allocation that it requires, granted or not, or
+    /// has none if it requires nothing.
     #[must_use]
     pub fn requirement_is_met(&self, id: &PartitionId) -> bool {
         let wanted = self.requirement(id);

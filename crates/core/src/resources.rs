@@ -39,7 +39,7 @@ impl Resources {
         self.0.iter().map(|(name, amount)| (name, *amount))
     }
 
-    /// How many resources have an amount.
+    /// Returns the number of resources with a non-zero amount.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
@@ -59,8 +59,8 @@ impl Resources {
         }
     }
 
-    /// The largest share of `total` that any of these amounts is, in parts per million. A resource
-    /// of which `total` has nothing counts as 0.
+    /// Returns the dominant share: the largest fraction of `total` among these amounts, in parts
+    /// per million. A resource that is absent from `total` counts as 0.
     #[must_use]
     pub fn dominant_share_ppm(&self, total: &Self) -> u64 {
         let share = |(name, amount): (&Name, u64)| match total.get(name) {

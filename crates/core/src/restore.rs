@@ -1,11 +1,9 @@
-//! What becomes of a state that leaves its cluster: in a backup, and in the cluster that is
-//! restored from it.
+//! The transformations of a state for a backup, and for the cluster that is restored from it.
 //!
-//! Invariants: the revision is that of the state that was saved, and records keep theirs, so that
-//! created and modified revisions stay true; nothing that was granted before a restore is in force
-//! after it: every session has ended, with what ends with it, and nothing is known of the members
-//! of the cluster that was. Epochs stay where they were: the next grant's is larger, since it has
-//! the new restore epoch.
+//! Invariants: the state and its records keep their revisions, so created and modified revisions
+//! stay accurate; no grant from before a restore survives it: every session has ended and released
+//! what it held, and the former cluster's members are forgotten. Epochs are unchanged: the next
+//! grant's is larger because it has the new restore epoch.
 
 use std::sync::Arc;
 
@@ -20,16 +18,16 @@ use crate::{
 };
 
 impl State {
-    /// The same without the changes that led here: streams start after its revision.
+    /// Drops the history. Change streams can then start only after the state's revision.
     #[must_use]
     pub fn without_history(mut self) -> Self {
         self.history = History::starting_at(self.revision.next());
         self
     }
 
-    /// What a cluster with this identity begins with when it is restored from this state: the same
-    /// revision and the same records, but for what ends with sessions and for the members that
-    /// were, and no history. The identity's restore epoch is larger than this state's.
+    /// Returns the initial state of a cluster with this identity that is restored from this state.
+    /// It has the same revision and records, except for sessions, what they held and the former
+    /// members, and has no history. The identity's restore epoch must be larger than this state's.
     #[must_use]
     pub fn restored(mut self, identity: Identity) -> Self {
         let mut changes = end_all_sessions(&self);
@@ -45,7 +43,7 @@ impl State {
         self.without_history()
     }
 
-    /// Puts a change into force outside of the order of changes.
+    /// Applies a change without creating a revision or an event.
     pub(crate) fn replace(&mut self, change: Change) {
         let before = hash::optional(&change.key, change.previous.as_deref());
         let after = hash::optional(&change.key, change.current.as_deref());
@@ -54,7 +52,7 @@ impl State {
     }
 }
 
-/// The change without a revision of its own: the record keeps those that it has.
+/// Rewrites a change so that the record keeps its previous revisions and version.
 fn in_place(mut change: Change) -> Change {
     if let (Some(previous), Some(current)) = (&change.previous, &change.current) {
         let value = current.value.clone();

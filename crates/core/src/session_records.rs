@@ -1,13 +1,14 @@
-//! What a session holds: the records that end with it, and what their end counts for.
+//! The index of records bound to each session, with the accounted size of releasing them.
 //!
-//! All of it ends at one revision, which no command limit stops: what is held is bounded instead,
-//! whenever something is added (`session_records_max`, `session_record_bytes_max`).
+//! All of them are released in one revision, to which command limits do not apply. Instead, what a
+//! session holds is limited whenever something is added (`session_records_max`,
+//! `session_record_bytes_max`).
 //!
-//! A partition counts with the status of each of its connections, whether it has one now or not and
-//! however long it is: a grant or a report then takes room of no session but its own, and a
+//! A partition is charged for a maximum-size status of each of its connections, whether or not that
+//! status exists now. So a grant or a report never uses another session's capacity, and a
 //! connection with both ends in one session counts twice.
 //!
-//! Invariant: follows from the records, and is kept with every change of them.
+//! Invariant: the index is derived from the records and updated with every change.
 
 use crate::{
     command::Grant,
@@ -19,12 +20,12 @@ use crate::{
     state::State,
 };
 
-/// What ends with one session.
+/// The records bound to one session.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SessionRecords {
     /// The keys of the records.
     pub(crate) keys: imbl::OrdSet<Key>,
-    /// What the changes that end them count for.
+    /// The accounted size of the changes that release them.
     pub(crate) bytes: u64,
 }
 
@@ -43,25 +44,27 @@ impl SessionRecords {
 }
 
 impl State {
-    /// The sessions that are alive, in the order in which they were opened, with the keys of what
-    /// ends with each: entries, workers, ownerships, allocations.
+    /// Returns the live sessions in the order in which they were opened, each with the keys bound
+    /// to it: entries, workers, owned partitions and allocations.
     pub fn sessions(&self) -> impl ExactSizeIterator<Item = (SessionId, &imbl::OrdSet<Key>)> {
         self.sessions.iter().map(|(id, held)| (*id, &held.keys))
     }
 
-    /// The keys of what ends with a session; None: there is no such session.
+    /// Returns the keys bound to a session, or `None` if there is no such session.
     #[must_use]
     pub fn bound_to(&self, session: SessionId) -> Option<&imbl::OrdSet<Key>> {
         self.sessions.get(&session).map(|held| &held.keys)
     }
 
-    /// What the end of all that a session holds counts for, against `session_record_bytes_max`.
+    /// Returns the accounted size of releasing everything that a session holds, which
+    /// `session_record_bytes_max` limits.
     #[must_use]
     pub fn bytes_bound_to(&self, session: SessionId) -> u64 {
         self.sessions.get(&session).map_or(0, |held| held.bytes)
     }
 
-    /// What a grant would add to that of its owner's session. 0: there is no such partition.
+    /// Returns the bytes that a grant would add to `bytes_bound_to` of its owner's session. 0 if
+    /// there is no such partition.
     #[must_use]
     pub fn bytes_of_grant(&self, grant: &Grant) -> u64 {
         let (key, owner) = (Key::partition(&grant.partition), &grant.owner.worker);
@@ -72,14 +75,14 @@ impl State {
         })
     }
 
-    /// What the end of what is bound to a session counts for; a partition with its connections as
-    /// they are in this state.
+    /// Returns the accounted size of releasing a session-bound record. A partition includes its
+    /// connections in this state.
     pub(crate) fn bytes_of_ending(&self, key: &Key, record: &Record) -> u64 {
         let connections = key.as_partition().map_or(0, |id| self.bytes_of_connections(&id));
         size::ending(key, record) + connections
     }
 
-    /// Takes note of what begins or ends with a session when a record comes or goes.
+    /// Updates the session index when a record is created, changed or deleted.
     pub(crate) fn hold(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         if let Some(id) = key.as_session() {
             match after {
@@ -95,7 +98,7 @@ impl State {
                 }
             }
         }
-        // A session that ends takes its whole set with it, before or after what is in it.
+        // An ending session drops its whole set, and may be processed before or after its records.
         if let Some((record, id)) = bound(before)
             && self.sessions.contains_key(&id)
         {
@@ -108,7 +111,7 @@ impl State {
         }
     }
 
-    /// Takes note of a connection that comes to a partition, or goes.
+    /// Updates the owner's session when a partition gains or loses a connection.
     pub(crate) fn hold_connection(&mut self, end: &PartitionId, comes: bool) {
         let owner = self.partition(end).and_then(|partition| partition.owner.as_ref());
         let Some(session) = owner.map(|owner| owner.session) else { return };

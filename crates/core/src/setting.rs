@@ -1,7 +1,7 @@
 //! Settings: limits and intervals that are changed at run time, through the log.
 //!
-//! Owns the one list of settings with their defaults, bounds and units, and the reading of their
-//! text. A setting that is not stored, or was deleted, has its default.
+//! Defines the list of settings with their defaults, bounds and units, and parses their values. A
+//! setting that is not stored, or was deleted, has its default.
 //!
 //! Invariants: no setting can be set so low that settings can no longer be changed; the default and the
 //! bounds of a setting stay as they were released ([`crate::level`]). One that is added later ends with
@@ -11,24 +11,24 @@ use std::ops::RangeInclusive;
 
 use crate::{level::Level, name::Name, record::Record};
 
-/// What can be set.
+/// The name, default and bounds of a setting.
 #[derive(Debug, Clone, Copy)]
 pub struct SettingDefinition {
-    /// The name; its last words are the unit and the kind of bound.
+    /// The name. Its suffix gives the unit and the kind of bound.
     pub name: &'static str,
-    /// What it does.
+    /// A human-readable description.
     pub description: &'static str,
-    /// In force when it is not set.
+    /// The value in effect when the setting is unset.
     pub default: u64,
     /// The smallest value allowed.
     pub min: u64,
     /// The largest value allowed.
     pub max: u64,
-    /// The level since which it is known.
+    /// The feature level that introduced the setting.
     pub since: Level,
 }
 
-/// The text is no value of a setting.
+/// The error for an invalid setting name or value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidSetting {
@@ -53,7 +53,7 @@ macro_rules! settings {
         #[doc = $description:literal]
         $name:ident = $default:expr, $bounds:expr $(, since $since:expr)?;
     )+) => {
-        /// The settings in force: typed, with defaults filled in.
+        /// The settings in effect: typed, with defaults filled in.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct Settings {
             $(#[doc = $description] pub $name: u64,)+
@@ -80,7 +80,7 @@ macro_rules! settings {
         }
 
         impl Settings {
-            /// The value in force; None when there is no such setting.
+            /// Returns the value in effect, or `None` if there is no such setting.
             #[must_use]
             pub fn get(&self, name: &Name) -> Option<u64> {
                 match name.as_str() {
@@ -257,8 +257,8 @@ settings! {
     workers_max = 10_000, 1..=100_000;
 }
 
-/// Sections of a coordinator's configuration that give the initial values of settings, by how the
-/// names of the settings begin. A new setting is in the section that its name says.
+/// Maps name prefixes of settings to the sections of a coordinator's configuration that give their
+/// initial values. A new setting's prefix determines its section.
 const SECTIONS: [(&str, &str); 15] = [
     ("alerts_", "health"),
     ("allocation", "resources"),
@@ -277,15 +277,16 @@ const SECTIONS: [(&str, &str); 15] = [
     ("workers_", "partitions"),
 ];
 
-/// The section of a coordinator's configuration that gives a setting its initial value; None: no
-/// section does.
+/// Returns the section of a coordinator's configuration that gives a setting its initial value, if
+/// any.
 #[must_use]
 pub fn section_of(name: &str) -> Option<&'static str> {
     SECTIONS.iter().find(|(start, _)| name.starts_with(start)).map(|(_, section)| *section)
 }
 
 impl Settings {
-    /// Puts a value in force, or the default. The text was checked; what is no setting is ignored.
+    /// Sets a value from its already validated record, or resets it to the default. Unknown keys
+    /// are ignored.
     pub(crate) fn set(&mut self, key: &[u8], record: Option<&Record>) {
         let Some(definition) = definition_of(key) else { return };
         let value = match record {
@@ -299,10 +300,10 @@ impl Settings {
 }
 
 impl SettingDefinition {
-    /// Reads a value. It has one text only: `007` and `+7` are refused.
+    /// Parses a value. Only the canonical form is accepted: `007` and `+7` are rejected.
     ///
     /// # Errors
-    /// [`InvalidSetting`] when the text is no number or out of bounds.
+    /// Fails with [`InvalidSetting`] if `text` is not a number, or is out of bounds.
     pub fn parse(&self, text: &str) -> Result<u64, InvalidSetting> {
         let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
         if !digits || (text.len() > 1 && text.starts_with('0')) {
@@ -320,7 +321,7 @@ pub fn definition(name: &Name) -> Option<&'static SettingDefinition> {
     definition_of(name.as_str().as_bytes())
 }
 
-/// The definition under a key of kind setting.
+/// Looks up a definition by the bytes of a setting's key.
 pub(crate) fn definition_of(key: &[u8]) -> Option<&'static SettingDefinition> {
     let found = SETTINGS.binary_search_by(|definition| definition.name.as_bytes().cmp(key)).ok()?;
     SETTINGS.get(found)

@@ -1,8 +1,8 @@
-//! How many bytes records and changes count for, in limits and in the history's budget. Which kind
-//! takes which function is in [`crate::kind`].
+//! The accounted size of records and changes in bytes, for limits and for the history's budget.
+//! [`crate::kind`] assigns a size function to each kind.
 //!
-//! Invariant: computed from lengths alone, so that every replica counts the same. An estimate of
-//! what they take in memory, with fixed amounts for what surrounds the data.
+//! Invariant: sizes are computed from lengths alone, so every replica gets the same result. They
+//! estimate memory use, with fixed overheads around the data.
 
 use std::{collections::BTreeMap, iter};
 
@@ -20,67 +20,68 @@ use crate::{
     throughput::{ProcessThroughput, Throughput},
 };
 
-/// What surrounds one change: the change itself, its map entry, its record's revisions.
+/// The overhead of one change: the change itself, its map entry, its record's revisions.
 const CHANGE_OVERHEAD: u64 = 256;
-/// What surrounds an event.
+/// The overhead of one event.
 const EVENT_OVERHEAD: u64 = 128;
-/// What surrounds one element of a list within a record.
+/// The overhead of one list element within a record.
 const ELEMENT_OVERHEAD: u64 = 32;
 
-/// An event with its changes.
+/// Returns the size of an event with its changes.
 pub(crate) fn event(event: &Event) -> u64 {
     let origin = len(event.origin.label.as_bytes()) + len(event.origin.reason.as_bytes());
     EVENT_OVERHEAD + origin + event.changes.iter().map(change).sum::<u64>()
 }
 
-/// A change with the record before and after.
+/// Returns the size of a change, including the record before and after.
 pub(crate) fn change(change: &Change) -> u64 {
     let records = [&change.previous, &change.current];
     let values = records.into_iter().flatten().map(|versioned| versioned.value.size());
     CHANGE_OVERHEAD + len(&change.key.bytes) + values.sum::<u64>()
 }
 
-/// The change that ends what is bound to a session. Never less than [`change`] of it: a partition
-/// may get a target before, at no cost.
+/// Returns the size of the change that releases a session-bound record. Never less than the actual
+/// [`change`], because a partition may get a move target in the meantime without being charged.
 pub(crate) fn ending(key: &Key, value: &Record) -> u64 {
     match value {
-        // Deleted.
+        // The entry is deleted.
         Record::Entry(_) => CHANGE_OVERHEAD + len(&key.bytes) + value.size(),
         Record::Partition(partition) => match &partition.owner {
             Some(owner) => ending_of_partition(key, partition, &owner.worker),
             None => 0,
         },
         Record::Allocation(value) => ending_of_allocation(key, value),
-        // Stays, without its session.
+        // The record stays, without its session.
         _ => CHANGE_OVERHEAD + len(&key.bytes) + 2 * value.size(),
     }
 }
 
-/// The change that ends the ownership of a partition that this worker owns.
+/// Returns the size of the change that ends `owner`'s ownership of a partition.
 pub(crate) fn ending_of_partition(key: &Key, value: &Partition, owner: &Name) -> u64 {
     let names = len(owner.as_str().as_bytes()) + 2 * Name::LEN_MAX as u64;
     CHANGE_OVERHEAD + len(&key.bytes) + names + 2 * partition(value)
 }
 
-/// The change that ends the status of a connection of this network, whatever it is.
+/// Returns an upper bound on the size of deleting the status of any connection in this network.
 pub(crate) fn ending_of_connection(network: &Name) -> u64 {
     // Two partitions' ids: `net/0->net/1`, with up to ten digits each.
     let key = 2 * (len(network.as_str().as_bytes()) + 1 + 10) + 2;
     CHANGE_OVERHEAD + key + CONNECTION_ERROR_BYTES_MAX as u64
 }
 
-/// The change that deletes a record of a network, or lets a partition stay as deleted.
+/// Returns the size of the change that deletes a network's record, or turns a partition into a
+/// tombstone.
 pub(crate) fn removal(key: &Key, value: &Record) -> u64 {
     let records = if key.kind == Kind::Partition { 2 } else { 1 };
     CHANGE_OVERHEAD + len(&key.bytes) + records * value.size()
 }
 
-/// The change that deletes the observed load of a partition.
+/// Returns the size of the change that deletes a partition's observed load.
 pub(crate) fn removal_of_load(partition: &Key) -> u64 {
     CHANGE_OVERHEAD + len(&partition.bytes)
 }
 
-/// A record with its key, as part of an answer.
+/// Returns the size of a record with its key in a response.
 pub(crate) fn keyed(key: &Key, value: &Record) -> u64 {
     ELEMENT_OVERHEAD + len(&key.bytes) + value.size()
 }
@@ -97,12 +98,12 @@ pub(crate) fn member(member: &Member) -> u64 {
     len(member.peer.as_bytes()) + len(member.client.as_bytes())
 }
 
-/// What a kept reply counts for against `session_reply_bytes_max`.
+/// Returns the size of a cached reply, as counted against `session_reply_bytes_max`.
 pub(crate) fn kept(reply: &KeptReply) -> u64 {
     outcome(&reply.outcome)
 }
 
-/// What a command came to, as it is kept.
+/// Returns the size of a cached outcome.
 pub(crate) fn outcome(outcome: &Outcome) -> u64 {
     let keyed = |(key, record): &KeyedRecord| keyed(key, &record.value);
     let result = match &outcome.result {
@@ -151,14 +152,15 @@ pub(crate) fn pool(pool: &Pool) -> u64 {
     resources(&pool.capacity) + tenants.sum::<u64>()
 }
 
-/// Whatever its state is: a grant that is revoked names an allocation, a tenant and a resource.
+/// Returns an allocation's size in any state. It includes the allocation, tenant and resource names
+/// that a revocation adds.
 pub(crate) fn allocation(allocation: &Allocation) -> u64 {
     let names = len(allocation.tenant.as_str().as_bytes()) + 4 * Name::LEN_MAX as u64;
     ELEMENT_OVERHEAD + names + resources(&allocation.amount)
 }
 
-/// The changes that end an allocation, or its grant: its record and its load's. The same in every
-/// state, so that a grant is no more than what waits.
+/// Returns the size of the changes that end an allocation or its grant: its record and its load
+/// record. It is the same in every state, so granting adds nothing to a waiting allocation.
 pub(crate) fn ending_of_allocation(key: &Key, value: &Allocation) -> u64 {
     let records = match value.holder {
         Holder::Session(_) => 1,
@@ -167,7 +169,8 @@ pub(crate) fn ending_of_allocation(key: &Key, value: &Allocation) -> u64 {
     2 * (CHANGE_OVERHEAD + ELEMENT_OVERHEAD + len(&key.bytes)) + records * allocation(value)
 }
 
-/// The changes that end what a partition requires of a pool, and what is known of its use.
+/// Returns the size of the changes that delete a partition's required allocation and its load
+/// record.
 pub(crate) fn removal_of_requirement(id: &AllocationId, tenant: &Name, amount: &Resources) -> u64 {
     let required = Allocation {
         tenant: tenant.clone(),

@@ -1,8 +1,8 @@
 //! The whole replicated state, as a value.
 //!
-//! Owns reading, and the one way to put changes into force. Invariants: the records' sum is that
-//! of the records, the settings and sessions are those of their records, the history ends at the
-//! revision; [`State::check`] tests them with all the others.
+//! Provides reads, and the only path that commits changes. Invariants: the hash sum, the settings
+//! and the session index match the records, and the history ends at the state's revision;
+//! [`State::check`] verifies these and all others.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -29,20 +29,20 @@ use crate::{
     sums::Usage,
 };
 
-/// Which cluster a state belongs to.
+/// The identity of the cluster that a state belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The cluster.
     pub cluster_id: ClusterId,
-    /// Grows with every restore.
+    /// A counter that increases with every restore.
     pub restore_epoch: RestoreEpoch,
 }
 
-/// The whole replicated state. A clone is cheap and shares everything.
+/// The whole replicated state. Clones are cheap and share structure.
 #[derive(Debug, Clone)]
 pub struct State {
     pub(crate) identity: Identity,
-    /// Every member knows it. Part of the hash from the first level after the released one on.
+    /// The feature level in effect. Part of the hash once it is above the first release's level.
     pub(crate) level: Level,
     pub(crate) records: imbl::OrdMap<Key, Arc<Versioned<Record>>>,
     pub(crate) revision: Revision,
@@ -51,21 +51,22 @@ pub struct State {
     pub(crate) settings: Arc<Settings>,
     /// The sum of the records' hashes, without those of internal kinds.
     pub(crate) sum: u64,
-    /// What ends with each session. Follows from the records.
+    /// The records bound to each session. Derived from the records.
     pub(crate) sessions: imbl::OrdMap<SessionId, SessionRecords>,
-    /// The leases whose ids their clients chose. Follows from the records.
+    /// The leases with client-chosen ids. Derived from the records.
     pub(crate) leases: imbl::OrdMap<i64, SessionId>,
-    /// The connections that end at each partition. Follows from the records.
+    /// The incoming connections of each partition. Derived from the records.
     pub(crate) incoming: IncomingConnections,
-    /// How many workers there are. Follows from the records.
+    /// The number of workers. Derived from the records.
     pub(crate) workers: usize,
-    /// How many accounts there are. Follows from the records.
+    /// The number of accounts. Derived from the records.
     pub(crate) accounts: usize,
-    /// When roles or accounts changed last, or a revision after that. No part of what members agree on.
+    /// The revision of the last change to roles or accounts, or a later one. May differ between
+    /// members.
     pub(crate) access_changed: Revision,
-    /// What is kept of sessions' requests: the records of internal kinds.
+    /// The deduplication state of sessions, exposed as records of internal kinds.
     pub(crate) requests: Requests,
-    /// What is in use of pools and workers. Follows from the records.
+    /// The resource usage of pools and workers. Derived from the records.
     pub(crate) in_use: Usage,
     /// Quotas, which are internal records too, and their usage.
     pub(crate) quotas: Quotas,
@@ -96,7 +97,7 @@ impl State {
         }
     }
 
-    /// Which cluster it belongs to.
+    /// Returns the identity of the cluster that the state belongs to.
     #[must_use]
     pub fn identity(&self) -> Identity {
         self.identity
@@ -108,8 +109,8 @@ impl State {
         self.revision
     }
 
-    /// The clock, milliseconds since 1970: the largest stamp of any command applied since it was set
-    /// back last.
+    /// Returns the state's clock, in milliseconds since the Unix epoch: the largest timestamp of
+    /// any command applied since the clock was last set back.
     #[must_use]
     pub fn time_ms(&self) -> u64 {
         self.time_ms
@@ -132,20 +133,20 @@ impl State {
                 self.history.sum(),
             ],
         );
-        // As members of the released level have it, as long as there may be some.
+        // Stay compatible with the first release's hash while such members may exist.
         StateHash(match self.level {
             Level::RELEASED => released,
             level => hash::fold(released, [level.get().into()]),
         })
     }
 
-    /// How many records there are, without those of internal kinds.
+    /// Returns the number of records, excluding internal kinds.
     #[must_use]
     pub fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// How many records there are, of all kinds.
+    /// Returns the number of records, including internal kinds.
     pub(crate) fn count(&self) -> u64 {
         (self.records.len() + self.requests.count() + self.quotas.count()) as u64
     }
@@ -156,7 +157,8 @@ impl State {
         self.records.is_empty()
     }
 
-    /// The sessions that are alive and were opened after this one, in that order. None: all.
+    /// Returns the live sessions that were opened after `after`, in opening order. `None` returns
+    /// all.
     pub fn sessions_after(
         &self,
         after: Option<SessionId>,
@@ -166,7 +168,7 @@ impl State {
         ids.filter_map(|id| Some((id, self.session(id)?)))
     }
 
-    /// A session that is alive.
+    /// Returns a session, if it is alive.
     #[must_use]
     pub fn session(&self, id: SessionId) -> Option<&Session> {
         match &self.records.get(&Key::session(id))?.value {
@@ -181,13 +183,13 @@ impl State {
         self.sessions.contains_key(&session)
     }
 
-    /// How many workers there are, those that are down too.
+    /// Returns the number of workers, including those that are down.
     #[must_use]
     pub fn workers(&self) -> usize {
         self.workers
     }
 
-    /// A worker.
+    /// Returns the worker with this name, if it exists.
     #[must_use]
     pub fn worker(&self, name: &Name) -> Option<&Arc<Worker>> {
         match &self.records.get(&Key::worker(name))?.value {
@@ -196,7 +198,7 @@ impl State {
         }
     }
 
-    /// A partition.
+    /// Returns the partition with this id, if it exists.
     #[must_use]
     pub fn partition(&self, id: &PartitionId) -> Option<&Arc<Partition>> {
         match &self.records.get(&Key::partition(id))?.value {
@@ -205,7 +207,7 @@ impl State {
         }
     }
 
-    /// A connection.
+    /// Returns the connection with this id, if it exists.
     #[must_use]
     pub fn connection(&self, id: &ConnectionId) -> Option<&Arc<Connection>> {
         match &self.records.get(&Key::connection(id))?.value {
@@ -214,7 +216,7 @@ impl State {
         }
     }
 
-    /// A pool.
+    /// Returns the pool with this name, if it exists.
     #[must_use]
     pub fn pool(&self, name: &Name) -> Option<&Arc<Pool>> {
         match &self.records.get(&Key::pool(name))?.value {
@@ -223,7 +225,8 @@ impl State {
         }
     }
 
-    /// How a connection is doing. None: an end has no owner, or there is no such connection.
+    /// Returns a connection's status. `None` if an end has no owner, or there is no such
+    /// connection.
     #[must_use]
     pub fn connection_status(&self, id: &ConnectionId) -> Option<&Arc<ConnectionStatus>> {
         match &self.records.get(&Key::connection_status(id))?.value {
@@ -232,7 +235,7 @@ impl State {
         }
     }
 
-    /// An allocation.
+    /// Returns the allocation with this id, if it exists.
     #[must_use]
     pub fn allocation(&self, id: &AllocationId) -> Option<&Arc<Allocation>> {
         match &self.records.get(&Key::allocation(id))?.value {
@@ -241,7 +244,7 @@ impl State {
         }
     }
 
-    /// One record.
+    /// Returns the record under `key`, if it exists.
     #[must_use]
     pub fn get(&self, key: &Key) -> Option<&Arc<Versioned<Record>>> {
         self.records.get(key)
@@ -257,7 +260,7 @@ impl State {
             .take_while(|(key, _)| range.contains(key))
     }
 
-    /// The records of a kind, in key order; none of an internal one.
+    /// Returns the records of a kind, in key order. Empty for an internal kind.
     pub fn records_of(&self, kind: Kind) -> impl Iterator<Item = (&Key, &Arc<Versioned<Record>>)> {
         let start = Key { kind, bytes: bytes::Bytes::new() };
         let range = self.records.range((Bound::Included(start), Bound::Unbounded));
@@ -269,36 +272,36 @@ impl State {
         self.records.iter()
     }
 
-    /// The records at or after a key, in key order, of all kinds, internal ones too.
+    /// Returns the records at or after a key, in key order, including internal kinds.
     pub fn records_from(&self, start: &Key) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         let records = self.records.range::<_, Key>(start..);
         let records = records.map(|(key, record)| (key.clone(), Arc::clone(record)));
         records.chain(self.requests.records_from(start)).chain(self.quotas.records_from(start))
     }
 
-    /// The changes that are still known.
+    /// Returns the retained history of changes.
     #[must_use]
     pub fn history(&self) -> &History {
         &self.history
     }
 
-    /// The settings in force.
+    /// Returns the settings in effect.
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// Moves the clock, never back: leaders' clocks differ a little.
+    /// Advances the clock monotonically, because leaders' clocks differ slightly.
     pub(crate) fn advance_clock(&mut self, time_ms: u64) {
         self.time_ms = self.time_ms.max(time_ms);
     }
 
-    /// Moves the clock, never forward: it was ahead of the time of day.
+    /// Sets back a clock that was ahead of wall-clock time. Never advances it.
     pub(crate) fn set_clock_back(&mut self, time_ms: u64) {
         self.time_ms = self.time_ms.min(time_ms);
     }
 
-    /// Puts the changes of the next revision into force.
+    /// Commits changes as the next revision, and returns its event.
     pub(crate) fn commit(&mut self, changes: Vec<Change>, origin: Origin) -> Arc<Event> {
         let revision = self.revision.next();
         let mut event_hash = history::event_seed(revision, self.time_ms, &origin);
@@ -315,12 +318,12 @@ impl State {
         event
     }
 
-    /// Drops what need not be kept any more.
+    /// Trims the history to its age and size limits.
     pub(crate) fn trim_history(&mut self) {
         self.history.trim(self.time_ms, self.settings.history_age_ms_max, self.history_bytes_max());
     }
 
-    /// Takes note of what follows from a record that comes or goes.
+    /// Updates the derived indexes when a record is created, changed or deleted.
     pub(crate) fn index(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         self.hold(key, before, after);
         if key.kind == Kind::Connection {
@@ -337,7 +340,7 @@ impl State {
         *counted -= usize::from(before.is_some());
     }
 
-    /// Writes a record and what follows from it, but for the sum.
+    /// Writes a record and updates all derived data except the hash sum.
     pub(crate) fn write(&mut self, change: &Change) {
         let (before, after) = (change.previous.as_deref(), change.current.as_deref());
         self.index(&change.key, before.map(|old| &old.value), after.map(|new| &new.value));

@@ -1,8 +1,8 @@
-//! What is in use of pools and workers, added up.
+//! Running totals of the resources in use in pools and on workers.
 //!
-//! Invariant: follows from the records, and is kept with every change of them, so that whether one
-//! more fits costs a look-up and not a walk over all that was granted. Sums are exact: u128 holds
-//! more amounts of u64 than there can be records.
+//! Invariant: the totals are derived from the records and updated with every change, so a capacity
+//! check is a lookup and not a scan of all grants. Sums are exact: a u128 holds more u64 amounts
+//! than there can be records.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::{
     state::State,
 };
 
-/// Amounts by resource, added up. An amount of 0 is not there.
+/// Total amounts by resource. Totals of 0 are not stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sums(BTreeMap<Name, u128>);
 
@@ -31,8 +31,8 @@ impl Sums {
         self.0.iter().map(|(name, sum)| (name, *sum))
     }
 
-    /// The first resource of which `more` would make it exceed what there is. `None` from `there_is`: as
-    /// much as anybody wants.
+    /// Returns the first resource whose limit would be exceeded by adding `more`. `there_is` gives
+    /// each limit, or `None` for unlimited.
     pub(crate) fn exceeded<'a>(
         &self,
         more: &'a Resources,
@@ -63,30 +63,30 @@ impl Sums {
     }
 }
 
-/// What is in use of a pool.
+/// The current usage of a pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PoolUse {
-    /// All grants together, those that are revoked too.
+    /// The total of all grants, including those being revoked.
     pub granted: Sums,
-    /// The same, and how many allocations there are, by tenant. Only those who have any.
+    /// The usage by tenant, for tenants that have allocations.
     pub tenants: imbl::OrdMap<Name, TenantUse>,
-    /// How many allocations there are.
+    /// The number of allocations.
     pub allocations: u64,
-    /// How many of them have a grant.
+    /// The number of allocations that have a grant.
     pub grants: u64,
 }
 
-/// What a tenant uses of a pool.
+/// A tenant's current usage of a pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TenantUse {
-    /// All its grants together.
+    /// The total of the tenant's grants.
     pub granted: Sums,
-    /// How many allocations it has.
+    /// The number of the tenant's allocations.
     pub allocations: u64,
 }
 
 impl PoolUse {
-    /// Takes note of an allocation that comes.
+    /// Counts a new allocation.
     pub(crate) fn add(&mut self, allocation: &Allocation) {
         self.allocations += 1;
         self.tenants.entry(allocation.tenant.clone()).or_default().allocations += 1;
@@ -95,7 +95,7 @@ impl PoolUse {
         }
     }
 
-    /// Takes note of a grant of what is there.
+    /// Counts a grant of an existing allocation.
     pub(crate) fn grant(&mut self, allocation: &Allocation) {
         self.grants += 1;
         self.granted.add(&allocation.amount);
@@ -103,7 +103,7 @@ impl PoolUse {
         tenant.granted.add(&allocation.amount);
     }
 
-    /// Takes note that a grant is over of what stays there.
+    /// Subtracts a grant whose allocation remains.
     pub(crate) fn take_back(&mut self, allocation: &Allocation) {
         self.grants = self.grants.saturating_sub(1);
         self.granted.remove(&allocation.amount);
@@ -126,23 +126,23 @@ impl PoolUse {
     }
 }
 
-/// All that is added up.
+/// All running totals, and the indexes of pools.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
-    /// By pool. Only those that have allocations.
+    /// The usage of each pool that has allocations.
     pools: imbl::OrdMap<Name, PoolUse>,
-    /// What workers' partitions need together. Only those that own any which need something.
+    /// The total demand of each worker's partitions, if it is not zero.
     workers: imbl::OrdMap<Name, Sums>,
-    /// The allocations of partitions. Only those that have any.
+    /// The allocations of each partition that has any.
     partitions: imbl::OrdMap<PartitionId, imbl::OrdSet<AllocationId>>,
-    /// How many pools there are.
+    /// The number of pools.
     count: usize,
-    /// By pool, the networks that name it. Only of pools that are named.
+    /// The networks that name each pool, for pools that any network names.
     networks: imbl::OrdMap<Name, imbl::OrdSet<Name>>,
 }
 
 impl Usage {
-    /// Takes note of a record that comes or goes.
+    /// Updates the totals when a record is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         match before {
             Some(Record::Allocation(allocation)) => self.allocation_goes(key, allocation),
@@ -219,13 +219,13 @@ impl Usage {
 }
 
 impl State {
-    /// What is in use of a pool. None: nobody has an allocation of it.
+    /// Returns a pool's usage, or `None` if it has no allocations.
     #[must_use]
     pub fn pool_use(&self, pool: &Name) -> Option<&PoolUse> {
         self.in_use.pools.get(pool)
     }
 
-    /// What the partitions that a worker owns need together, those that it is to release too.
+    /// Returns the total demand of a worker's partitions, including those it is releasing.
     #[must_use]
     pub fn worker_use(&self, worker: &Name) -> Option<&Sums> {
         self.in_use.workers.get(worker)
@@ -246,7 +246,7 @@ impl State {
         self.in_use.networks.keys()
     }
 
-    /// How many pools there are.
+    /// Returns the number of pools.
     #[must_use]
     pub fn pools(&self) -> usize {
         self.in_use.count

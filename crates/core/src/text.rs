@@ -1,11 +1,11 @@
-//! Shared texts that are often empty: as serde stores a string, read with one allocation, or none
-//! for the empty one.
+//! Serde support for shared strings that are often empty. They are stored as plain strings and read
+//! with one allocation, or none if empty.
 
 use std::{fmt, sync::Arc};
 
 use serde::{Deserializer, Serializer, de};
 
-/// A text to share.
+/// Converts to a shared string, without allocating if it is empty.
 pub(crate) fn shared(text: &str) -> Arc<str> {
     if text.is_empty() { Arc::default() } else { text.into() }
 }

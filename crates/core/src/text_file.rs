@@ -1,15 +1,15 @@
-//! The text of a file, as editors and spreadsheets save it.
+//! Decoding of text files as editors and spreadsheets save them.
 //!
 //! UTF-8 with or without a byte order mark, and UTF-16 with one. The mark is not part of the text.
 //! Pure: bytes in, text out.
 
-/// The bytes are not text.
+/// The error for bytes that are not text in a supported encoding.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{rule}")]
 pub struct NotText {
-    /// What could be read before the first wrong byte.
+    /// The text that was decoded before the first invalid byte.
     pub before: String,
-    /// What is wrong there, and how to mend it.
+    /// What is wrong, and how to fix it.
     pub rule: &'static str,
 }
 
@@ -17,7 +17,7 @@ const NOT_UTF8: &str = "not UTF-8 text; save the file as UTF-8";
 const HALF: &str = "corrupt UTF-16 text; save the file as UTF-8";
 const UNMARKED: &str = "looks like UTF-16 without a byte order mark; save the file as UTF-8";
 
-/// The text that these bytes are.
+/// Decodes a file's bytes, and strips any byte order mark.
 ///
 /// ```
 /// let saved = b"\xff\xfeh\0i\0".to_vec(); // UTF-16, as some editors call "Unicode"
@@ -25,10 +25,10 @@ const UNMARKED: &str = "looks like UTF-16 without a byte order mark; save the fi
 /// ```
 ///
 /// # Errors
-/// [`NotText`], with the text before the first wrong byte.
+/// Fails with [`NotText`], which holds the text before the first invalid byte.
 pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     let mut text = characters(bytes)?;
-    // What was converted once too often has two marks.
+    // A file that was converted twice has two byte order marks.
     let marks = text.len() - text.trim_start_matches('\u{feff}').len();
     text.drain(..marks);
     Ok(text)

@@ -1,7 +1,7 @@
-//! What went through the processes of a partition, as its owner saw it.
+//! The throughput of a partition's processes, as measured by its owner.
 //!
-//! Invariants: counts are of one interval, in which the number of instances did not change; sums and rates saturate. Must
-//! not know what follows from it.
+//! Invariants: counts cover one interval, in which the number of instances did not change; sums and
+//! rates saturate. Must not know which decisions are based on them.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,14 +10,14 @@ use crate::{
     record::{NetworkSpec, Partition, ProcessEdge},
 };
 
-/// What the processes of a partition did lately.
+/// The recent throughput of a partition's processes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Throughput {
-    /// By id of the process.
+    /// The throughput of each process, sorted by id.
     pub processes: Vec<ProcessThroughput>,
 }
 
-/// What one process did in an interval.
+/// The throughput of one process in one interval.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessThroughput {
     /// The process.
@@ -26,53 +26,56 @@ pub struct ProcessThroughput {
     pub instances: u32,
     /// The length of the interval in milliseconds.
     pub interval_ms: u64,
-    /// How long instances worked, all together, in microseconds: waiting is no work.
+    /// The total busy time of all instances, in microseconds. Excludes time spent waiting.
     pub busy_us: u64,
-    /// Messages that it handled; those that a source handed in.
+    /// The number of messages handled, or submitted if the process is a source.
     pub handled: u64,
-    /// Messages that came, or would have come if there had been room, from outside of the network.
+    /// The number of messages that arrived from outside the network, including those held back by
+    /// backpressure.
     pub arrived: u64,
-    /// Messages that wait for it.
+    /// The number of messages queued for the process.
     pub waiting: u64,
-    /// What it sent, by receiver.
+    /// The messages sent, sorted by receiver.
     pub sent: Vec<EdgeThroughput>,
 }
 
-/// What a process sent to another one in the same interval.
+/// The traffic from one process to another in the same interval.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EdgeThroughput {
     /// The receiver.
     pub to: Name,
-    /// Messages.
+    /// The number of messages sent.
     pub messages: u64,
-    /// Their size.
+    /// The total size of those messages, in bytes.
     pub bytes: u64,
-    /// Messages that are not finished.
+    /// The number of messages in flight.
     pub unfinished: u64,
-    /// How long the oldest of them has been on its way, in milliseconds.
+    /// The age of the oldest message in flight, in milliseconds.
     pub oldest_ms: u64,
-    /// Whether some wait for room.
+    /// Whether messages are blocked by backpressure.
     pub is_full: bool,
 }
 
-/// Counts differ when they do so by a fifth,
+/// A count has changed significantly if it differs by more than 1/`SHARE` (20%) and by more than
+/// `FEW`.
 const SHARE: u64 = 5;
-/// and by more than this.
+/// The largest absolute difference of a count that is ignored.
 const FEW: u64 = 10;
-/// From what age on the oldest message is worth telling, in milliseconds.
+/// The age in milliseconds below which the oldest message in flight is not worth reporting.
 const OLD_MS: u64 = 1_000;
-/// Busy time differs by at least this, in parts per million.
+/// The smallest significant change in busy time, in parts per million.
 const LOAD_MIN_PPM: u64 = 50_000;
 
 impl Throughput {
-    /// Whether it says something else than what is known already.
+    /// Returns whether this differs significantly from the `known` throughput.
     #[must_use]
     pub fn differs_from(&self, known: &Self) -> bool {
         self.processes.len() != known.processes.len()
             || self.processes.iter().zip(&known.processes).any(|(now, known)| now.differs(known))
     }
 
-    /// Whether it can be of a partition: it names processes of it and edges that leave them, each once.
+    /// Returns whether the report is valid for a partition: it names only the partition's processes
+    /// and their outgoing edges, each once.
     #[must_use]
     pub fn fits(&self, partition: &Partition, spec: &NetworkSpec) -> bool {
         let has = |from: &Name, to: &Name| {
@@ -88,7 +91,7 @@ impl Throughput {
             && self.processes.iter().all(is_there)
     }
 
-    /// What one process did.
+    /// Returns the throughput of one process, if it is reported.
     #[must_use]
     pub fn process(&self, process: &Name) -> Option<&ProcessThroughput> {
         let at = self.processes.binary_search_by(|it| it.process.cmp(process)).ok()?;
@@ -97,14 +100,14 @@ impl Throughput {
 }
 
 impl ProcessThroughput {
-    /// How much of their time its instances worked, in parts per million.
+    /// Returns the fraction of time that the instances were busy, in parts per million.
     #[must_use]
     pub fn load_ppm(&self) -> u64 {
         let time_us = u128::from(self.interval_ms) * 1_000 * u128::from(self.instances.max(1));
         saturate((u128::from(self.busy_us) * 1_000_000).checked_div(time_us).unwrap_or(0))
     }
 
-    /// A count of the interval, in thousandths a second.
+    /// Converts a count in this interval to a rate, in thousandths per second.
     #[must_use]
     pub fn rate_milli(&self, count: u64) -> u64 {
         let interval = u128::from(self.interval_ms);

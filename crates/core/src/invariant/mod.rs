@@ -1,18 +1,18 @@
-//! Rules that hold in every state.
+//! Invariants that hold in every state.
 //!
-//! Checked after every command in tests, and whenever a state is loaded. Written against the
-//! records alone, without the code of apply, so that a mistake there shows up here. Rules:
+//! They are checked after every command in tests, and whenever a state is loaded. The checks use
+//! only the records and share no code with apply, so that they catch its bugs. The invariants:
 //!
-//! - revisions: `1 <= created <= modified <= revision`, `1 <= version`; keys are canonical and hold
-//!   their kind; settings are within their bounds and in force;
-//! - totals: the incremental state hash and quota usage are the recomputed ones;
-//! - history: contiguous, ends at the revision, within its limits, and tells of the records as they
-//!   are;
-//! - sessions: what is bound to one exists with it, replies are within its window; `session.rs`
-//!   lists how;
-//! - networks: descriptions, partitions, connections and owners fit together; `network.rs` lists how;
-//! - the status of connections follows from who owns their ends; `connection.rs` lists how;
-//! - pools: what is granted is within what there is; `allocation.rs` lists how.
+//! - revisions: `1 <= created <= modified <= revision`, `1 <= version`; keys are canonical and
+//!   match their record's kind; settings are within their bounds and in effect;
+//! - totals: the incremental state hash and quota usage match a recomputation;
+//! - history: it is contiguous, ends at the state's revision, is within its limits, and agrees with
+//!   the current records;
+//! - sessions: records are bound only to live sessions, and cached replies are within the window
+//!   (see `session.rs`);
+//! - networks: specs, partitions, connections and owners are consistent (see `network.rs`);
+//! - connections: statuses follow from the owners of their ends (see `connection.rs`);
+//! - pools: grants are within capacity (see `allocation.rs`).
 
 mod allocation;
 mod connection;
@@ -34,12 +34,12 @@ use crate::{
     state::State,
 };
 
-/// A rule that a state breaks.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// What breaks it: a key or a part of the state.
+    /// The key or the part of the state that violates it.
     pub subject: String,
-    /// The rule, and how it is broken.
+    /// The invariant, and how it is violated.
     pub detail: String,
 }
 
@@ -49,21 +49,21 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The most violations that a check reports.
+/// Maximum number of violations that a check reports.
 const VIOLATIONS_MAX: usize = 100;
 
 impl State {
-    /// Checks every rule. Costs what the whole state costs to read.
+    /// Checks every invariant. Reads the whole state.
     ///
     /// # Errors
-    /// The rules that are broken, the first 100 of them.
+    /// Fails with the first 100 violations.
     pub fn check(&self) -> Result<(), Vec<Violation>> {
         let mut report = Report::default();
         check_totals(self, &mut report);
         self.check_into(report)
     }
 
-    /// As [`State::check`], without hashing everything again.
+    /// Like [`State::check`], but does not recompute hashes and totals.
     pub(crate) fn check_rules(&self) -> Result<(), Vec<Violation>> {
         self.check_into(Report::default())
     }
@@ -86,7 +86,7 @@ struct Report {
 }
 
 impl Report {
-    /// States a rule; says so when it does not hold.
+    /// Records a violation unless `holds` is true.
     fn require(&mut self, holds: bool, subject: &dyn fmt::Display, detail: fmt::Arguments<'_>) {
         if !holds && self.violations.len() < VIOLATIONS_MAX {
             let (subject, detail) = (subject.to_string(), detail.to_string());
@@ -95,7 +95,7 @@ impl Report {
     }
 }
 
-/// The records of all kinds but entries, of which there may be millions.
+/// Returns the records of all kinds except entries, of which there may be millions.
 fn beside_entries(state: &State) -> impl Iterator<Item = (&Key, &Arc<Versioned<Record>>)> {
     Kind::ALL
         .into_iter()
@@ -143,7 +143,8 @@ fn check_records(state: &State, report: &mut Report) {
     report.require(in_force, &"state", format_args!("the settings are those of the records"));
 }
 
-/// Records of internal kinds are kept apart, and no connection leads back to where it begins.
+/// Returns whether a key is valid in the record map. Internal kinds are stored separately, and no
+/// connection is a self-loop.
 fn is_canonical(key: &Key) -> bool {
     let loops = key.as_connection().is_some_and(|id| id.from == id.to);
     let has_id = key.kind == Kind::Entry || key.kind.has_id(&key.bytes);
@@ -173,7 +174,7 @@ fn check_history(state: &State, report: &mut Report) {
     let contiguous = history.from(oldest).map(|event| event.revision.0);
     require(contiguous.eq(oldest.0..=last), format_args!("its revisions are {oldest} to {last}"));
     let times = history.from(oldest).map(|event| event.time_ms).chain([state.time_ms]);
-    // From the next level on the clock can be set back.
+    // Above the first release's level the clock can be set back, so times need not be sorted.
     let ordered = times.is_sorted() || state.level > Level::RELEASED;
     require(ordered, format_args!("its times are in order, up to the clock"));
     history.from(oldest).for_each(|event| check_event(event, report));
@@ -204,7 +205,7 @@ fn check_event(event: &Event, report: &mut Report) {
     }
 }
 
-/// The newest change of each key in the history is how the key's record is.
+/// Checks that each key's newest change in the history matches its current record.
 #[expect(clippy::disallowed_types, reason = "nobody sees its order, and it is quicker")]
 fn check_newest_changes(state: &State, report: &mut Report) {
     let mut seen = std::collections::HashSet::new();

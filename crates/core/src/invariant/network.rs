@@ -1,17 +1,17 @@
-//! Rules of networks:
+//! Invariants of networks:
 //!
-//! - the stored description is valid, canonical and chosen;
-//! - its partitions are numbered from 0 without a gap and none is empty; each process is in exactly
-//!   one of them, at a parallelism within its bounds; demand, load, required labels and anti-affinity
-//!   groups follow from the processes;
+//! - the stored spec is valid and canonical, and its policy leaves no choice open;
+//! - its partitions are numbered from 0 without gaps and none is empty; each process is in exactly
+//!   one of them, at a parallelism within its bounds; demand, load, required labels and
+//!   anti-affinity groups derive from the processes;
 //! - processes of one affinity group are in one partition, those of one anti-affinity group in
 //!   different ones; no partition requires two values of one label;
 //! - its connections join two different partitions and carry exactly the edges that cross;
-//! - an owner is a worker that is not down, with its session, and has an epoch no newer than the
-//!   state; what has no owner is unassigned;
-//! - what was deleted has an owner, and counts for nothing else;
-//! - there are no partitions or connections without a network, and nobody asked for other partitions of one that is not
-//!   there, or for those that it has.
+//! - an owner is a worker that is not down and holds the named session, with an epoch no newer than
+//!   the state; a partition without an owner is unassigned;
+//! - a deleted partition (tombstone) has an owner, and is ignored by the other checks;
+//! - no partitions or connections exist without their network; a `DescribedPartitions` record
+//!   belongs to an existing network and differs from its current partitioning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,7 +105,7 @@ fn check_owner(state: &State, key: &Key, partition: &Partition, report: &mut Rep
 
 fn check_spec(name: &Name, network: &Network, report: &mut Report) {
     let spec = &network.spec;
-    // The sizes were within the limits of their time.
+    // Size limits may have been lowered since the spec was applied, so ignore them.
     let sizes = Settings {
         network_processes_max: u64::MAX,
         network_connections_max: u64::MAX,
@@ -147,7 +147,7 @@ fn check_partitions(name: &Name, spec: &NetworkSpec, parts: &Parts<'_>, report: 
         report.require(partition.demand == demand, &id, format_args!("its demand is {demand:?}"));
         loads.push((id, partition.load_ppm, demand.dominant_share_ppm(&total)));
     }
-    // What is wrong with processes is told first: all loads depend on all of them.
+    // Report process violations first, because every load depends on all processes.
     for (id, load_ppm, load) in loads {
         report.require(load_ppm == load, &id, format_args!("its load is {load}"));
     }
@@ -173,7 +173,7 @@ fn check_constraints(name: &Name, spec: &NetworkSpec, parts: &Parts<'_>, report:
             }
         }
         groups.sort_unstable();
-        // Of two values, the record has one.
+        // If processes require two values of a label, the record holds only one, so this fails.
         let same = required.into_iter().eq(&partition.requires);
         report.require(same, &id, format_args!("it requires what its processes do"));
         let same = groups.into_iter().eq(&partition.apart);
@@ -203,7 +203,7 @@ fn check_connections(name: &Name, spec: &NetworkSpec, parts: &Parts<'_>, report:
     }
 }
 
-/// In which partition each process is.
+/// Returns the partition number of each process.
 fn partition_of<'a>(parts: &Parts<'a>) -> BTreeMap<&'a Name, u32> {
     let placed = parts.partitions.iter().flat_map(|(index, partition)| {
         partition.processes.iter().map(|process| (&process.id, *index))

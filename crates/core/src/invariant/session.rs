@@ -1,10 +1,10 @@
-//! Rules of sessions:
+//! Invariants of sessions:
 //!
-//! - what is bound to a session is bound to one that is alive; the index of what is bound is that of
-//!   the records with what its end counts for, connections of partitions included, and has every session;
+//! - records are bound only to live sessions; the index of bound records has every session, and
+//!   matches the records and the accounted bytes of ending them, including partitions' connections;
 //! - a worker is down exactly when it has no session;
-//! - windows and replies belong to sessions that are alive; replies are after what is acknowledged,
-//!   and the window's bytes are theirs.
+//! - windows and cached replies belong to live sessions; replies are above the acknowledged
+//!   sequence number, and their sizes add up to the window's byte count.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ pub(super) fn check(state: &State, report: &mut Report) {
     check_requests(state, report);
 }
 
-/// How many connections each partition has.
+/// Returns the number of connections of each partition.
 fn connections_of(state: &State) -> BTreeMap<PartitionId, u64> {
     let mut counts = BTreeMap::new();
     let keys = state.records_of(Kind::Connection).map(|(key, _)| key);

@@ -1,4 +1,4 @@
-//! What follows from the definitions of kinds.
+//! The macro that generates types and methods from the definitions of record kinds.
 
 macro_rules! define_kinds {
     ($(
@@ -16,7 +16,8 @@ macro_rules! define_kinds {
             notice: $notice:expr,
         }
     )+) => {
-        /// The kinds of records. Their numbers are those on disk and on the wire, and order keys.
+        /// The kinds of records. Their numbers are used on disk and on the wire, and determine key
+        /// order.
         #[derive(
             Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
         )]
@@ -27,23 +28,23 @@ macro_rules! define_kinds {
             $($(#[doc = $doc])+ $kind = $number,)+
         }
 
-        /// What one key holds. Large values are shared, so that a clone is cheap.
+        /// The value stored under one key. Large values are shared, so cloning is cheap.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         #[non_exhaustive]
         pub enum Record {
             $($(#[doc = $doc])+ $kind($held),)+
         }
 
-        /// A record with the id in its key, for code that must know every kind. It grows with every
-        /// kind, so that a match on it which forgets one does not compile. The id is None when the
-        /// key has none that this build can read.
+        /// A record with its parsed id, for code that must handle every kind. The enum is
+        /// exhaustive, so a match that omits a new kind does not compile. The id is `None` if this
+        /// build cannot parse the key.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub enum TypedRecord<'a> {
             $($(#[doc = $doc])+ $kind(Option<$id>, &'a $value),)+
         }
 
         impl<'a> TypedRecord<'a> {
-            /// A record under its key.
+            /// Pairs a record with the id parsed from its key.
             #[must_use]
             pub fn new(key: &Key, record: &'a Record) -> Self {
                 match record {
@@ -61,7 +62,7 @@ macro_rules! define_kinds {
                 }
             }
 
-            /// The level since which records of this kind are known.
+            /// Returns the feature level that introduced this kind.
             #[must_use]
             pub const fn since(self) -> Level {
                 match self {
@@ -69,28 +70,29 @@ macro_rules! define_kinds {
                 }
             }
 
-            /// What a permission must be for that covers its records.
+            /// Returns the permission area that covers records of this kind.
             pub(crate) const fn area(self) -> Area {
                 match self {
                     $(Self::$kind => $area,)+
                 }
             }
 
-            /// Where in a network its records are; None: in none.
+            /// Returns how this kind's keys refer to a network, or `None` if they do not.
             pub(crate) const fn place(self) -> Option<Place> {
                 match self {
                     $(Self::$kind => $network,)+
                 }
             }
 
-            /// Whether bytes are the one form of an id of this kind.
+            /// Returns whether `bytes` are a canonical id of this kind.
             pub(crate) fn has_id(self, bytes: &Bytes) -> bool {
                 match self {
                     $(Self::$kind => <$id>::from_key(bytes).is_some(),)+
                 }
             }
 
-            /// What makes a notice of a changed record; None: nothing is told of this kind.
+            /// Returns the function that builds notices for this kind, or `None` if it has no
+            /// notices.
             pub(crate) fn notice(self) -> Option<MakeNotice> {
                 match self {
                     $(Self::$kind => $notice,)+
@@ -114,7 +116,7 @@ macro_rules! define_kinds {
                 }
             }
 
-            /// The session with which the record, or its ownership, ends.
+            /// Returns the session that the record, or its ownership, is bound to.
             #[must_use]
             pub fn session(&self) -> Option<SessionId> {
                 match self {
@@ -125,7 +127,8 @@ macro_rules! define_kinds {
                 }
             }
 
-            /// About how many bytes the value takes: what limits count. The same on every replica.
+            /// Returns the value's approximate size in bytes, as limits count it. Identical on
+            /// every replica.
             #[must_use]
             pub fn size(&self) -> u64 {
                 match self {
@@ -136,7 +139,7 @@ macro_rules! define_kinds {
                 }
             }
 
-            /// Whether it is this worker's record, or of a partition that it owns.
+            /// Returns whether this is the worker's own record, or a partition that it owns.
             pub(crate) fn is_of_worker(&self, key: &Key, name: &Name) -> bool {
                 match self {
                     $(Self::$kind(value) => {

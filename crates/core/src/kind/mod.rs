@@ -5,12 +5,12 @@
 //!                what ends with a session, notices, the number on the wire and on disk
 //! ```
 //!
-//! To add a kind, add its definition at the end of the list. All of a definition must be there, and
-//! code elsewhere that must know every kind matches on a [`TypedRecord`]: what is forgotten for a
-//! kind does not compile.
+//! To add a kind, append its definition to the list. Every field of a definition is mandatory, and
+//! other code that must handle every kind matches on a [`TypedRecord`], so an omission does not
+//! compile.
 //!
-//! Invariant: the numbers and the order of the list are stored. No kind is moved or gets another
-//! number.
+//! Invariant: the numbers and the order of the list are part of the stored format. A kind is never
+//! moved or renumbered.
 
 #[macro_use]
 mod define;
@@ -114,7 +114,7 @@ define_kinds! {
         notice: None,
     }
 
-    /// A setting. Its value is text that was checked against its definition.
+    /// A setting. Its value is text that was validated against the setting's definition.
     Setting(Arc<str>) = 10 {
         name: "setting",
         since: Level::RELEASED,
@@ -142,7 +142,7 @@ define_kinds! {
         notice: Some(notice::session),
     }
 
-    /// The load observed of a worker, a partition, a connection or an allocation.
+    /// The observed load of a worker, a partition, a connection or an allocation.
     Load(Load) = 9 {
         name: "load",
         since: Level::RELEASED,
@@ -170,7 +170,7 @@ define_kinds! {
         notice: Some(notice::member),
     }
 
-    /// Internal: up to which serial the holder of a session has the replies to its requests.
+    /// Internal: the sequence number up to which a session's holder has acknowledged its replies.
     Window(Window) = 252 {
         name: "window",
         since: Level::RELEASED,
@@ -184,7 +184,7 @@ define_kinds! {
         notice: None,
     }
 
-    /// Internal: a reply kept for a session.
+    /// Internal: a reply cached for request deduplication.
     Reply(Arc<KeptReply>) = 253 {
         name: "reply",
         since: Level::RELEASED,
@@ -198,7 +198,7 @@ define_kinds! {
         notice: None,
     }
 
-    /// The state of a connection.
+    /// The status of a connection.
     ConnectionStatus(Arc<ConnectionStatus>) = 12 {
         name: "connection_status",
         since: Level::RELEASED,
@@ -226,7 +226,7 @@ define_kinds! {
         notice: None,
     }
 
-    /// An amount of a pool that somebody requested.
+    /// A requested or granted amount of a pool's resources.
     Allocation(Arc<Allocation>) = 7 {
         name: "allocation",
         since: Level::RELEASED,
@@ -254,7 +254,7 @@ define_kinds! {
         notice: Some(notice::alert),
     }
 
-    /// What accounts may do.
+    /// A role: a set of permissions for accounts.
     Role(Arc<Role>) = 14 {
         name: "role",
         since: WITH_ACCESS,
@@ -268,7 +268,7 @@ define_kinds! {
         notice: Some(notice::role),
     }
 
-    /// Somebody who uses the cluster.
+    /// An account: a user of the cluster.
     Account(Arc<Account>) = 15 {
         name: "account",
         since: WITH_ACCESS,
@@ -282,7 +282,7 @@ define_kinds! {
         notice: Some(notice::account),
     }
 
-    /// What went through the processes of a partition.
+    /// The throughput of a partition's processes.
     Throughput(Arc<Throughput>) = 16 {
         name: "throughput",
         since: WITH_THROUGHPUT,
@@ -296,7 +296,7 @@ define_kinds! {
         notice: None,
     }
 
-    /// The partitions that a network's author asked for, while the leader has split some.
+    /// The partitioning that a network's author asked for, while the leader has split partitions.
     Described(Arc<DescribedPartitions>) = 17 {
         name: "described",
         since: WITH_DESCRIPTIONS,
@@ -310,7 +310,7 @@ define_kinds! {
         notice: None,
     }
 
-    /// Internal: a quota, or the memory of a member.
+    /// Internal: a quota, or a value that a member reports, such as its memory.
     Quota(QuotaLimit) = 254 {
         name: "quota",
         since: WITH_QUOTAS,
@@ -326,30 +326,31 @@ define_kinds! {
 }
 
 impl Kind {
-    /// All kinds that callers see, in key order.
+    /// All kinds that are visible to clients, in key order.
     pub const ALL: [Self; in_key_order::<255>().1] = in_key_order().0;
 
-    /// Kinds that no caller sees: they have no revisions of their own and are in no event. After
-    /// all others in key order. The length was released, so it omits [`Kind::Quota`]; use [`Kind::is_internal`].
+    /// Kinds that are hidden from clients: they create no revisions and appear in no event. They
+    /// sort after all others. The array's length is released API, so it omits `Kind::Quota`; use
+    /// [`Kind::is_internal`].
     pub const INTERNAL: [Self; 2] = [Self::Window, Self::Reply];
 
-    /// Whether no caller sees records of this kind.
+    /// Returns whether records of this kind are hidden from clients.
     #[must_use]
     pub const fn is_internal(self) -> bool {
         self as u8 >= INTERNAL_FROM
     }
 
-    /// The kind of that name.
+    /// Returns the visible kind with this name, if any.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.as_str() == text)
     }
 }
 
-/// The number from which on kinds are internal.
+/// The lowest number of an internal kind.
 const INTERNAL_FROM: u8 = 128;
 
-/// The kinds that callers see, in key order, and how many there are.
+/// Returns the visible kinds in key order, and their count.
 const fn in_key_order<const ROOM: usize>() -> ([Kind; ROOM], usize) {
     let (mut kinds, mut count, mut number) = ([Kind::Entry; ROOM], 0, 0_u8);
     loop {
@@ -372,7 +373,7 @@ impl From<Kind> for u8 {
     }
 }
 
-/// The number is no kind of record.
+/// The error for a number that is not a record kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is no kind of record")]
 pub struct UnknownKind(pub u8);

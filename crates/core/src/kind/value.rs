@@ -1,4 +1,4 @@
-//! Values and ids by type, so that nobody reads the bytes of a key or asks a record for its kind.
+//! Typed access to values and ids, so that callers need not parse keys or match on record kinds.
 //!
 //! ```text
 //! state.all::<Partition>()  -->  (PartitionId, &Partition), ...
@@ -20,23 +20,23 @@ use crate::{
     state::State,
 };
 
-/// What records of one kind hold. It stands for the kind where types are asked for.
+/// The value type of one record kind. As a type parameter, it selects that kind.
 pub trait RecordValue: 'static {
-    /// What names one record of the kind.
+    /// The id type of the kind's records.
     type Id: RecordId;
     /// The kind.
     const KIND: Kind;
 
-    /// The value in a record. None: the record is of another kind.
+    /// Returns the value in a record, or `None` if the record has another kind.
     fn of(record: &Record) -> Option<&Self>;
 }
 
-/// What names a record within its kind: an id that has one form in a key.
+/// An id that identifies a record within its kind, and has one canonical encoding in keys.
 pub trait RecordId: Sized {
-    /// Reads the bytes of a key. None: they are no such id, or not in its one form.
+    /// Parses the bytes of a key. Returns `None` if they are not a canonical id of this type.
     fn from_key(bytes: &Bytes) -> Option<Self>;
 
-    /// The bytes in a key.
+    /// Encodes the id as the bytes of a key.
     fn to_key(&self) -> Bytes;
 }
 
@@ -78,18 +78,18 @@ impl RecordId for Name {
 }
 
 impl State {
-    /// What a record holds. None: there is none, or its kind is another one.
+    /// Returns the value under `key`, or `None` if it is absent or has another kind.
     pub(crate) fn value<T: RecordValue + ?Sized>(&self, key: &Key) -> Option<&T> {
         T::of(&self.records.get(key)?.value)
     }
 
-    /// The records of a kind with their ids, in key order.
+    /// Returns the records of a kind with their ids, in key order.
     pub fn all<T: RecordValue + ?Sized>(&self) -> impl Iterator<Item = (T::Id, &T)> {
         self.records_of(T::KIND)
             .filter_map(|(key, record)| Some((key.id::<T>()?, T::of(&record.value)?)))
     }
 
-    /// Those of a network.
+    /// Returns a network's records of a kind with their ids, in key order.
     pub fn all_in<T: RecordValue + ?Sized>(
         &self,
         network: &Name,

@@ -1,33 +1,34 @@
-//! Levels: what every member must know before anybody in the cluster uses it.
+//! Feature levels (the cluster version): a feature may be used only once every member supports it.
 //!
-//! While a cluster is upgraded, its members run different releases. An entry that one of them cannot
-//! decode ends that member, and an entry that it applies by another rule makes its state differ. So
-//! everything that members must agree on (commands, kinds of records, settings, rules of apply) names
-//! the level since which it is known, and the state holds the level in force:
+//! During a rolling upgrade, members run different releases. A log entry that a member cannot
+//! decode stops that member, and one that it applies by a different rule makes its state diverge.
+//! So everything that members must agree on (commands, record kinds, settings, rules of apply)
+//! declares the level that introduced it, and the state holds the level in effect:
 //!
 //! ```text
 //! members say which level they know -> all know a higher one -> Command::RaiseLevel -> what is newer may be used
 //! ```
 //!
-//! The number of a level is the format version in front of everything that is stored
-//! ([`crate::codec`]). It is not a record of the state: a member that knows less would have to decode
-//! newer records before it came to that one. As the version it is read first, and a release from
-//! before there were levels refuses it by name as well.
+//! A level's number is the format version that prefixes everything stored ([`crate::codec`]). It is
+//! not a record in the state, because an older member would have to decode newer records before
+//! reaching it. As the version it is read first, and even a release that predates levels rejects it
+//! with a clear error.
 //!
 //! To add something that members must agree on:
 //!
 //! 1. Add a level to [`LEVELS`], unless the newest one is not released yet.
-//! 2. Name it where the compiler asks: `since.rs` for commands and what they hold, the definition of a
-//!    record kind or a setting. What is stored keeps its shape: new variants go to the end of their
-//!    enum, and only a struct declared with `extensible!` (`extensible.rs`) can gain a field.
-//! 3. A rule of apply that changes looks at [`State::level`] and keeps the old rule below.
+//! 2. Declare it where the compiler asks: in `since.rs` for commands and their contents, or in the
+//!    definition of a record kind or a setting. Stored types keep their layout: new variants go at
+//!    the end of their enum, and only a struct declared with `extensible!` (`extensible.rs`) can
+//!    gain a field.
+//! 3. A changed rule of apply checks [`State::level`] and keeps the old behavior at lower levels.
 //!
-//! The default and the bounds of a setting never change: what is not set means the same in every
-//! release, so a cluster keeps what it does. A better value for new clusters is written by the member
-//! that forms one, as what its configuration says is.
+//! A setting's default and bounds never change: an unset value means the same in every release, so
+//! an upgrade does not change behavior. A better value for new clusters is written explicitly by
+//! the founding member, like the values in its configuration.
 //!
-//! Invariants: the level in force never falls; nothing newer is proposed, stored or applied. Must not
-//! know how members tell each other what they know.
+//! Invariants: the level in effect never decreases; nothing newer is proposed, stored or applied.
+//! Must not know how members report their supported levels to each other.
 
 mod since;
 
@@ -42,11 +43,11 @@ use crate::{
     state::State,
 };
 
-/// What the members of a cluster know. Higher ones know more.
+/// A feature level (cluster version). A higher level includes the features of all lower ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Level(u8);
 
-/// What each level brought, lowest first.
+/// The features that each level introduced, lowest level first.
 pub const LEVELS: &[(Level, &str)] = &[
     (Level::RELEASED, "the features of the release at commit 380bb4d"),
     (
@@ -75,64 +76,69 @@ pub const LEVELS: &[(Level, &str)] = &[
     ),
 ];
 
-/// Since when workers say which components they have, and are asked for them.
+/// From this level, workers declare their components and placement checks them.
 pub(crate) const WITH_COMPONENTS: Level = Level(6);
-/// Since when processes that went to another partition are listed until their former owner has stopped them.
+/// From this level, processes that moved to another partition stay listed until their former owner
+/// has stopped them.
 pub(crate) const WITH_LEAVING: Level = Level(6);
-/// Since when a report ends the failure of a connection.
+/// From this level, a failed connection recovers when it is reported up.
 pub(crate) const WITH_RECOVERY: Level = Level(6);
 
-/// Since when there are roles and accounts, and changes and sessions name theirs.
+/// From this level, roles and accounts exist, and changes and sessions record their account.
 pub(crate) const WITH_ACCESS: Level = Level(7);
-/// Since when loads of connections are reported.
+/// The feature level from which connection loads are reported.
 pub const WITH_CONNECTION_LOADS: Level = Level(7);
-/// Since when it is reported what went through processes.
+/// The feature level from which process throughput is reported.
 pub const WITH_THROUGHPUT: Level = Level(7);
-/// Since when it stays known how many partitions a network's author asked for.
+/// The feature level from which the partitioning that a network's author asked for is stored.
 pub const WITH_DESCRIPTIONS: Level = Level(7);
-/// Since when a grant follows what its partition needs, as far as the pool has it.
+/// The feature level from which a grant is resized to its partition's demand, if the pool has the
+/// capacity.
 pub const WITH_RESIZED_GRANTS: Level = Level(7);
 
-/// Since when a network and its options are one definition.
+/// From this level, a network and its options are one definition.
 pub(crate) const WITH_DEFINITIONS: Level = Level(8);
-/// Since when there are quotas.
+/// From this level, quotas exist.
 pub(crate) const WITH_QUOTAS: Level = Level(8);
-/// Since when sessions can be evicted.
+/// From this level, sessions can be evicted.
 pub(crate) const WITH_EVICTIONS: Level = Level(8);
-/// Since when there are commands for etcd's API.
+/// From this level, the commands of etcd's API exist.
 pub(crate) const WITH_ETCD: Level = Level(8);
-/// Since when apply checks the rules of `access::isolation`.
+/// From this level, apply checks the rules of `access::isolation`.
 pub(crate) const WITH_ISOLATION: Level = Level(8);
 
-/// Since when members report their disks and backups.
+/// From this level, members report their disks and backups.
 pub(crate) const WITH_DISKS: Level = Level(9);
-/// Since when a key's name alone does not exempt it from a quota.
+/// From this level, a key's name alone does not exempt it from a quota.
 pub(crate) const WITH_BOUNDED_SPILLS: Level = Level(9);
-/// Since when members report their starts and stops.
+/// From this level, members report their starts and stops.
 pub(crate) const WITH_PRESENCE: Level = Level(9);
-/// Since when networks have pending definitions.
+/// From this level, networks can have pending definitions.
 pub(crate) const WITH_DEPLOYMENTS: Level = Level(9);
 
 impl Level {
-    /// What the first release knows. A member or a client that does not say its level knows this one.
+    /// The level of the first release. Assumed for a member or client that does not report its
+    /// level.
     pub const RELEASED: Self = Self(codec::FORMAT);
 
-    /// What this build knows.
+    /// The highest level that this build supports.
     pub const NEWEST: Self = LEVELS[LEVELS.len() - 1].0;
 
-    /// The level of this number. One that is higher than [`Level::NEWEST`] is of a newer release.
+    /// Returns the level with this number. A level above [`Level::NEWEST`] belongs to a newer
+    /// release.
     #[must_use]
     pub const fn new(number: u8) -> Self {
         Self(number)
     }
 
-    /// Its number: the format version of what needs it.
+    /// Returns the level's number, which is the format version of values that require it.
     #[must_use]
     pub const fn get(self) -> u8 {
         self.0
     }
 
-    /// What a member or a client said that it knows; None or 0: it did not say.
+    /// Converts the level that a member or client reported. `None` or 0 (not reported) means the
+    /// first release's level.
     #[must_use]
     pub fn told(number: Option<u32>) -> Self {
         let number = u8::try_from(number.unwrap_or(0)).unwrap_or(u8::MAX);
@@ -141,7 +147,7 @@ impl Level {
 }
 
 impl Default for Level {
-    /// The released one.
+    /// Returns the level of the first release.
     fn default() -> Self {
         Self::RELEASED
     }
@@ -154,33 +160,33 @@ impl fmt::Display for Level {
 }
 
 impl State {
-    /// The level in force: every member knows it.
+    /// Returns the feature level in effect, which every member supports.
     #[must_use]
     pub fn level(&self) -> Level {
         self.level
     }
 
-    /// Whether a command may be used at the level in force. Whoever would propose something only when
-    /// all members know it asks here.
+    /// Checks that the feature level in effect allows `command`. Call it before proposing a command
+    /// that not all members may support.
     ///
     /// # Errors
     /// [`Reason::LevelTooLow`]: some member may not know it.
     pub fn admits(&self, command: &Command) -> Result<(), Rejection> {
         let needed = command.since();
-        // That one is proposed once all members know the level.
+        // `RaiseLevel` is exempt: it is proposed only once all members support the new level.
         if needed <= self.level || matches!(command, Command::RaiseLevel { .. }) {
             return Ok(());
         }
         Err(too_low(needed, self.level))
     }
 
-    /// Puts a level in force, unless a higher one is.
+    /// Raises the level in effect to `to`, unless it is already higher.
     pub(crate) fn raise_level(&mut self, to: Level) {
         self.level = self.level.max(to);
     }
 }
 
-/// Something needs a higher level than the one in force.
+/// Returns the rejection for a feature that needs a higher level than the one in effect.
 #[must_use]
 pub fn too_low(needed: Level, in_force: Level) -> Rejection {
     let message = format!(

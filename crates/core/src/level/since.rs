@@ -1,6 +1,6 @@
-//! Since which level each command is known, with everything that it may hold.
+//! The feature level that each command requires, including its contents.
 //!
-//! Invariant: no match here has a wildcard, so that whoever adds a variant is asked for its level.
+//! Invariant: no match here has a wildcard arm, so every new variant must declare its level.
 
 use super::{
     Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_DISKS,
@@ -20,10 +20,10 @@ use crate::{
 
 const RELEASED: Level = Level::RELEASED;
 
-/// Settings of the released level.
+/// The number of settings in the first release.
 const RELEASED_SETTINGS: usize = 76;
 
-// A setting that was added later says since which level it is known.
+// A setting that was added later must declare its feature level.
 const _: () = {
     let (mut at, mut released) = (0, 0);
     while at < SETTINGS.len() {
@@ -34,7 +34,7 @@ const _: () = {
 };
 
 impl Command {
-    /// The lowest level at which it is known, with everything that it holds.
+    /// Returns the lowest feature level that supports this command and all its contents.
     #[must_use]
     pub fn since(&self) -> Level {
         match self {
@@ -83,7 +83,7 @@ impl Command {
     }
 }
 
-/// The highest of them; the released one when there is none.
+/// Returns the highest of `levels`, or the first release's level if there are none.
 fn newest(levels: impl Iterator<Item = Level>) -> Level {
     levels.fold(RELEASED, Level::max)
 }
@@ -118,7 +118,7 @@ impl Operation {
 }
 
 impl Key {
-    /// Of its kind, and of the setting that it names.
+    /// Returns the level required by the key's kind and, for a setting, by that setting.
     fn since(&self) -> Level {
         let setting = (self.kind == Kind::Setting).then(|| setting::definition_of(&self.bytes));
         setting.flatten().map_or(RELEASED, |setting| setting.since).max(self.kind.since())

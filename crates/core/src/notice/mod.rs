@@ -1,14 +1,16 @@
-//! What a person wants to hear of a revision: a worker was lost, a partition has an owner again.
+//! Notices: human-readable events derived from a revision, such as a lost worker or a recovered
+//! partition.
 //!
 //! ```text
 //! changes of one revision (record before, record after) --> notices, in the order of the changes
 //! ```
 //!
-//! Owns the list of what is told, with stable names, and how it follows from the changes. Which kinds
-//! of records have notices is in [`crate::kind`]; the others speak for themselves on a change stream.
+//! Defines the kinds of notices, their stable names, and how they derive from changes.
+//! [`crate::kind`] says which record kinds have notices; changes to the others appear only on
+//! change streams.
 //!
-//! Invariant: notices follow from the changes of one revision alone, so that whoever reads it, now
-//! or later, from wherever, hears the same. Must not know how they are shown or counted.
+//! Invariant: notices depend only on the changes of one revision, so every reader derives the same
+//! ones, at any time and on any member. Must not know how they are displayed or counted.
 
 mod partition;
 mod record;
@@ -35,7 +37,7 @@ pub use crate::compat::SeenRecord as Seen;
 
 macro_rules! kinds {
     ($($(#[$doc:meta])+ $name:ident = $text:literal,)+) => {
-        /// What a notice tells. The texts are an interface: never renamed.
+        /// The kind of a notice. The names are a stable interface and never change.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
         pub enum NoticeKind {
@@ -43,7 +45,7 @@ macro_rules! kinds {
         }
 
         impl NoticeKind {
-            /// All of them.
+            /// All notice kinds.
             pub const ALL: &'static [Self] = &[$(Self::$name,)+];
 
             /// The stable name.
@@ -60,13 +62,13 @@ macro_rules! kinds {
 kinds! {
     /// A worker registered, or came back after it was down.
     WorkerJoined = "worker_joined",
-    /// A worker left as it should.
+    /// A worker left gracefully.
     WorkerLeft = "worker_left",
-    /// The session of a worker ended without its leaving.
+    /// A worker's session ended although the worker had not left.
     WorkerLost = "worker_lost",
-    /// A worker gives its partitions away.
+    /// A worker started draining its partitions.
     WorkerDraining = "worker_draining",
-    /// A worker takes partitions again.
+    /// A worker accepts partitions again.
     WorkerActive = "worker_active",
     /// A partition was granted: for the first time, or to the worker that it was moved to.
     PartitionAssigned = "partition_assigned",
@@ -74,11 +76,11 @@ kinds! {
     PartitionReleaseRequested = "partition_asked_back",
     /// The owner of a partition keeps it, although it was asked to release it.
     PartitionKept = "partition_kept",
-    /// The owner of a partition gave it up.
+    /// The owner of a partition released it.
     PartitionReleased = "partition_released",
     /// A partition has no owner, because its owner was lost.
     PartitionFailed = "partition_failed",
-    /// A partition that had none has an owner again.
+    /// A partition that had lost or been released by its owner has an owner again.
     PartitionRecovered = "partition_recovered",
     /// A network was created.
     NetworkCreated = "network_created",
@@ -98,11 +100,11 @@ kinds! {
     MemberAdded = "member_added",
     /// A coordinator was removed.
     MemberRemoved = "member_removed",
-    /// An alert was raised, or matters more or less than before.
+    /// An alert was raised, or its severity changed.
     AlertRaised = "alert_raised",
     /// An alert was cleared.
     AlertCleared = "alert_cleared",
-    /// What a role allows was changed, or it was deleted.
+    /// A role's permissions were set, or the role was deleted.
     RoleChanged = "role_changed",
     /// An account was created, changed or deleted.
     AccountChanged = "account_changed",
@@ -111,35 +113,35 @@ kinds! {
 }
 
 impl NoticeKind {
-    /// The kind of that name.
+    /// Returns the kind with this name, if any.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|kind| kind.as_str() == text)
     }
 }
 
-/// Something that a person wants to hear.
+/// A human-readable event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
-    /// When: the revision.
+    /// The revision of the change.
     pub revision: Revision,
-    /// When: the leader's clock, milliseconds since 1970.
+    /// The leader's clock at that revision, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// What.
+    /// The kind of event.
     pub kind: NoticeKind,
-    /// About what: a name or an id.
+    /// The name or id of the affected record.
     pub subject: String,
-    /// In words.
+    /// A human-readable description.
     pub text: String,
-    /// Who made the change, and why.
+    /// The author of the change and the reason for it.
     pub origin: Origin,
-    /// The network that it is about, if it is about one.
+    /// The affected network, if any.
     pub network: Option<Name>,
-    /// The worker that it is about, if it is about one.
+    /// The affected worker, if any.
     pub worker: Option<Name>,
 }
 
-/// A record before and after a change, borrowed from wherever it came.
+/// A borrowed view of a record before and after a change.
 #[derive(Debug, Clone, Copy)]
 pub struct ChangedRecord<'a> {
     /// The key.
@@ -151,7 +153,7 @@ pub struct ChangedRecord<'a> {
 }
 
 impl<'a> ChangedRecord<'a> {
-    /// What it held before and holds after, as a value of one kind.
+    /// Returns the previous and the current value as type `T`.
     fn values<T: RecordValue + ?Sized>(self) -> (Option<&'a T>, Option<&'a T>) {
         (self.previous.and_then(T::of), self.current.and_then(T::of))
     }
@@ -167,21 +169,22 @@ impl<'a> From<&'a Change> for ChangedRecord<'a> {
     }
 }
 
-/// The kinds of records that have notices. [`of_changes`] needs the changes of all of them: what
-/// happened to a partition follows from what happened to its worker.
+/// Returns the record kinds that have notices. [`of_changes`] needs the changes of all of them,
+/// because a partition's notice depends on what happened to its worker.
 pub fn kinds() -> impl Iterator<Item = Kind> {
     Kind::ALL.into_iter().filter(|kind| kind.notice().is_some())
 }
 
-/// What there is to hear of an event.
+/// Returns the notices of an event.
 #[must_use]
 pub fn of_event(event: &Event) -> Vec<Notice> {
     let changes = event.changes.iter().map(ChangedRecord::from);
     of_changes((event.revision, event.time_ms), &event.origin, changes)
 }
 
-/// What there is to hear of the changes of one revision, made at a time (milliseconds since 1970).
-/// All changes of workers, partitions and sessions must be among them.
+/// Returns the notices for one revision's changes. `at` is the revision and its time in
+/// milliseconds since the Unix epoch. `changes` must include all changes of workers, partitions and
+/// sessions.
 pub fn of_changes<'a>(
     at: (Revision, u64),
     origin: &Origin,
@@ -198,7 +201,8 @@ pub fn of_changes<'a>(
         .collect()
 }
 
-/// What one change says in a notice. When it was made and by whom is that of all changes.
+/// The part of a notice that is specific to one change. Time and origin are shared by the whole
+/// revision.
 pub(crate) struct NoticeBody {
     kind: NoticeKind,
     subject: String,
@@ -210,7 +214,7 @@ pub(crate) struct NoticeBody {
 /// Makes the notice of one change, if there is one.
 pub(crate) type MakeNotice = fn(ChangedRecord<'_>, &Context) -> Option<NoticeBody>;
 
-/// What a single change does not tell.
+/// Facts about the whole revision that a single change does not reveal.
 pub(crate) struct Context {
     /// Sessions that ended.
     ended: BTreeSet<SessionId>,

@@ -1,7 +1,8 @@
-//! Partitions: who has them, who loses them.
+//! Notices about partition ownership.
 //!
-//! A grant of a partition that had an owner before is `partition_recovered`, whether that owner was lost
-//! or released it: the changes of one revision do not tell which.
+//! Unless it completes a move to a named target, a grant of a previously owned partition is
+//! `partition_recovered`, whether that owner was lost or released it: the changes of one revision
+//! cannot distinguish the two.
 
 use super::{ChangedRecord, Context, NoticeBody, NoticeKind};
 use crate::{
@@ -21,7 +22,8 @@ pub(crate) fn partition(change: ChangedRecord<'_>, context: &Context) -> Option<
         }
         (old, Some(new)) if old.as_ref() != Some(&new) => granted(before, &new.worker),
         (Some(owner), Some(_)) => stayed(before?, after?, &owner.worker)?,
-        // Nobody had it and nobody has it: what comes and goes with a network is told with it.
+        // Unowned before and after. The network's notice covers partitions that are created or
+        // deleted with it.
         _ => return None,
     };
     let network = change.key.as_partition().map(|id| id.network);
@@ -33,7 +35,7 @@ fn is_deleted(partition: Option<&Partition>) -> bool {
     partition.is_some_and(|partition| partition.state == PartitionState::Deleted)
 }
 
-/// The ownership ended; `gone`: and the partition with it.
+/// Describes the end of an ownership. `gone` means that the partition was deleted too.
 fn lost(owner: &Owner, gone: bool, context: &Context) -> (NoticeKind, Name, String) {
     let Owner { worker, session } = owner;
     let (kind, text) = match (gone, context.ended.contains(session)) {
@@ -68,7 +70,7 @@ fn granted(before: Option<&Partition>, worker: &Name) -> (NoticeKind, Name, Stri
     (kind, worker.clone(), text)
 }
 
-/// The owner is the same.
+/// Describes a change that kept the same owner, if it deserves a notice.
 fn stayed(
     before: &Partition,
     after: &Partition,

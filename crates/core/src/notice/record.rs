@@ -1,4 +1,4 @@
-//! Workers, networks, sessions, settings, members, alerts, roles and accounts.
+//! Notices about workers, networks, sessions, settings, members, alerts, roles and accounts.
 
 use super::{ChangedRecord, Context, NoticeBody, NoticeKind};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
     setting,
 };
 
-/// A notice that is about no network and no worker.
+/// Builds a notice that names no network and no worker.
 fn body(change: ChangedRecord<'_>, kind: NoticeKind, text: impl Into<String>) -> NoticeBody {
     let subject = change.key.text().into_owned();
     NoticeBody { kind, subject, text: text.into(), network: None, worker: None }

@@ -1,15 +1,16 @@
-//! What a plan relies on.
+//! The part of the state that a plan depends on, used to detect stale plans.
 //!
-//! Contract: as long as nothing has changed of what a basis names, each move of its plan is still possible,
-//! in the order of the plan. Named are:
+//! Contract: while nothing in a basis has changed, each move of its plan is still possible, in the
+//! plan's order. A basis contains:
 //!
-//! - the records of what moves, of the networks to which that belongs, of the workers that it leaves and of
-//!   those that it goes to, and the settings that bound what a worker may have;
-//! - for each worker that something goes to, what it has: how many partitions, and the newest revision that
-//!   changed one of them. Who comes, leaves, or needs something else changes one or the other.
+//! - the records of the moved partitions, their networks, and their source and target workers, and
+//!   the settings that limit what a worker may own;
+//! - each target worker's occupancy: its number of partitions, and the newest revision that changed
+//!   one of them. A partition that arrives, leaves or changes its demand alters one of the two.
 //!
-//! Not named is what made moves worthwhile and not possible: loads and traffic of other workers. So a basis
-//! has as many parts as there are moves and workers at most, whatever those have.
+//! It omits what makes moves worthwhile rather than possible: the loads and traffic of other
+//! workers. Its size is therefore bounded by the number of moves and workers, however many
+//! partitions those own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,28 +25,28 @@ use crate::{
     state::State,
 };
 
-/// What a plan relies on. When any of it has changed, the plan is stale.
+/// The part of the state that a plan depends on. If any of it has changed, the plan is stale.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Basis {
-    /// Records, by key, each with the revision that changed it last; 0 for one that was not there.
+    /// Record keys, each with its last-modified revision, or 0 if the record was absent.
     pub records: Vec<(Key, Revision)>,
-    /// What the workers have that something goes to, by name.
+    /// The occupancy of each target worker, sorted by name.
     pub targets: Vec<Occupancy>,
 }
 
-/// What a worker has.
+/// A summary of the partitions on a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Occupancy {
     /// The worker.
     pub worker: Name,
-    /// How many partitions count on it.
+    /// The number of partitions that count against the worker (see `counts_on`).
     pub partitions: u32,
     /// The newest revision that changed one of them; 0 when there is none.
     pub newest: Revision,
 }
 
 impl Basis {
-    /// The records of these keys as they are now.
+    /// Builds a basis from the current revisions of these keys.
     #[must_use]
     pub fn of(state: &State, keys: impl IntoIterator<Item = Key>) -> Self {
         let mut records: Vec<_> =
@@ -55,7 +56,7 @@ impl Basis {
         Self { records, targets: Vec::new() }
     }
 
-    /// What some of the moves of its plan rely on.
+    /// Returns the part of this basis that a subset of the plan's moves depends on.
     #[must_use]
     pub fn of_moves<'a>(&self, moves: impl IntoIterator<Item = &'a Move>) -> Self {
         let (mut keys, mut targets) = (BTreeSet::new(), BTreeSet::new());
@@ -73,8 +74,8 @@ impl Basis {
         Self { records, targets: targets.cloned().collect() }
     }
 
-    /// The first record that has changed since, if any has; the worker's, if it is what a worker has.
-    /// Costs a look at all partitions when nothing else has changed.
+    /// Returns the key of the first record that has changed, or the worker's key if an occupancy
+    /// has. Scans all partitions if no record has changed.
     #[must_use]
     pub fn changed(&self, state: &State) -> Option<Key> {
         let changed = |(key, at): &&(Key, Revision)| modified(state, key) != *at;
@@ -88,8 +89,8 @@ impl Basis {
     }
 }
 
-/// The worker on which a partition counts: where it goes, or else where it runs. None for one that nobody
-/// has, or that its network does not have any more.
+/// Returns the worker that a partition counts against: its move target, or else its owner. `None`
+/// for an unowned or deleted partition.
 #[must_use]
 pub fn counts_on(partition: &Partition) -> Option<&Name> {
     let owner = || partition.owner.as_ref().map(|owner| &owner.worker);
@@ -104,7 +105,7 @@ fn modified(state: &State, key: &Key) -> Revision {
     state.get(key).map_or(Revision(0), |record| record.modified)
 }
 
-/// What these workers have now, in the same order.
+/// Returns the current occupancies of these workers, in the same order.
 fn occupancies(state: &State, of: &[Occupancy]) -> Vec<Occupancy> {
     let none = |it: &Occupancy| Occupancy { partitions: 0, newest: Revision(0), ..it.clone() };
     let mut now: Vec<Occupancy> = of.iter().map(none).collect();

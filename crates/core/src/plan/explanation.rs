@@ -1,48 +1,50 @@
-//! Why a partition is where it is, as a value.
+//! Explanations of placement decisions, as plain data.
 
 use super::Obstacle;
 use crate::{key::PartitionId, name::Name};
 
-/// Where a partition is, and where else it could be.
+/// A partition's current placement and its alternatives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     /// The partition.
     pub partition: PartitionId,
-    /// The worker that has it, or gets it next. None: nobody.
+    /// The worker that owns the partition, or will own it next. `None` if there is none.
     pub worker: Option<Name>,
-    /// The worker that still runs it, and was asked to give it up. None: it is not on its way.
+    /// The worker that still runs the partition and was asked to release it. `None` if it is not
+    /// being moved.
     pub leaving: Option<Name>,
-    /// What its traffic costs where it is, bytes per second times distance.
+    /// The cost of the partition's traffic at its current location, in bytes per second times
+    /// distance.
     pub traffic: i64,
-    /// The load of its worker, parts per million.
+    /// The load of its worker, in parts per million.
     pub load_ppm: u64,
-    /// The load that every worker should have, parts per million.
+    /// The fair-share load of every worker, in parts per million.
     pub fair_ppm: u64,
-    /// All other workers: those that could have it, the best first; then the others, by name.
+    /// All other workers: first the feasible ones, best first, then the rest by name.
     pub others: Vec<Alternative>,
 }
 
-/// A worker that a partition is not on.
+/// An alternative worker for a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alternative {
     /// The worker.
     pub worker: Name,
-    /// What speaks against it, or for it.
+    /// The evaluation of placing the partition there.
     pub verdict: Verdict,
 }
 
-/// What it would mean for a partition to be on another worker.
+/// The evaluation of placing a partition on another worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// It cannot be there; the first rule that is in the way.
+    /// The placement is infeasible. Holds the first constraint that it violates.
     Blocked(Obstacle),
-    /// It could be there.
+    /// The placement is feasible.
     Possible {
-        /// By how much its traffic would cost more; negative: less.
+        /// The increase in traffic cost. Negative for a decrease.
         traffic: i64,
-        /// The load that worker would have, parts per million.
+        /// The load that the worker would have, in parts per million.
         load_ppm: u64,
-        /// By how much that is beyond what a worker should have at most, parts per million.
+        /// The amount by which that load exceeds a worker's intended maximum, in parts per million.
         over_ppm: u64,
     },
 }

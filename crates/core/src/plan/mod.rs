@@ -1,7 +1,7 @@
-//! What a planner decided, as a value: nothing here acts.
+//! The decisions of planners, as plain data. Nothing here executes them.
 //!
-//! Invariants: moves are in an order in which each prefix of them can be carried out; a partition is
-//! moved at most once. Must not know how a plan is made or carried out.
+//! Invariants: moves are ordered so that every prefix can be executed; a partition moves at most
+//! once. Must not know how a plan is computed or executed.
 
 mod basis;
 mod explanation;
@@ -24,18 +24,18 @@ use crate::{component::label_text, key::PartitionId, name::Name};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{Blocked, GranularityLimited, LaidOut, Leaving, Rejected};
 
-/// Where partitions go.
+/// A placement plan: moves of partitions to workers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// What it relies on.
+    /// The part of the state that the plan depends on.
     pub basis: Basis,
-    /// How the workers stand before the first move.
+    /// The load distribution before the first move.
     pub before: Standing,
-    /// How they stand after the last one.
+    /// The load distribution after the last move.
     pub after: Standing,
-    /// The moves of one wave wait for nothing but the waves before it. Empty: nothing is to be done.
+    /// The moves, in waves. A wave depends only on earlier waves. Empty if there is nothing to do.
     pub waves: Vec<Vec<Move>>,
-    /// The partitions that have no place, by id.
+    /// The partitions that cannot be placed, sorted by id.
     pub rejected: Vec<RejectedPartition>,
 }
 
@@ -46,68 +46,68 @@ impl Plan {
     }
 }
 
-/// One partition goes to a worker.
+/// The move of one partition to a worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
     /// The partition.
     pub partition: PartitionId,
-    /// The worker that has it. None: nobody has it.
+    /// The current owner. `None` if the partition is unowned.
     pub from: Option<Name>,
-    /// The worker that is to have it.
+    /// The target worker.
     pub to: Name,
-    /// Why.
+    /// The reason for the move.
     pub reason: MoveReason,
-    /// By how much traffic between workers gets less, bytes per second times distance; negative: it
-    /// gets more.
+    /// The reduction in cross-worker traffic, in bytes per second times distance. Negative for an
+    /// increase.
     pub gain: i64,
-    /// What it costs to move: the partition's largest share of what all partitions need, parts per
-    /// million. 0 when nobody has it.
+    /// The cost of the move: the partition's dominant share of the demand of all partitions, in
+    /// parts per million. 0 if it is unowned.
     pub cost: i64,
-    /// The partitions that must have left the worker first.
+    /// The partitions that must leave the target worker first.
     pub waits_for: Vec<PartitionId>,
 }
 
-/// Why a partition is moved. In the order in which moves are made.
+/// The reason for a move. Variants are in the order in which moves are made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MoveReason {
-    /// Nobody has it.
+    /// The partition has no owner.
     Place,
-    /// The worker that has it must give it away.
+    /// The owner must give up all its partitions.
     Evacuate(EvacuationCause),
-    /// The worker that has it lacks a label that it requires.
+    /// The owner lacks a label that the partition requires.
     Label {
-        /// The label: name=value.
+        /// The label, as `name=value`.
         label: String,
     },
-    /// The worker that has it has another of a group that must be on different workers.
+    /// The owner has another partition of the same anti-affinity group.
     AntiAffinity {
         /// The group.
         group: Name,
     },
-    /// The worker that has it gives less of a resource than its partitions need.
+    /// The owner has less of a resource than its partitions need.
     Overload {
         /// The resource.
         resource: Name,
     },
-    /// The worker that has it has more than its share, and this one less.
+    /// The owner is above its fair share, and the target is below.
     Balance,
-    /// What it exchanges with others is nearer there.
+    /// The partition is closer to its traffic peers on the target.
     Traffic,
 }
 
-/// Why a worker must give away what it has.
+/// The reason why a worker must give up its partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EvacuationCause {
-    /// It is being drained.
+    /// The worker is being drained.
     Draining,
-    /// It is down, or not known any more.
+    /// The worker is down, or no longer registered.
     Down,
 }
 
 impl MoveReason {
-    /// Its number on the wire.
+    /// Returns the number used on the wire.
     #[must_use]
     pub const fn number(&self) -> i32 {
         match self {
@@ -140,51 +140,51 @@ impl fmt::Display for MoveReason {
     }
 }
 
-/// A partition that has no place.
+/// A partition that cannot be placed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RejectedPartition {
     /// The partition.
     pub partition: PartitionId,
-    /// What keeps it from most workers, of those that take partitions.
+    /// The most common obstacle among the workers that accept partitions.
     pub blocked: Obstacle,
 }
 
-/// What keeps a partition from a worker.
+/// A constraint that prevents placing a partition on a worker.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// There is no worker that takes partitions.
+    /// No worker accepts partitions.
     NoWorker,
-    /// The worker takes no partitions: it joins, is drained or is down.
+    /// The worker accepts no partitions: it is joining, draining or down.
     NotActive,
     /// The worker lacks a label that the partition requires.
     Label {
-        /// The label: name=value.
+        /// The label, as `name=value`.
         label: String,
     },
-    /// The worker has another partition of a group that must be on different workers.
+    /// The worker has another partition of the same anti-affinity group.
     AntiAffinity {
         /// The group.
         group: Name,
-        /// The partition that is there; of several, the first by id.
+        /// The conflicting partition. If there are several, the first by id.
         partition: PartitionId,
     },
-    /// The worker may have no more partitions.
+    /// The worker has reached its maximum number of partitions.
     Full {
-        /// How many it may have.
+        /// The maximum number of partitions per worker.
         partitions_max: u64,
     },
-    /// The worker gives less of a resource than the partition needs beside the others.
+    /// The worker has too little of a resource for this partition in addition to its others.
     Capacity {
         /// The resource.
         resource: Name,
-        /// How much more it would have to give.
+        /// The amount that is missing.
         missing: u64,
     },
 }
 
 impl Obstacle {
-    /// The name in JSON of the rule that is in the way.
+    /// Returns the obstacle's name in JSON.
     #[must_use]
     pub const fn as_str(&self) -> &'static str {
         match self {
@@ -197,7 +197,7 @@ impl Obstacle {
         }
     }
 
-    /// Its number on the wire.
+    /// Returns the number used on the wire.
     #[must_use]
     pub const fn number(&self) -> i32 {
         match self {
@@ -230,10 +230,10 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// How workers stand.
+/// The distribution of load and traffic across workers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// The workers that take partitions, by name.
+    /// The workers that accept partitions, sorted by name.
     pub workers: Vec<WorkerStanding>,
     /// The standard deviation of their loads over the mean, parts per million.
     pub deviation_ppm: u64,
@@ -241,13 +241,13 @@ pub struct Standing {
     pub traffic: u64,
 }
 
-/// How one worker stands.
+/// The load of one worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkerStanding {
     /// The worker.
     pub worker: Name,
-    /// How many partitions it has.
+    /// The number of partitions on the worker.
     pub partitions: u32,
-    /// The largest share that its partitions need of what it gives, parts per million.
+    /// The dominant share of the worker's capacity that its partitions need, in parts per million.
     pub load_ppm: u64,
 }

@@ -1,43 +1,44 @@
-//! What applying a network would do, as a value.
+//! The predicted effect of applying a network, as plain data.
 
 use std::fmt;
 
 use super::Plan;
 use crate::{key::PartitionId, name::Name, reply::ApplyOutcome, resources::Resources};
 
-/// What applying a network would do.
+/// The predicted effect of applying a network (a dry run).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkPlan {
     /// Whether the network is new, changes, or stays as it is.
     pub outcome: ApplyOutcome,
-    /// The partitions as they are. Empty: the network is new.
+    /// The current partitions. Empty for a new network.
     pub before: Layout,
-    /// The partitions as they would be.
+    /// The partitions after the change.
     pub after: Layout,
-    /// The processes that would be in another partition than now, by id.
+    /// The processes that would change partition, sorted by id.
     pub moves: Vec<ProcessMove>,
-    /// Where the partitions would go that then need a worker.
+    /// The placement of the partitions that would then need a worker.
     pub placement: Plan,
 }
 
-/// A network in partitions.
+/// The division of a network into partitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Layout {
-    /// By number.
+    /// The partitions, sorted by number.
     pub partitions: Vec<PartitionLayout>,
     /// The standard deviation over the mean of their loads, each in proportion to its share, parts per
     /// million.
     pub deviation_ppm: u64,
-    /// What keeps it from being less. None: it is small, or processes are.
+    /// The process that prevents a lower deviation. `None` if the deviation is small, or no process
+    /// is large.
     pub limited: Option<GranularityLimit>,
 }
 
-/// Loads are not even, and a single process is large for a partition.
+/// A process that is so large relative to a partition that loads cannot be balanced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GranularityLimit {
-    /// The process that needs most.
+    /// The process with the highest demand.
     pub process: Name,
-    /// What it needs of what a partition has on average, parts per million.
+    /// Its demand relative to the average partition's, in parts per million.
     pub share_ppm: u64,
 }
 
@@ -46,50 +47,52 @@ pub struct GranularityLimit {
 pub struct PartitionLayout {
     /// The partition.
     pub id: PartitionId,
-    /// Its processes, by id.
+    /// The partition's processes, sorted by id.
     pub processes: Vec<Name>,
-    /// What they need together.
+    /// The total demand of those processes.
     pub demand: Resources,
-    /// Their largest share of what the network needs, parts per million.
+    /// The partition's dominant share of the network's demand, in parts per million.
     pub load_ppm: u64,
 }
 
-/// A process changes its partition.
+/// The move of a process to another partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProcessMove {
     /// The process.
     pub process: Name,
-    /// The partition that it is in. None: it is new.
+    /// The current partition. `None` for a new process.
     pub from: Option<PartitionId>,
-    /// The partition that it would be in.
+    /// The new partition.
     pub to: PartitionId,
-    /// Why.
+    /// The reason for the move.
     pub reason: ProcessReason,
-    /// By how much less of its traffic would cross partitions, bytes per second; negative: more.
+    /// The reduction in the process's cross-partition traffic, in bytes per second. Negative for an
+    /// increase.
     pub gain: i64,
-    /// Its largest share of what the network needs, parts per million; 0 when it is new.
+    /// The process's dominant share of the network's demand, in parts per million. 0 for a new
+    /// process.
     pub cost: i64,
 }
 
-/// Why a process changes its partition.
+/// The reason why a process changes partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ProcessReason {
-    /// It is new.
+    /// The process is new.
     New,
-    /// Its partition is not there any more.
+    /// The process's partition is removed.
     PartitionGone,
-    /// It exchanges more with that partition.
+    /// The process has more traffic with the new partition.
     Traffic,
-    /// Loads, or the other moves.
+    /// The move balances load, or follows from other moves.
     Balance,
 }
 
 impl ProcessReason {
-    /// All of them, in the order of their numbers on the wire.
+    /// All reasons, in the order of their numbers on the wire.
     pub const ALL: [Self; 4] = [Self::New, Self::PartitionGone, Self::Traffic, Self::Balance];
 
-    /// Its name in JSON.
+    /// Returns the name used in JSON.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -100,7 +103,7 @@ impl ProcessReason {
         }
     }
 
-    /// Its number on the wire.
+    /// Returns the number used on the wire.
     #[must_use]
     pub const fn number(self) -> i32 {
         self as i32 + 1

@@ -1,4 +1,4 @@
-//! What splitting a partition, or merging some, does to a network, as a value.
+//! The effect of splitting or merging a network's partitions, as plain data.
 
 use std::sync::Arc;
 
@@ -9,45 +9,46 @@ use crate::{
     record::{Partition, PartitionState, Record},
 };
 
-/// What happens to a network whose partitions are split or merged. Its processes stay the same.
+/// The effect of splitting or merging a network's partitions. The set of processes is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reshaping {
     /// The network.
     pub network: Name,
-    /// How many partitions it had.
+    /// The number of partitions before the change.
     pub partitions_before: u32,
-    /// How many it has then.
+    /// The number of partitions after the change.
     pub partitions_after: u32,
-    /// The traffic that crossed partitions, bytes per second.
+    /// The cross-partition traffic before the change, in bytes per second.
     pub cut_rate_before: u64,
-    /// The traffic that crosses them then, bytes per second.
+    /// The cross-partition traffic after the change, in bytes per second.
     pub cut_rate_after: u64,
     /// The partitions that change, by number. All others stay exactly as they are.
     pub changes: Vec<PartitionChange>,
 }
 
-/// One partition gets other processes.
+/// The change to one partition's set of processes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionChange {
     /// The partition.
     pub id: PartitionId,
-    /// The worker that owns it meanwhile. None: nothing of it runs.
+    /// The worker that owns the partition during the change. `None` if it is not running.
     pub owner: Option<Name>,
-    /// The processes that come to it, by id.
+    /// The processes that move into the partition, sorted by id.
     pub starts: Vec<Name>,
-    /// The processes that leave it, by id.
+    /// The processes that move out of the partition, sorted by id.
     pub stops: Vec<Name>,
-    /// How many processes it has then. 0: it is gone.
+    /// The number of processes after the change. 0 if the partition is removed.
     pub processes: u32,
-    /// Its declared load before, parts per million of what the network needs. 0: it is new.
+    /// The declared load before the change, in parts per million of the network's demand. 0 for a
+    /// new partition.
     pub load_ppm_before: u64,
-    /// Its declared load then. 0: it is gone.
+    /// The declared load after the change. 0 if the partition is removed.
     pub load_ppm_after: u64,
 }
 
 impl Reshaping {
-    /// From what was committed, and the network in numbers after it: how many partitions it has, and the
-    /// traffic across them.
+    /// Derives the summary from the committed changes, and from the network's partition count and
+    /// cross-partition traffic after them.
     #[must_use]
     pub fn of(network: &Name, changes: &[Change], partitions: u32, cut_rate: u64) -> Self {
         let mut reshaping = Self {
@@ -99,11 +100,11 @@ fn partition_change(
     let (before, after) = (held(before), held(after));
     let owner = before.as_ref().or(after.as_ref())?.owner.as_ref();
     let owner = owner.map(|owner| owner.worker.clone());
-    // What is to be released has nothing any more.
+    // A tombstone that awaits release counts as having no processes.
     let live = |it: &&Arc<Partition>| it.state != PartitionState::Deleted;
     let (before, after) = (before.as_ref().filter(live), after.as_ref().filter(live));
     if before.is_none() && after.is_none() {
-        // It only keeps what its owner is still to stop.
+        // A tombstone only lists the processes that its owner must still stop.
         return None;
     }
     let ids = |it: Option<&Arc<Partition>>| -> Vec<Name> {

@@ -1,20 +1,21 @@
-//! How many instances of a process there should be, as a value.
+//! Autoscaling decisions, as plain data.
 
 use crate::{key::PartitionId, name::Name};
 
-/// What was decided about a process.
+/// The autoscaling decision for one process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProcessScaling {
-    /// Its partition.
+    /// The process's partition.
     pub partition: PartitionId,
     /// The process.
     pub process: Name,
-    /// How many instances run.
+    /// The current number of instances.
     pub parallelism: u32,
-    /// How many there are to be.
+    /// The desired number of instances.
     pub wanted: u32,
-    /// Why, in words.
+    /// A human-readable reason.
     pub why: String,
-    /// The resource of which the owner's worker has too little for as many as the load asks for.
+    /// The resource, if any, of which the owning worker has too little for the instances that the
+    /// load requires.
     pub lacking: Option<Name>,
 }

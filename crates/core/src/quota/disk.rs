@@ -23,18 +23,18 @@ use crate::{
     state::State,
 };
 
-/// What an empty member needs.
+/// The disk space that an empty member needs.
 const BASE_BYTES: u64 = 32 << 20;
 /// The store may use the rest of the budget divided by this.
 const DISK_PER_STORE_BYTE: u64 = 4;
 /// The history may use the budget divided by this, and at least the minimum.
 const DISK_PER_HISTORY_BYTE: u64 = 16;
 const HISTORY_BYTES_MIN: u64 = 4 << 20;
-/// A minority of small disks lowers the history no further than this.
+/// A minority of small disks cannot lower the history limit below this.
 const MINORITY_HISTORY_BYTES_MIN: u64 = 16 << 20;
 /// A write above this size is kept out of the log when the disks are full.
 const LOGGED_BYTES_MAX: u64 = 4 << 10;
-/// Writes are tried before they are proposed once the store is this close to the limit.
+/// Once the store is this close to the limit, writes are dry-run before they are proposed.
 const NEAR_BYTES: u64 = 4 << 20;
 const RULE: &str = "disk of member";
 
@@ -42,29 +42,29 @@ const RULE: &str = "disk of member";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DiskBudget {
-    /// Who reported it.
+    /// The member that reported the budget.
     pub member: MemberId,
     /// The size of its data directory plus the free space.
     pub bytes: u64,
 }
 
 impl DiskBudget {
-    /// The report of a member that has no space for its next checkpoint.
+    /// The budget that a member reports when it has no space for its next checkpoint.
     pub const EXHAUSTED: u64 = 1;
 
-    /// See the fields.
+    /// Creates the budget of `member`, in bytes.
     #[must_use]
     pub fn new(member: MemberId, bytes: u64) -> Self {
         Self { member, bytes }
     }
 
-    /// The largest store that it holds.
+    /// Returns the maximum store size for this budget, in bytes.
     #[must_use]
     pub fn store_bytes_max(self) -> u64 {
         self.bytes.saturating_sub(BASE_BYTES) / DISK_PER_STORE_BYTE
     }
 
-    /// The largest of the reports that a majority of them reach.
+    /// Returns the largest budget that a majority of the reports reach.
     pub(super) fn of_majority(reports: &OrdMap<MemberId, u64>) -> Option<Self> {
         let mut all: Vec<_> = budgets(reports).collect();
         all.sort_by_key(|it| (Reverse(it.bytes), it.member));
@@ -83,14 +83,14 @@ impl DiskBudget {
     }
 }
 
-/// The budget that limits the store. None: no member has reported one.
+/// Returns the budget that limits the store, or `None` if no member has reported one.
 #[must_use]
 pub fn disk_budget(state: &State) -> Option<DiskBudget> {
     state.quotas.disk
 }
 
-/// The largest history that the disks hold. The smallest disk counts too: its member cannot catch up while
-/// deleted values fill the history of the checkpoint that it is sent.
+/// Returns the maximum history size that the disks allow. The smallest disk counts too: its member
+/// cannot catch up while deleted values fill the history in the checkpoint that it is sent.
 #[must_use]
 pub fn disk_history_bytes_max(state: &State) -> Option<u64> {
     let of_majority = (state.quotas.disk?.bytes / DISK_PER_HISTORY_BYTE).max(HISTORY_BYTES_MIN);
@@ -103,7 +103,8 @@ pub fn reported_disks(state: &State) -> impl Iterator<Item = DiskBudget> {
     budgets(&state.quotas.disks)
 }
 
-/// The largest store that the members' memory and disks hold, and what limits it, such as `disk of member 2`.
+/// Returns the maximum store size that the members' memory and disks allow, and the limiting
+/// factor, such as `disk of member 2`.
 #[must_use]
 pub fn store_capacity(state: &State) -> Option<(u64, String)> {
     let of_memory = |(bytes, member)| (default_quota(bytes), format!("memory of member {member}"));
@@ -117,9 +118,9 @@ pub fn is_disk_rule(rule: &str) -> bool {
     rule.starts_with(RULE)
 }
 
-/// A small command to propose in place of a large write that the disks cannot take. Apply rejects it as it would
-/// reject the write, and keeps that outcome for retries, but the write's data never enters the log.
-/// None: propose the write.
+/// Returns a small command to propose in place of a large write that the disks cannot take. Apply
+/// rejects it as it would reject the write, and caches that outcome for retries, but the write's
+/// data never enters the log. `None` means that the write itself should be proposed.
 #[must_use]
 pub fn disk_refusal(state: &State, command: &Command, origin: &Origin) -> Option<Command> {
     let disk = state.quotas.disk?;

@@ -1,14 +1,16 @@
-//! Which growth a quota rejects.
+//! Quota enforcement: decides which growth is rejected.
 //!
-//! Data may grow up to the quota. Each other [`Class`] may grow while the total is within the quota plus one
-//! reserve, or while the class itself is within one reserve. So sessions and locks work even in a store that
-//! is far above a lowered quota, and each class adds at most one reserve to it. The reserve for spilled messages
-//! is open only to workers; what others write below `spilled/` is data.
+//! Data may grow up to the quota. Each other [`Class`] may grow while the total is within the quota
+//! plus one reserve, or while the class itself is within one reserve. So sessions and locks work
+//! even in a store that is far above a lowered quota, and each class adds at most one reserve to
+//! it. Only workers may use the reserve for spilled messages; other clients' writes below
+//! `spilled/` count as data.
 //!
-//! A process may need space in order to free more: a timer's outputs are stored before its state is gone. So the data of
-//! networks may exceed the quota by one reserve in a transaction that both a partition and a worker's session guard.
+//! A process may need space in order to free more: a timer's outputs are stored before its state is
+//! deleted. So network data may exceed the quota by one reserve in a transaction that is fenced by
+//! both a partition epoch and a worker's session.
 //!
-//! Invariant: a command that makes no class grow is never rejected.
+//! Invariant: a command that grows no class is never rejected.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +31,8 @@ const QUOTA_PER_RESERVE_BYTE: u64 = 16;
 const STORE_RESERVE_BYTES_MIN: u64 = 4 << 20;
 const PREFIX_RESERVE_BYTES_MIN: u64 = 64 << 10;
 const JOURNAL_RESERVE_BYTES: u64 = 64 << 10;
-/// When the reserve for replies is used up, a session can still keep this many replies of this size.
+/// When the reserve for replies is used up, a session can still cache `MINIMAL_WINDOW` replies of
+/// `MINIMAL_REPLY_BYTES` each.
 const MINIMAL_WINDOW: u64 = 8;
 const MINIMAL_REPLY_BYTES: u64 = 4 << 10;
 
@@ -95,7 +98,7 @@ impl State {
         Ok(())
     }
 
-    /// Rejects a large reply that its session has no capacity to keep.
+    /// Rejects a large reply if the store has no capacity to cache it.
     pub(crate) fn can_keep_reply(&self, bytes: u64) -> Result<(), Rejection> {
         if bytes <= MINIMAL_REPLY_BYTES {
             return Ok(());
@@ -103,8 +106,9 @@ impl State {
         self.within_store_quota(Usage::of_replies(bytes), false)
     }
 
-    /// Shrinks the window of sessions while there is no capacity for replies. A rejection of apply would
-    /// itself be kept. This one is not, and clients retry it as they do when their window is full.
+    /// Shrinks sessions' request windows while there is no capacity for replies. A rejection from
+    /// apply would itself be cached. This one is not, and clients retry it as they do when their
+    /// window is full.
     pub(crate) fn can_keep_serial(&self, ahead: u64) -> Result<(), Rejection> {
         if ahead <= MINIMAL_WINDOW || self.can_keep_reply(MINIMAL_REPLY_BYTES + 1).is_ok() {
             return Ok(());
@@ -147,7 +151,7 @@ impl State {
         })
     }
 
-    /// Whether a command is a transaction that the session of a registered worker guards.
+    /// Returns whether a command is a transaction guarded by the session of a registered worker.
     fn is_from_worker(&self, command: &Command) -> bool {
         let Command::Transaction(transaction) = command else { return false };
         transaction.guards.iter().any(|guard| {
@@ -178,8 +182,8 @@ fn exceeded(name: &str, bytes_max: u64, usage: Usage, growth: Usage) -> Rejectio
     Rejection { rule, ..Rejection::new(Reason::QuotaExceeded, message) }
 }
 
-/// Whether a command can add records without bound. The others add a bounded amount for each record that
-/// exists, or have a limit of their own, and failover depends on them.
+/// Returns whether a command can add records without bound. The others add a bounded amount per
+/// existing record or have their own limit, and failover depends on them.
 fn is_subject_to_quotas(command: &Command) -> bool {
     match command {
         Command::Transaction(_)

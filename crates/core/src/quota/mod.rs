@@ -37,7 +37,8 @@ use crate::{
     state::State,
 };
 
-/// What a member needs whatever it stores: code, stacks, buffers and the allocator's arenas.
+/// A member's baseline memory, regardless of its data: code, stacks, buffers and the allocator's
+/// arenas.
 const BASE_MEMORY_BYTES: u64 = 256 << 20;
 /// The default store quota is the rest divided by this. A member needs a multiple of its data: overwritten
 /// values that a checkpoint still holds, a second state while it installs a snapshot, the log, and heap
@@ -54,7 +55,7 @@ const PREFIXES_MAX: u64 = 10_000;
 /// The largest limit: 1 PiB. Sums of limits cannot overflow, and JSON represents them exactly.
 const LIMIT_BYTES_MAX: u64 = 1 << 50;
 
-/// What a limit applies to.
+/// The subject of a limit or of a member's report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuotaId {
     /// The whole store. Overrides the default.
@@ -63,7 +64,7 @@ pub enum QuotaId {
     Prefix(String),
     /// The memory of a member, as it reported it.
     Memory(MemberId),
-    /// How far back etcd's API reads. This limit is a revision, which compaction raises.
+    /// The compaction floor of etcd's API. Its value is a revision, which compaction raises.
     Floor,
     /// The disk budget of a voter, as it reported it.
     Disk(MemberId),
@@ -73,7 +74,7 @@ pub enum QuotaId {
     Refusal(MemberId),
     /// A member's encoded [`roster::Presence`].
     Presence(MemberId),
-    /// Exists for a member that was removed for good.
+    /// A marker for a member that was permanently removed.
     Excluded(MemberId),
 }
 
@@ -92,11 +93,12 @@ pub struct SetQuota {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QuotaUsage {
-    /// Empty for the whole store.
+    /// The key prefix that the quota applies to. Empty for the whole store.
     pub prefix: String,
     /// Bytes in use, including the overhead of each record.
     pub used_bytes: u64,
-    /// None: the store has no quota, because no member has reported its memory yet.
+    /// The quota in bytes. `None` if the store has no quota, because no member has reported its
+    /// memory yet.
     pub bytes_max: Option<u64>,
     /// The member whose memory determines the quota. None: it was set explicitly.
     pub derived_from: Option<MemberId>,
@@ -119,7 +121,7 @@ pub(crate) struct Quotas {
     smallest_disk: u64,
     backup_ms: Option<u64>,
     prefixes: OrdMap<Bytes, PrefixQuota>,
-    /// Of all records, without the replies that sessions keep.
+    /// The usage of all records, excluding cached replies.
     usage: Usage,
 }
 
@@ -129,7 +131,7 @@ struct PrefixQuota {
     usage: Usage,
 }
 
-/// The command that sets a limit, or removes it.
+/// Returns the command that sets a limit, or removes it if `bytes` is `None`.
 #[must_use]
 pub fn set_quota(id: QuotaId, bytes: Option<u64>) -> Command {
     Command::SetQuota(SetQuota { id, bytes })
@@ -211,7 +213,7 @@ impl SetQuota {
 }
 
 impl State {
-    /// Puts a validated limit into force.
+    /// Stores or removes a validated limit.
     pub(crate) fn set_quota(&mut self, SetQuota { id, bytes }: &SetQuota) {
         let (at, limit) = (self.revision, bytes.map(QuotaLimit));
         let record =
@@ -244,7 +246,7 @@ impl State {
         Ok(())
     }
 
-    /// Forgets all that members have reported: a restored cluster has other ones, and no backup yet.
+    /// Deletes all members' reports: a restored cluster has different members, and no backup yet.
     pub(crate) fn forget_reports(&mut self) {
         let ids = self.quotas.records.keys().filter_map(Key::id::<QuotaLimit>);
         let is_limit = |id: &_| matches!(id, QuotaId::Store | QuotaId::Prefix(_) | QuotaId::Floor);
@@ -254,7 +256,7 @@ impl State {
         }
     }
 
-    /// Forgets what a member has reported.
+    /// Deletes a member's reports.
     pub(crate) fn forget_member(&mut self, member: MemberId) {
         self.write_quota(&QuotaId::Memory(member), None);
         self.write_quota(&QuotaId::Disk(member), None);
@@ -309,7 +311,7 @@ impl State {
         disk::disk_history_bytes_max(self).map_or(bytes, |max| bytes.min(max))
     }
 
-    /// Whether the usage that is kept incrementally is that of the records.
+    /// Returns whether the incrementally maintained usage matches the records.
     pub(crate) fn is_usage_counted(&self) -> bool {
         let mut prefixes = self.quotas.prefixes.iter();
         Usage::of_records(self.records()) == self.quotas.usage
@@ -326,7 +328,7 @@ impl State {
 }
 
 impl Quotas {
-    /// How many records there are.
+    /// Returns the number of quota records.
     pub(crate) fn count(&self) -> usize {
         self.records.len()
     }
@@ -354,7 +356,7 @@ impl Quotas {
         older.records.diff(&self.records).map(key).collect()
     }
 
-    /// Counts a record that is created, changed or deleted.
+    /// Updates the usage for a record that is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         let growth = Usage::growth(key, before, after);
         self.usage += growth;

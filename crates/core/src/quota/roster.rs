@@ -1,4 +1,4 @@
-//! What the cluster records about its members besides their addresses: who runs, and who must stay out.
+//! Member metadata other than addresses: which members are running, and which may not rejoin.
 //!
 //! These are internal records like the limits, so a restart takes no revision and appears in no watch.
 
@@ -10,15 +10,15 @@ use crate::{
 /// A member's last report about itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
-    /// It has stopped gracefully, or is about to.
+    /// The member has stopped gracefully, or is about to.
     Stopped,
-    /// It has started with seeds and caught up. It may have crashed since.
+    /// The member has started with seeds and caught up. It may have crashed since.
     Running {
-        /// How many seeds it lists.
+        /// The number of seeds in its configuration.
         seeds: u8,
-        /// Whether it is one of them.
+        /// Whether the member is itself a seed.
         is_seed: bool,
-        /// It has not finished its first start.
+        /// Whether the member has yet to finish its first start.
         is_new: bool,
     },
 }
@@ -43,7 +43,7 @@ pub fn has_presences(state: &State) -> bool {
     state.level() >= WITH_PRESENCE
 }
 
-/// None: the member has not reported.
+/// Returns a member's last report, or `None` if it has not reported.
 #[must_use]
 pub fn presence(state: &State, member: MemberId) -> Option<Presence> {
     value(state, &QuotaId::Presence(member)).map(Presence::decode)
@@ -61,7 +61,7 @@ pub fn is_excluded(state: &State, member: MemberId) -> bool {
     value(state, &QuotaId::Excluded(member)).is_some()
 }
 
-/// The command that decides [`is_excluded`].
+/// Returns the command that sets or clears [`is_excluded`].
 #[must_use]
 pub fn exclude(member: MemberId, is_excluded: bool) -> Command {
     set_quota(QuotaId::Excluded(member), is_excluded.then_some(1))
@@ -71,7 +71,7 @@ pub fn exclude(member: MemberId, is_excluded: bool) -> Command {
 /// always passes, so a full cluster can replace its machines.
 ///
 /// # Errors
-/// The reason, for people.
+/// Fails with a human-readable reason if the memory is too small.
 pub fn check_memory(state: &State, memory: u64) -> Result<(), String> {
     let Some((smallest, _)) = state.quotas.smallest else { return Ok(()) };
     // An administrator who sets the quota has chosen a smaller margin.

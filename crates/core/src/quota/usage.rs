@@ -1,6 +1,7 @@
-//! What records count for against quotas: an estimate of their memory, by class.
+//! Quota accounting: an estimate of the memory that records use, by class.
 //!
-//! Invariant: it is computed from lengths alone. It is a rule of apply, so changing it needs a feature level.
+//! Invariant: usage is computed from lengths alone. It is a rule of apply, so changing it needs a
+//! feature level.
 
 use std::{
     array, mem,
@@ -26,7 +27,8 @@ const STRUCTURE_FACTOR: u64 = 4;
 const LOCK_BYTES_MAX: u64 = 4 << 10;
 const SPILLED: &[u8] = b"/spilled/";
 
-/// Every class but `Data` has a reserve of its own, so that it keeps working in a full store.
+/// An accounting class. Every class except `Data` has its own reserve, so that it keeps working in
+/// a full store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Class {
     /// Entries, networks, pools, and everything else.
@@ -35,11 +37,11 @@ pub(super) enum Class {
     Control,
     /// Small session-bound entries, and allocations.
     Locks,
-    /// The replies that sessions keep for retries.
+    /// The replies that sessions cache for retries.
     Replies,
     /// The only copy of messages that a source saved when it stopped.
     Spilled,
-    /// The orders that suspend a network, such as for a command that frees its state.
+    /// The entries that suspend a network, for example for a command that frees its state.
     Journal,
     /// Definitions that wait for a drain. They count only against their reserve, so that they cannot block the drain.
     Pending,
@@ -57,7 +59,7 @@ impl Class {
     ];
 }
 
-/// Bytes by class, or a change of them.
+/// Bytes by class, as a total or as a delta.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Usage([i64; Class::ALL.len()]);
 
@@ -72,7 +74,7 @@ impl Usage {
         records.fold(Self::default(), |sum, (key, it)| sum + Self::of_record(key, &it.value))
     }
 
-    /// What a change of a record adds. Negative where it frees bytes.
+    /// Returns the usage delta of changing a record. Negative where it frees bytes.
     pub(super) fn growth(key: &Key, before: Option<&Record>, after: Option<&Record>) -> Self {
         let [before, after] = [before, after]
             .map(|record| record.map(|record| Self::of_record(key, record)).unwrap_or_default());
@@ -89,7 +91,7 @@ impl Usage {
         u64::try_from(self.0.iter().sum::<i64>()).unwrap_or(0)
     }
 
-    /// The same, with the bytes of one class counted as another.
+    /// Returns a copy with the bytes of `class` moved to `as_class`.
     pub(super) fn counting(mut self, class: Class, as_class: Class) -> Self {
         self.0[as_class as usize] += mem::take(&mut self.0[class as usize]);
         self
@@ -117,13 +119,13 @@ impl Usage {
                 Class::Journal
             }
             b"/deploy/pending" => Class::Pending,
-            // The second one only for level 8. From level 9 on, `enforce` gives it no reserve.
+            // `/suspend/` matters only for level 8. From level 9 on, `enforce` gives it no reserve.
             it if it.starts_with(SPILLED) || it.starts_with(b"/suspend/") => Class::Spilled,
             _ => Class::Data,
         };
         let structure = STRUCTURE_FACTOR * value;
         let (class, bytes) = match record {
-            // They are few, and must remain changeable in a full store.
+            // Settings are few, and must remain changeable in a full store.
             Record::Setting(_) => return Self::default(),
             Record::Entry(entry) if entry.session.is_none() => (data, value),
             Record::Entry(_) if key + value <= LOCK_BYTES_MAX => {
@@ -144,7 +146,7 @@ pub(super) fn is_spilled(key: &Key) -> bool {
     below_network(key).starts_with(SPILLED)
 }
 
-/// What follows `networks/NAME` in a key. Empty for other keys.
+/// Returns the part of a key after `networks/NAME`. Empty for other keys.
 pub(super) fn below_network(key: &Key) -> &[u8] {
     let rest = key.bytes.strip_prefix(b"networks/").unwrap_or_default();
     let name_bytes = rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len());

@@ -1,4 +1,4 @@
-//! Shards of a process: their names, and which keys each has.
+//! Shards of a process: their names, and the keys that each owns.
 //!
 //! ```text
 //! key --CRC-32--> one of 4,096 key groups --modulo the count--> process `count--shard-2-of-4`
@@ -17,14 +17,15 @@ mod tests;
 pub use self::spec::{logical_spec, shard_counts, sharded_spec};
 use crate::name::Name;
 
-/// Maximum number of shards of a process. Two connected processes have the product of their counts as edges.
+/// Maximum number of shards of a process. A connection between two processes becomes one edge per
+/// pair of their shards.
 pub const SHARDS_MAX: u32 = 64;
 /// The label of workers that understand shards and stable message ids, and its value.
 pub const PROTOCOL_LABEL: (&str, &str) = ("quorate:protocol", "2");
 
 const KEY_GROUPS: u32 = 4_096;
 const INFIX: &str = "--shard-";
-/// The longest id of a process with shards.
+/// Maximum length of a sharded process's id, in bytes.
 pub(crate) const ID_BYTES_MAX: usize = Name::LEN_MAX - INFIX.len() - "63-of-64".len();
 
 /// The hash of embedded shard sets and of key groups: CRC-32, as in zlib, modulo the count.
@@ -37,17 +38,17 @@ pub fn shard_of(key: &[u8], count: u32) -> u32 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Shard {
-    /// From 0.
+    /// The zero-based index of the shard.
     pub index: u32,
-    /// How many the process has.
+    /// The number of shards of the process.
     pub count: u32,
 }
 
 impl Shard {
-    /// A process without shards: it has all keys.
+    /// The single shard of an unsharded process, which owns all keys.
     pub const WHOLE: Self = Self { index: 0, count: 1 };
 
-    /// The shard that a process of a stored spec is.
+    /// Returns the shard that a process name in a stored spec denotes.
     #[must_use]
     pub fn of(process: &Name) -> Self {
         parse(process).map_or(Self::WHOLE, |(_, shard)| shard)
@@ -59,25 +60,25 @@ impl Shard {
         Self { index: 0, count }
     }
 
-    /// The shard that has a key.
+    /// Returns the shard that owns a key.
     #[must_use]
     pub fn of_key(key: &[u8], count: u32) -> Self {
         let index = if count > 1 { shard_of(key, KEY_GROUPS) % count } else { 0 };
         Self { index, count }
     }
 
-    /// All shards of a process that has `count`.
+    /// Returns all shards of a process with `count` shards.
     pub fn all(count: u32) -> impl Iterator<Item = Self> + Clone {
         (0..count).map(move |index| Self { index, count })
     }
 
-    /// Whether it has a key.
+    /// Returns whether this shard owns a key.
     #[must_use]
     pub fn owns(self, key: &[u8]) -> bool {
         Self::of_key(key, self.count) == self
     }
 
-    /// Its name as a shard of a logical process, or of the logical process of another shard.
+    /// Returns this shard's process name. `process` is the logical process or any of its shards.
     ///
     /// # Panics
     /// If the id is too long, which validation of the options rules out.

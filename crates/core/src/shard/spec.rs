@@ -1,4 +1,5 @@
-//! Between the spec that an author wrote and the stored one, in which each shard is a process.
+//! Conversion between the logical spec that an author wrote and the stored spec, in which each
+//! shard is a process.
 //!
 //! Invariant: the first shard of a process is in the partition that the author's policy gives the process. Every other shard
 //! has a partition of its own, in addition to those of the policy.
