@@ -63,7 +63,7 @@ impl From<Fault> for Error {
     }
 }
 
-/// The beginnings of the gRPC and HTTP paths that are not served, with what to use instead.
+/// The gRPC and HTTP path prefixes of unsupported methods, with the command to use instead.
 const INSTEAD: [(&str, &str, &str); 11] = [
     ("Cluster/MemberAdd", "cluster/member/add", "quorate member add --help"),
     ("Cluster/MemberRemove", "cluster/member/remove", "quorate member remove --help"),
@@ -78,7 +78,8 @@ const INSTEAD: [(&str, &str, &str); 11] = [
     ("Auth/", "auth/", "quorate account --help"),
 ];
 
-/// The error for a method that is not served, given its gRPC path or its HTTP path after the version.
+/// Returns the error for an unsupported method, given its gRPC path or its HTTP path after the
+/// version.
 #[must_use]
 pub fn unsupported(path: &str) -> Status {
     let method = path.strip_prefix("/etcdserverpb.").unwrap_or(path);

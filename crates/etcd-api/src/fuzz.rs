@@ -1,4 +1,5 @@
-//! Damaged requests, as JSON and as protobuf. What is accepted runs against a state, which must stay consistent.
+//! Fuzz tests for requests, as JSON and as protobuf. Accepted ones run against a state, which must
+//! stay consistent.
 
 use prost::Message as _;
 use quorate_core::{
@@ -31,7 +32,7 @@ fn encoded(path: &str, json: &[u8]) -> Result<Vec<u8>, String> {
     Ok(requests.concat())
 }
 
-/// With a lease, two keys and a short history.
+/// Returns a state with a lease, two keys and a short history.
 fn state() -> State {
     let mut state =
         State::new(Identity { cluster_id: ClusterId(7), restore_epoch: RestoreEpoch(0) });

@@ -49,25 +49,25 @@ pub const PATHS: [(&str, &str); 26] = [
 /// A method of the gateway.
 #[derive(Debug, Clone)]
 pub struct Method {
-    /// Its gRPC path.
+    /// The method's gRPC path.
     pub path: &'static str,
     descriptor: MethodDescriptor,
 }
 
-/// What follows the version in a path of the gateway. None: it is another path.
+/// Strips the version prefix, such as `/v3/`. Returns `None` if `path` is not a gateway path.
 #[must_use]
 pub fn after_version(path: &str) -> Option<&str> {
     ["/v3/", "/v3beta/", "/v3alpha/"].into_iter().find_map(|it| path.strip_prefix(it))
 }
 
-/// The body of an error.
+/// Returns the JSON body of an error response.
 #[must_use]
 pub fn error(status: &Status) -> Value {
     json!({ "error": status.message(), "code": i32::from(status.code()), "message": status.message() })
 }
 
 impl Method {
-    /// The method at a path after the version.
+    /// Looks up a method by its HTTP path after the version.
     #[must_use]
     pub fn at(path: &str) -> Option<Self> {
         let (_, path) = PATHS.into_iter().find(|it| it.0 == path)?;
@@ -77,16 +77,17 @@ impl Method {
         Some(Self { path, descriptor })
     }
 
-    /// Whether it has many responses.
+    /// Returns whether the method streams its responses.
     #[must_use]
     pub fn is_stream(&self) -> bool {
         self.descriptor.is_server_streaming()
     }
 
-    /// The encoded requests in a body. Fields may have either spelling, and unknown ones are ignored.
+    /// Converts the JSON requests in a body to encoded protobuf. Field names may be in snake or
+    /// camel case, and unknown ones are ignored.
     ///
     /// # Errors
-    /// When it is not JSON of this method's request.
+    /// Fails if the body is not valid JSON for this method's request.
     pub fn requests(&self, body: &[u8]) -> Result<Vec<Vec<u8>>, Status> {
         let options = DeserializeOptions::new().deny_unknown_fields(false);
         let read = |json: Result<Value, serde_json::Error>| {
@@ -107,10 +108,11 @@ impl Method {
         Ok(if all.is_empty() && most == 1 { vec![Vec::new()] } else { all })
     }
 
-    /// An encoded response as JSON. That of a stream is a line, and is wrapped in `result`.
+    /// Converts an encoded response to JSON. A streamed response becomes one line, wrapped in
+    /// `result`.
     ///
     /// # Errors
-    /// When it is not this method's response.
+    /// Fails if the bytes are not a response of this method.
     pub fn response(&self, encoded: Bytes) -> Result<Vec<u8>, Status> {
         let internal = |error: &dyn std::error::Error| Status::internal(error.to_string());
         let message = DynamicMessage::decode(self.descriptor.output(), encoded)

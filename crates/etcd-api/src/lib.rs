@@ -14,7 +14,8 @@ mod fuzz;
 pub use error::{Error, unsupported};
 pub use generated::{etcdserverpb, mvccpb, v3electionpb, v3lockpb};
 
-/// What clients are told. Patroni parses it as integers, and kube-apiserver decides by it whether to ask for progress.
+/// The etcd version reported to clients. Patroni parses it as integers, and kube-apiserver uses it
+/// to decide whether to request watch progress.
 pub const VERSION: &str = "3.5.13";
 
 #[expect(

@@ -18,12 +18,14 @@ use crate::{
     },
 };
 
-/// The default limit of a write, as in etcd. It replaces the store's limits on keys and values.
+/// The default size limit of a write request, as in etcd. It replaces the store's limits on keys
+/// and values.
 pub const WRITE_BYTES_DEFAULT: usize = 3 << 19;
-/// How deep transactions may be nested.
+/// Maximum nesting depth of transactions.
 const DEPTH_MAX: usize = 16;
 
-/// The keys from `key` to before `end`. An empty end means one key, and a zero byte no bound.
+/// Returns the key range `key..end`. An empty `end` means a single key, and a zero byte means no
+/// upper bound.
 #[must_use]
 pub fn keys(key: Bytes, end: Bytes) -> KeyRange {
     match &end[..] {
@@ -33,10 +35,11 @@ pub fn keys(key: Bytes, end: Bytes) -> KeyRange {
     }
 }
 
-/// Translates a transaction whose branches have at most `operations_max` parts, nested ones included.
+/// Validates and translates a transaction. Its comparisons and each branch are limited to
+/// `operations_max` items, including nested ones.
 ///
 /// # Errors
-/// When any branch is invalid, whichever would run.
+/// Fails if any branch is invalid, even one that would not run.
 pub fn txn(request: pb::TxnRequest, operations_max: usize) -> Result<Txn, Error> {
     let txn = nested(request, 0)?;
     if txn.all_compares().count().max(size(&txn)) > operations_max {
@@ -46,15 +49,16 @@ pub fn txn(request: pb::TxnRequest, operations_max: usize) -> Result<Txn, Error>
     Ok(txn)
 }
 
-/// Translates one request.
+/// Translates a single operation into a transaction.
 ///
 /// # Errors
-/// When it is invalid.
+/// Fails if the request is invalid.
 pub fn single(request: Request) -> Result<Txn, Error> {
     Ok(Txn::new(Vec::new(), vec![operation(request, 0)?], Vec::new()))
 }
 
-/// Whether every operation is a read that need not be linearizable.
+/// Returns whether the transaction has operations, and all are serializable (not linearizable)
+/// reads.
 #[must_use]
 pub fn is_serializable(request: &pb::TxnRequest) -> bool {
     let mut all = request.success.iter().chain(&request.failure).peekable();
@@ -73,7 +77,7 @@ fn nested(request: pb::TxnRequest, depth: usize) -> Result<Txn, Error> {
     Ok(Txn::new(compares, branch(request.success)?, branch(request.failure)?))
 }
 
-/// The most operations that can run.
+/// Returns the maximum number of operations on any execution path.
 fn size(txn: &Txn) -> usize {
     let of = |op: &Op| if let Op::Txn(nested) = op { 1 + size(nested) } else { 1 };
     txn.success.iter().map(of).sum::<usize>().max(txn.failure.iter().map(of).sum())
@@ -149,14 +153,15 @@ fn compare(compare: pb::Compare) -> Result<Compare, Error> {
     Ok(Compare::new(keys(required(compare.key)?, compare.range_end), relation, operand))
 }
 
-/// What some course of operations may put and delete.
+/// The keys that a sequence of operations may put and delete.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<Key>,
     deletes: Vec<&'a KeyRange>,
 }
 
-/// Fails if a course through the transaction could put a key twice, or put and delete it.
+/// Returns a transaction's possible writes. Fails if an execution path could put a key twice, or
+/// both put and delete it.
 fn writes_of(txn: &Txn) -> Result<Writes<'_>, Error> {
     let mut either = Writes::default();
     for branch in [&txn.success, &txn.failure] {

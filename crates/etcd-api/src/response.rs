@@ -10,13 +10,13 @@ use crate::{
     mvccpb,
 };
 
-/// A revision on the wire.
+/// Converts a revision to etcd's signed wire type.
 #[must_use]
 pub fn number(revision: Revision) -> i64 {
     revision.get().cast_signed()
 }
 
-/// A key on the wire.
+/// Converts a key-value pair to etcd's wire type.
 #[must_use]
 pub fn key_value(it: KeyValue) -> mvccpb::KeyValue {
     mvccpb::KeyValue {
@@ -29,7 +29,8 @@ pub fn key_value(it: KeyValue) -> mvccpb::KeyValue {
     }
 }
 
-/// The response to a transaction or an operation. None: the reply is of neither.
+/// Converts the reply to a transaction or one of its operations. Returns `None` for lease grants
+/// and compactions.
 #[must_use]
 pub fn of(reply: EtcdReply, header: pb::ResponseHeader) -> Option<Response> {
     let at = |revision| Some(pb::ResponseHeader { revision: number(revision), ..header });

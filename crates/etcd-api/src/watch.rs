@@ -1,7 +1,8 @@
-//! The watches of one stream. Each is a cursor into the history, and they are served in turn.
+//! The watches of one stream. Each is a cursor into the history, and they are served round-robin.
 //!
-//! Invariants: `created` comes first. A revision is split only with `fragment`. The revision in a header is one up to which
-//! that watch has been sent everything, and requested progress is never below an event that was sent before it.
+//! Invariants: `created` is sent first. A revision is split only with `fragment`. A header's
+//! revision means that the watch has been sent everything up to it. A requested progress
+//! notification is never below the revision of an earlier event.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -21,24 +22,27 @@ use crate::{
     response::{self, number},
 };
 
-/// The id of a refused watch, and of progress that is for all watches.
+/// The watch id in a rejection, and in a progress notification for all watches.
 const NO_ID: i64 = -1;
-/// About how many changes one step looks at, so that it does not keep its thread from others.
+/// Approximate limit on the changes that one step scans, so that it does not monopolize its thread.
 const SCANNED_MAX: usize = 8_192;
-/// The size from which a response takes no further revision.
+/// The size limit beyond which no further revision is added to a response.
 const RESPONSE_BYTES: usize = 128 << 10;
 
-/// See the module. Each watch holds a `P`, such as its place under a limit.
+/// The watches of one etcd watch stream. Each holds a `P`, such as a permit under a concurrency
+/// limit.
 #[derive(Debug)]
 pub struct Watches<P> {
     watches: BTreeMap<i64, (Watch, P)>,
-    /// The next id to try for a watch that names none.
+    /// The next id to try for a watch that does not specify one.
     free_id: i64,
     /// The watch that was served last.
     turn: i64,
-    /// Responses whose headers have only a revision. At most those of one step or request.
+    /// Queued responses, whose headers have only a revision. Holds at most those of one step or
+    /// request.
     ready: VecDeque<pb::WatchResponse>,
-    /// Progress was requested at this revision. No watch passes it until that is sent.
+    /// The revision of a pending progress request. No watch advances past it until the notification
+    /// is sent.
     progress: Option<Revision>,
 }
 
@@ -47,22 +51,22 @@ struct Watch {
     keys: KeyRange,
     request: pb::WatchCreateRequest,
     next: Revision,
-    /// Whether it was sent no event since the last periodic progress.
+    /// Whether the watch was sent no event since the last periodic progress notification.
     is_quiet: bool,
 }
 
 /// What a stream does next.
 #[derive(Debug, PartialEq)]
 pub enum Step {
-    /// Send this, after completing its header.
+    /// Send this response, after completing its header.
     Send(pb::WatchResponse),
-    /// Nothing matched so far: step again.
+    /// Nothing to send yet: call `step` again.
     Again,
     /// Wait for a newer revision, or a request.
     Idle,
 }
 
-/// The keys that a request wants to watch.
+/// Returns the key range that a request watches.
 #[must_use]
 pub fn keys(request: &pb::WatchCreateRequest) -> KeyRange {
     let key = if request.key.is_empty() { "\0".into() } else { request.key.clone() };
@@ -92,13 +96,14 @@ impl<P> Default for Watches<P> {
 }
 
 impl<P> Watches<P> {
-    /// Whether the next request may be read. Otherwise a client that does not read could make responses pile up.
+    /// Returns whether the next request may be read. This is backpressure: a client that does not
+    /// read must not make responses pile up.
     #[must_use]
     pub fn takes_requests(&self) -> bool {
         self.ready.is_empty()
     }
 
-    /// Starts a watch, or refuses it if `place` says why.
+    /// Starts a watch, or queues a rejection if `place` is an error or the request is invalid.
     pub fn create(
         &mut self,
         request: pb::WatchCreateRequest,
@@ -145,7 +150,7 @@ impl<P> Watches<P> {
         self.free_id - 1
     }
 
-    /// Ends a watch, if there is one with this id.
+    /// Cancels the watch with this id, if it exists.
     pub fn cancel(&mut self, id: i64, cancel_reason: String, state: &State) {
         if self.watches.remove(&id).is_some() {
             let notice = notice(id, state.revision());
@@ -153,15 +158,16 @@ impl<P> Watches<P> {
         }
     }
 
-    /// Reports progress once every watch has been sent everything up to now. Not while one starts in the future: its client
-    /// would resume before that start.
+    /// Requests a progress notification, sent once every watch has caught up to the current
+    /// revision. Ignored while a watch starts at a future revision, because its client would resume
+    /// before that start.
     pub fn request_progress(&mut self, state: &State) {
         if self.watches.values().all(|(it, _)| it.next <= state.revision().next()) {
             self.progress.get_or_insert(state.revision());
         }
     }
 
-    /// Reports progress to the quiet watches that have asked for it periodically.
+    /// Queues periodic progress notifications for the idle watches that set `progress_notify`.
     pub fn notify_progress(&mut self, state: &State) {
         for (id, (watch, _)) in &mut self.watches {
             let through = Revision(watch.next.get().saturating_sub(1));
@@ -175,12 +181,13 @@ impl<P> Watches<P> {
         }
     }
 
-    /// Each watch's id and keys.
+    /// Iterates over each watch's id and key range.
     pub fn all(&self) -> impl Iterator<Item = (i64, &KeyRange)> {
         self.watches.iter().map(|(id, (watch, _))| (*id, &watch.keys))
     }
 
-    /// What comes next. Revisions after `due`, which the state has reached, wait for a later step.
+    /// Returns the stream's next action. Revisions after `due` are left for a later step, even if
+    /// the state has reached them.
     pub fn step(&mut self, state: &State, due: Revision) -> Step {
         self.step_within(state, due, |_| true)
     }
@@ -223,7 +230,7 @@ impl<P> Watches<P> {
 }
 
 impl Watch {
-    /// Moves on by at least one revision, and returns the responses for that.
+    /// Advances by at least one revision, and returns the resulting responses.
     fn advance(
         &mut self,
         id: i64,

@@ -20,10 +20,10 @@ use tokio::{task::spawn_blocking, time::timeout};
 use crate::{OptionsError, PostError, RequestOptions, retry};
 
 const REDIRECTS_MAX: usize = 10;
-/// A response body is read only to reuse the connection, which is not worth more than this.
+/// Limits for draining a response body, which is read only so that the connection can be reused.
 const DRAIN_BYTES_MAX: usize = 64 << 10;
 const DRAIN_TIME_MAX: Duration = Duration::from_millis(5);
-/// Below the 5 s after which many servers close an idle connection.
+/// Idle timeout of pooled connections. Below the 5 s after which many servers close them.
 const IDLE_MAX: Duration = Duration::from_secs(4);
 
 /// A URL with its options and its connection pool.
@@ -38,7 +38,7 @@ impl Endpoint {
     /// Checks the URL and reads every secret once. `timeout` limits an attempt unless the options set their own.
     ///
     /// # Errors
-    /// When the URL, a secret or the CA file cannot be used.
+    /// Fails if the URL, a secret or the CA file is unusable.
     pub fn new(
         url: &str,
         options: RequestOptions,
@@ -62,7 +62,7 @@ impl Endpoint {
     /// Posts once, following 307 and 308. Configured headers replace those in `headers`.
     ///
     /// # Errors
-    /// Unless the response is 2xx.
+    /// Fails unless a 2xx response arrives within the timeout.
     pub async fn post(&self, headers: HeaderMap, body: Bytes) -> Result<(), PostError> {
         let late = || format!("no response within {} ms", self.timeout.as_millis());
         let result = timeout(self.timeout, self.follow(headers, body)).await;
@@ -84,7 +84,7 @@ impl Endpoint {
             let request = request.headers(private.clone()).header("content-length", body.len());
             let response = request.body(body.clone()).send().await;
             let mut response = response.map_err(|it| PostError::transient(root_cause(it)))?;
-            // The status decides, whatever becomes of the body.
+            // Only the status matters, so errors in the body are ignored.
             let _ = timeout(DRAIN_TIME_MAX, drain(&mut response)).await;
             if !matches!(response.status().as_u16(), 307 | 308) {
                 return self.judge(&response);
@@ -98,7 +98,8 @@ impl Endpoint {
         Err(PostError::permanent(format!("more than {REDIRECTS_MAX} redirects")))
     }
 
-    /// Read for each attempt, so that a rotated token takes effect without a restart.
+    /// Returns the configured headers. They are read for each attempt, so that a rotated token
+    /// takes effect without a restart.
     async fn configured_headers(&self) -> Result<HeaderMap, PostError> {
         let headers = if self.options.reads_files() {
             let (options, url) = (self.options.clone(), self.url.clone());
@@ -129,7 +130,7 @@ impl fmt::Debug for Endpoint {
     }
 }
 
-/// The part of a URL that is safe to log: scheme, host and port.
+/// Returns the part of a URL that is safe to log: scheme, host and port.
 #[must_use]
 pub fn redact_url(url: &str) -> String {
     match Url::parse(url) {
@@ -154,7 +155,8 @@ fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url, &'static str>
     }
 }
 
-/// The same origin, or the same host upgraded to HTTPS on the default ports.
+/// Returns whether a redirect may carry credentials: to the same origin, or to the same host
+/// upgraded to HTTPS on the default ports.
 fn keeps_credentials(from: &Url, to: &Url) -> bool {
     from.host() == to.host() && from.port() == to.port()
 }
@@ -168,7 +170,7 @@ async fn drain(response: &mut Response) {
     }
 }
 
-/// The outer errors only say that a request failed.
+/// Returns the innermost cause, since the outer errors only say that a request failed.
 fn root_cause(error: reqwest::Error) -> String {
     let mut cause: &dyn Error = &error.without_url();
     while let Some(source) = cause.source() {

@@ -43,13 +43,13 @@ pub struct RequestOptions {
 pub struct OptionsError(pub(crate) String);
 
 impl RequestOptions {
-    /// Whether [`Self::headers`] blocks.
+    /// Returns whether [`Self::headers`] reads files, and therefore blocks.
     pub(crate) fn reads_files(&self) -> bool {
         let credentials = [&self.bearer_token, &self.username, &self.password];
         credentials.into_iter().flatten().chain(self.headers.values()).any(Secret::is_file)
     }
 
-    /// The configured headers and credentials, with their current values.
+    /// Returns the configured headers and credentials, with their current values.
     pub(crate) fn headers(&self, url: &Url) -> Result<HeaderMap, OptionsError> {
         let mut headers = HeaderMap::new();
         let mut add = |name: HeaderName, text: String| {
@@ -82,7 +82,8 @@ impl RequestOptions {
         Ok(headers)
     }
 
-    /// Trusts `ca_file`, or else the system's CAs. A system without any can still use plain HTTP.
+    /// Builds a TLS configuration that trusts `ca_file`, or else the system's CAs. A system without
+    /// any can still use plain HTTP.
     pub(crate) fn tls(&self) -> Result<ClientConfig, OptionsError> {
         let mut roots = RootCertStore::empty();
         if let Some(file) = &self.ca_file {

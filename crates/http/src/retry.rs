@@ -14,24 +14,26 @@ use serde::Deserialize;
 
 use crate::RequestOptions;
 
-/// 409 may mean that an earlier attempt with the same idempotency key is still running, or it may be permanent.
+/// Default attempt limit for status 409, which may be permanent, or may mean that an earlier
+/// attempt with the same idempotency key is still running.
 const CONFLICT_ATTEMPTS: u32 = 5;
-/// A mistaken `Retry-After` must not stop delivery for days.
+/// The cap on `Retry-After`, so that a mistaken value cannot stop delivery for days.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
 
-/// A POST was not accepted.
+/// A failed POST, with its retry policy.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
 pub struct PostError {
     pub(crate) why: String,
-    /// None: unlimited.
+    /// The attempt limit for this failure, or `None` if unlimited.
     pub(crate) attempts_max: Option<u32>,
     pub(crate) retry_after: Option<Duration>,
 }
 
 impl PostError {
-    /// Whether to send the body again. `rejections` starts at zero for each body, and counts the failures that allow
-    /// only a limited number of attempts, so that an outage does not use those up.
+    /// Returns whether to send the body again. `rejections` starts at zero for each body, and
+    /// counts only the failures that have an attempt limit, so that an outage does not use up those
+    /// attempts.
     pub fn should_retry(&self, rejections: &mut u32) -> bool {
         self.attempts_max.is_none_or(|max| {
             *rejections = rejections.saturating_add(1);
@@ -39,7 +41,7 @@ impl PostError {
         })
     }
 
-    /// How long the server asked to wait; at most ten minutes.
+    /// Returns the delay that the server requested with `Retry-After`, capped at ten minutes.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         self.retry_after
@@ -80,7 +82,7 @@ impl TryFrom<WrittenStatus> for Statuses {
     }
 }
 
-/// How often a body may get this status. None: unlimited.
+/// Returns the attempt limit for a body that gets `status`, or `None` if unlimited.
 pub(crate) fn attempts_max(options: &RequestOptions, status: StatusCode) -> Option<u32> {
     let code = status.as_u16();
     let is_transient = match &options.retry_statuses {

@@ -23,10 +23,11 @@ enum Source {
 }
 
 impl Secret {
-    /// The current value, without a trailing line break. Blocks while it reads a file.
+    /// Returns the current value. Strips trailing line breaks from a file or variable. Blocks while
+    /// it reads a file.
     ///
     /// # Errors
-    /// When the file or variable is missing, empty, too large or not UTF-8.
+    /// Fails if the file or variable is missing, empty, too large or not UTF-8.
     pub fn read(&self) -> Result<String, OptionsError> {
         let (place, text) = match &self.0 {
             Source::Inline(text) => return Ok(text.clone()),

@@ -3,10 +3,10 @@
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde::ser::SerializeMap;
 
-/// What is added to the name of a field that holds base64.
+/// The suffix of a field name whose value is base64.
 pub const BASE64_SUFFIX: &str = "_base64";
 
-/// A field of a JSON object that holds bytes: its name for text, and for base64.
+/// The two names of a JSON field that holds bytes: one for text, and one for base64.
 #[derive(Debug, Clone, Copy)]
 pub struct BytesField {
     text: &'static str,
@@ -24,7 +24,7 @@ impl BytesField {
     /// Adds the bytes to a JSON object: as text when they are UTF-8, else as base64.
     ///
     /// # Errors
-    /// Those of the serializer.
+    /// Fails if the serializer fails.
     pub fn serialize<M: SerializeMap>(self, map: &mut M, bytes: &[u8]) -> Result<(), M::Error> {
         match std::str::from_utf8(bytes) {
             Ok(text) => map.serialize_entry(self.text, text),
@@ -32,7 +32,7 @@ impl BytesField {
         }
     }
 
-    /// The name for text.
+    /// Returns the field name for UTF-8 text.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.text

@@ -9,12 +9,12 @@ use crate::{
     values::record_value,
 };
 
-/// One step of a stream, borrowed from wherever it came.
+/// One message of a change stream, borrowing its data.
 #[derive(Debug, Clone)]
 pub enum Step<'a> {
     /// The matching changes of one revision, and who made them.
     Changes(Revision, Vec<Shown<'a>>, &'a Origin),
-    /// Some of the matching records as of this revision.
+    /// A batch of the matching records as of this revision.
     Snapshot(Revision, Vec<Shown<'a>>),
     /// The snapshot is complete.
     SnapshotEnd(Revision),
@@ -22,7 +22,7 @@ pub enum Step<'a> {
     Progress(Revision),
     /// History was lost: a new snapshot follows.
     Resync(Revision),
-    /// History was lost and the stream ends; the oldest revision that is kept.
+    /// History was compacted and the stream ends. Holds the oldest retained revision.
     Compacted(Revision),
 }
 
@@ -31,16 +31,16 @@ pub enum Step<'a> {
 pub struct Shown<'a> {
     /// The key.
     pub key: &'a Key,
-    /// The record after the change; None: deleted.
+    /// The record after the change, or `None` if it was deleted.
     pub current: Option<&'a Versioned<Record>>,
-    /// The record before the change, if there was one and it was asked for.
+    /// The record before the change, if there was one and it was requested.
     pub previous: Option<&'a Versioned<Record>>,
     /// Whether this change created the record.
     pub created: bool,
 }
 
 impl<'a> Shown<'a> {
-    /// A record of a snapshot: a put, which created the record if it was never written again.
+    /// Represents a snapshot record as a put. It counts as created if its version is 1.
     #[must_use]
     pub fn record(key: &'a Key, record: &'a Versioned<Record>) -> Self {
         Self { key, current: Some(record), previous: None, created: record.version == 1 }
@@ -71,7 +71,7 @@ impl<'a> From<&'a WatchEvent> for Step<'a> {
 }
 
 impl Step<'_> {
-    /// What the step is, by its name.
+    /// Returns the step's name, which is its JSON `type`.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -84,7 +84,7 @@ impl Step<'_> {
         }
     }
 
-    /// Its revision.
+    /// Returns the step's revision.
     #[must_use]
     pub const fn revision(&self) -> Revision {
         match self {
@@ -97,7 +97,7 @@ impl Step<'_> {
         }
     }
 
-    /// Its changes or records.
+    /// Returns the step's changes or snapshot records. Empty for other steps.
     #[must_use]
     pub fn shown(&self) -> &[Shown<'_>] {
         match self {
@@ -145,7 +145,8 @@ impl Serialize for Shown<'_> {
     }
 }
 
-/// An entry's bytes as text or base64, any other record as an object, no record as null.
+/// Serializes an entry's bytes as text or base64, any other record as an object, and a missing
+/// record as null.
 pub(crate) fn serialize_value<M: SerializeMap>(
     map: &mut M,
     field: BytesField,

@@ -1,5 +1,5 @@
-//! How Quorate looks as JSON: records and changes, as `--output json` prints them and as the HTTP interface answers,
-//! and every message of the gRPC interface.
+//! Quorate's JSON representation: records and changes, as `--output json` prints them and the HTTP
+//! API returns them, and every message of the gRPC API.
 //!
 //! ```text
 //! records --values--> objects --changes--> lines of a change stream
@@ -7,7 +7,8 @@
 //!                        +--messages--> requests and answers of all gRPC methods, by their descriptors
 //! ```
 //!
-//! Names of fields are an interface: fields are added, never renamed. Must not know who asks, nor how anything is sent.
+//! Field names are a stable interface: fields are added, never renamed. Must not know the caller or
+//! the transport.
 
 pub mod bytes_field;
 pub mod changes;

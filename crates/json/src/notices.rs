@@ -1,35 +1,35 @@
-//! What happened, as a person wants to hear it.
+//! The JSON form of notices, which are human-readable descriptions of changes.
 
 use quorate_core::Notice;
 use serde::Serialize;
 
 use crate::time::rfc3339;
 
-/// Something that happened.
+/// A human-readable description of a change, for JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct NoticeRow<'a> {
-    /// The revision.
+    /// The revision of the change.
     pub revision: u64,
-    /// When, by the leader's clock.
+    /// The time of the change by the leader's clock, in RFC 3339 format.
     pub time: String,
-    /// What: a stable name.
+    /// The type of the notice, as a stable name.
     #[serde(rename = "type")]
     pub kind: &'static str,
-    /// About what: a name or an id.
+    /// The name or id of the affected object.
     pub subject: &'a str,
-    /// In words.
+    /// The human-readable description.
     pub text: &'a str,
     /// The account that made the change, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<&'a str>,
-    /// Who made the change. May be empty.
+    /// The label of the client or component that made the change. May be empty.
     pub by: &'a str,
-    /// Why. May be empty.
+    /// The reason given for the change. May be empty.
     pub reason: &'a str,
 }
 
 impl<'a> NoticeRow<'a> {
-    /// The row of a notice.
+    /// Builds the row of a notice.
     #[must_use]
     pub fn new(notice: &'a Notice) -> Self {
         Self {

@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 /// The calendar repeats every 400 years. `time` ends with the year 9999, so it gets only the remainder.
 const ERA_MS: u64 = 146_097 * 86_400_000;
 
-/// A time as RFC 3339 in UTC, with milliseconds.
+/// Formats a Unix time as RFC 3339 in UTC, with milliseconds.
 #[must_use]
 pub fn rfc3339(unix_ms: u64) -> String {
     let at = OffsetDateTime::UNIX_EPOCH + Duration::from_millis(unix_ms % ERA_MS);

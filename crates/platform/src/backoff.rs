@@ -11,25 +11,25 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The first delay is `min`.
+    /// Creates a backoff whose delays grow from `min` to `max`.
     #[must_use]
     pub fn new(min: Duration, max: Duration) -> Self {
         Self { min, next: min, max }
     }
 
-    /// The first delay is 100 ms.
+    /// Creates a backoff whose delays grow from 100 ms to `max`.
     #[must_use]
     pub fn up_to(max: Duration) -> Self {
         Self::new(Duration::from_millis(100), max)
     }
 
-    /// The next delay, without taking it.
+    /// Returns the next delay without advancing.
     #[must_use]
     pub fn peek(&self) -> Duration {
         self.next
     }
 
-    /// Takes the next delay.
+    /// Returns the next delay, and doubles the following one up to the maximum.
     pub fn next_delay(&mut self) -> Duration {
         let delay = self.next;
         self.next = (delay * 2).min(self.max);

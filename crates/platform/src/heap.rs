@@ -2,13 +2,14 @@
 //!
 //! The only unsafe code of the workspace. It changes no setting of the allocator.
 
-/// Smaller than the blocks that sled frees, so glibc takes it from the arena and does not map it.
+/// Size of a temporary allocation. It is smaller than the blocks that sled frees, so glibc takes it
+/// from the arena instead of using mmap.
 const BLOCK_BYTES: usize = 7 << 20;
 
 /// Releases the free end of the calling thread's arena, which [`trim`] leaves.
 ///
-/// glibc does that only once the free end is twice as large as the largest block that was ever freed: 16 MiB
-/// with sled. Allocating that much, untouched, and freeing it again gets it there.
+/// glibc releases it only once it is twice as large as the largest block ever freed: 16 MiB with
+/// sled. Allocating that much without touching it, and freeing it again, crosses that threshold.
 pub fn trim_own_arena() {
     drop(std::hint::black_box([(); 3].map(|()| Vec::<u8>::with_capacity(BLOCK_BYTES))));
 }

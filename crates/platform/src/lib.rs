@@ -29,32 +29,34 @@ use std::{fs::File, io, path::Path, time::Duration};
 
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock, statvfs};
 
-/// The space of a file system.
+/// The size and free space of a file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DiskSpace {
     /// Bytes that an unprivileged process can still write.
     pub free_bytes: u64,
     /// Bytes that this process can still write: as root, also the blocks that are reserved for root.
     pub writable_bytes: u64,
-    /// Its size in bytes.
+    /// The total size in bytes.
     pub total_bytes: u64,
 }
 
-/// The time since boot, including suspend and independent of the wall clock. None: the fallback has no such clock.
+/// Returns the time since boot, including suspend and independent of the wall clock. The fallback
+/// returns `None`.
 #[must_use]
 pub fn boot_time() -> Option<Duration> {
     on_linux!(Some(linux::boot_time()));
     None
 }
 
-/// A time for leases: it never goes back and includes suspend. The fallback detects a suspend by the wall clock,
-/// so setting that clock forward ends leases early.
+/// Returns a monotonic time for leases, which includes suspend. The fallback detects a suspend by
+/// the wall clock, so setting that clock forward ends leases early.
 #[must_use]
 pub fn lease_time() -> Duration {
     boot_time().unwrap_or_else(portable::lease_time)
 }
 
-/// The processor time of this thread. The fallback gives elapsed time, whose differences are an upper bound.
+/// Returns the CPU time of this thread. The fallback returns elapsed time, whose differences are an
+/// upper bound.
 #[must_use]
 pub fn thread_time() -> Duration {
     on_linux!(linux::thread_time());
@@ -64,7 +66,7 @@ pub fn thread_time() -> Duration {
 /// Sets the niceness of this thread alone. The fallback does nothing.
 ///
 /// # Errors
-/// When the system refuses it.
+/// Fails if the system rejects the value.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
 pub fn set_thread_niceness(niceness: i32) -> io::Result<()> {
     on_linux!(linux::set_thread_niceness(niceness));
@@ -77,10 +79,11 @@ pub fn drop_cached_pages(file: &File) {
     on_linux!(linux::drop_cached_pages(file));
 }
 
-/// Takes an exclusive advisory lock, which lasts until the file is closed. False: somebody else holds it.
+/// Tries to take an exclusive advisory lock, which lasts until the file is closed. Returns false if
+/// it is already held.
 ///
 /// # Errors
-/// When the file system cannot lock the file.
+/// Fails if the file system cannot lock the file.
 pub fn try_lock(file: &File) -> io::Result<bool> {
     match flock(file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(true),
@@ -89,10 +92,10 @@ pub fn try_lock(file: &File) -> io::Result<bool> {
     }
 }
 
-/// The space of the file system that holds `path`. Blocks while the disk hangs.
+/// Returns the space of the file system that holds `path`. Blocks if the disk hangs.
 ///
 /// # Errors
-/// When `path` cannot be reached.
+/// Fails if `path` is inaccessible.
 pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     let space = statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
@@ -107,7 +110,7 @@ pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
 /// Allocates the first `bytes` of a file without writing them.
 ///
 /// # Errors
-/// When the disk is full, or the file system cannot do that.
+/// Fails if the disk is full, or the file system does not support preallocation.
 pub fn allocate(file: &File, bytes: u64) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::empty(), 0, bytes)?)
 }

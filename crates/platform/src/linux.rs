@@ -7,7 +7,8 @@ use rustix::{
     time::{ClockId, clock_gettime},
 };
 
-/// False when the fallback was selected. Read once, so that a process never mixes two clocks.
+/// Returns false if the portable fallback was selected. Read once, so that a process never mixes
+/// two clocks.
 pub(crate) fn is_selected() -> bool {
     static IS_SELECTED: LazyLock<bool> =
         LazyLock::new(|| std::env::var_os("QUORATE_PLATFORM").is_none_or(|it| it != "portable"));
@@ -27,7 +28,7 @@ pub(crate) fn set_thread_niceness(niceness: i32) -> io::Result<()> {
 }
 
 pub(crate) fn drop_cached_pages(file: &File) {
-    // Only advice: a refusal costs time and nothing else.
+    // This is only advice: a failure affects performance, not correctness.
     let _ = fadvise(file, 0, None, Advice::DontNeed);
 }
 

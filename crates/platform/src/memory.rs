@@ -6,16 +6,17 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit};
 
-/// A limit of memory. Ordered by size.
+/// A memory limit and its source. Ordered by size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MemoryLimit {
-    /// Its size.
+    /// The limit in bytes.
     pub bytes: u64,
-    /// Where it comes from, for logs.
+    /// The source of the limit, for logs.
     pub source: &'static str,
 }
 
-/// The smallest limit of this process. The fallback knows only rlimits, and returns None without one.
+/// Returns the smallest limit of this process. The fallback checks only rlimits, and returns `None`
+/// if none is set.
 #[must_use]
 pub fn limit() -> Option<MemoryLimit> {
     let rlimits = [(Resource::Data, "RLIMIT_DATA"), (Resource::As, "RLIMIT_AS")];
@@ -33,7 +34,7 @@ fn of_system() -> Option<MemoryLimit> {
     None
 }
 
-/// Reads a file. None: it is absent or unreadable.
+/// Reads a file, or returns `None` if it is missing or unreadable.
 type Read<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
 #[cfg_attr(not(any(test, target_os = "linux")), expect(dead_code, reason = "only Linux has them"))]
@@ -54,7 +55,8 @@ fn of_linux(read: Read<'_>) -> Option<MemoryLimit> {
     limits.flatten().map(|bytes| MemoryLimit { bytes, source: "cgroup" }).chain(ram).min()
 }
 
-/// The folders of this process's group and its parents, if a line of `mountinfo` mounts the memory controller.
+/// Returns the directories of this process's cgroup and its parents, if this `mountinfo` line
+/// mounts the memory controller.
 fn group_folders(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     let (place, system) = mount.split_once(" - ")?;
     let has_memory = |list: &str| list.split(',').any(|it| it == "memory");
@@ -73,12 +75,13 @@ fn group_folders(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     Some(below.ancestors().map(|group| Path::new(&mounted_at).join(group)).collect())
 }
 
-/// `mountinfo` escapes spaces and backslashes, and systemd's group names have backslashes.
+/// Unescapes a `mountinfo` path. It escapes spaces and backslashes, and systemd's cgroup names
+/// contain backslashes.
 fn unescape(path: &str) -> String {
     path.replace("\\040", " ").replace("\\134", "\\")
 }
 
-/// The number after a name at the start of a line.
+/// Parses the number after `name` at the start of a line.
 pub(crate) fn field(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
 }

@@ -8,7 +8,8 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-/// The wall clock was set back when it loses more than this. Less may be a delay between two readings.
+/// The wall clock counts as set back if it falls behind by more than this. Less may be a delay
+/// between two readings.
 const JITTER: Duration = Duration::from_millis(10);
 
 /// Monotonic time since the first call.
@@ -17,7 +18,8 @@ pub(crate) fn elapsed() -> Duration {
     START.elapsed()
 }
 
-/// Starts at the wall clock, so that processes of one machine agree unless that clock is set back.
+/// Returns the lease clock. It starts at the wall clock, so that processes on one machine agree
+/// unless that clock is set back.
 pub(crate) fn lease_time() -> Duration {
     static CLOCK: Mutex<LeaseClock> = Mutex::new(LeaseClock::NEW);
     let mut clock = CLOCK.lock().unwrap_or_else(PoisonError::into_inner);

@@ -10,7 +10,7 @@ use std::{
 /// Like [`fs::create_dir`], with mode 0700.
 ///
 /// # Errors
-/// As [`fs::create_dir`].
+/// Same as [`fs::create_dir`].
 pub fn create_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)
 }
@@ -19,22 +19,22 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
 /// directories may go there too.
 ///
 /// # Errors
-/// As [`fs::create_dir_all`].
+/// Same as [`fs::create_dir_all`].
 pub fn create_dir_all(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    // Without a trailing `/.`, which mkdir refuses.
+    // Strip a trailing `/.`, which mkdir rejects.
     DirBuilder::new().recursive(true).mode(0o700).create(path.components().as_path())
 }
 
 /// Like [`File::create`], with mode 0600.
 ///
 /// # Errors
-/// As [`File::create`].
+/// Same as [`File::create`].
 pub fn create_file(path: &Path) -> io::Result<File> {
     options().truncate(true).open(path)
 }
 
-/// Options that open a file for writing, and create it with mode 0600 if it is missing.
+/// Returns options that open a file for writing, and create it with mode 0600 if it is missing.
 #[must_use]
 pub fn options() -> OpenOptions {
     let mut options = OpenOptions::new();

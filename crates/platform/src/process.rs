@@ -1,10 +1,10 @@
-//! What this process uses of memory and file descriptors.
+//! This process's memory and file descriptor usage.
 //!
 //! Source: the Linux kernel's `filesystems/proc.rst`. The fallback knows only the limit of descriptors.
 
 use rustix::process::{Resource, getrlimit};
 
-/// The resident memory, in bytes. None: it is not known.
+/// Returns the resident memory in bytes, or `None` if it is unknown.
 #[must_use]
 pub fn resident_bytes() -> Option<u64> {
     on_linux!({
@@ -14,11 +14,11 @@ pub fn resident_bytes() -> Option<u64> {
     None
 }
 
-/// The number of open file descriptors. None: it is not known.
+/// Returns the number of open file descriptors, or `None` if it is unknown.
 #[must_use]
 pub fn open_descriptors() -> Option<u64> {
     on_linux!(match std::fs::read_dir("/proc/self/fd") {
-        // Without the one that lists them.
+        // Exclude the descriptor that lists them.
         Ok(entries) => Some((entries.count() as u64).saturating_sub(1)),
         Err(error) if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => {
             descriptors_max()
@@ -28,7 +28,7 @@ pub fn open_descriptors() -> Option<u64> {
     None
 }
 
-/// The soft limit of open file descriptors. None: there is none.
+/// Returns the soft limit on open file descriptors, or `None` if unlimited.
 #[must_use]
 pub fn descriptors_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current

@@ -1,4 +1,4 @@
-//! Connections that others make: who they are, and whether they may.
+//! Accepts incoming connections, and authenticates their clients.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -22,84 +22,86 @@ use crate::{
     trust::Usage,
 };
 
-/// In order of preference. gRPC needs HTTP/2; browsers and Prometheus may use either version. The first is only for
-/// monitored connections.
+/// ALPN protocols, in order of preference. gRPC needs HTTP/2; browsers and Prometheus may use
+/// either version. The first is only for monitored connections.
 const PROTOCOLS: [&[u8]; 4] = [renewal::HTTP_2, b"h2", b"http/1.1", renewal::PROTOCOL];
 
 /// How long a refused client has to read the alert.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
-/// How long somebody who connects may take to say who it is.
+/// Timeout for a client to send its first byte and complete the handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// The first byte of a TLS connection: the content type of a handshake (RFC 8446, section 5.1). What is served
-/// here begins with a letter otherwise.
+/// The first byte of a TLS connection: the handshake content type (RFC 8446, section 5.1). The
+/// plaintext protocols served here begin with a letter.
 const HANDSHAKE: u8 = 22;
 
-/// What is accepted.
+/// Which kinds of connection a listener accepts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Mode {
     /// Connections without TLS.
     #[default]
     Plain,
-    /// Both: each connection is told by its first byte.
+    /// Connections with or without TLS, distinguished by their first byte.
     Both,
     /// Connections with TLS.
     Tls,
 }
 
-/// Accepts connections. A clone is a handle to the same.
+/// Accepts incoming connections, and runs their TLS handshakes. Clones share state.
 #[derive(Debug, Clone)]
 pub struct Acceptor {
     mode: Mode,
     pub(crate) certificates: Option<Certificates>,
-    /// Whether who connects must show a certificate.
+    /// Whether clients must present a certificate.
     requires: bool,
     pub(crate) allowlist: Allowlist,
     /// None: certificates are checked only during the handshake.
     monitored: Option<Connections>,
 }
 
-/// A connection that was accepted.
+/// An accepted connection.
 #[derive(Debug)]
 pub struct Accepted {
     /// The connection.
     pub stream: Stream,
-    /// What the other side showed of itself.
+    /// The client's certificate, if it presented one.
     pub certificate: Option<Certificate>,
-    /// Whether it should have used TLS: it is to be told that, and nothing else.
+    /// Whether the client used plaintext although TLS is required. The caller must report that to
+    /// the client, and serve nothing else.
     pub is_refused: bool,
 }
 
 impl Acceptor {
-    /// Accepts everything, without TLS.
+    /// Creates an acceptor for plaintext connections from any client.
     #[must_use]
     pub fn plain() -> Self {
         let allowlist = Allowlist::Any;
         Self { mode: Mode::Plain, certificates: None, requires: false, allowlist, monitored: None }
     }
 
-    /// Accepts connections of anybody; who shows a certificate is known by it.
+    /// Creates an acceptor for which client certificates are optional. A client that presents one
+    /// is identified by it.
     ///
     /// # Errors
-    /// When there is no certificate to show.
+    /// Fails if `certificates` has no certificate to present.
     pub fn of_anybody(mode: Mode, certificates: Certificates) -> Result<Self, TlsError> {
         Self::new(mode, certificates, false, Allowlist::Any)
     }
 
-    /// Accepts connections with TLS only of those who show a certificate.
+    /// Creates an acceptor whose TLS clients must present a certificate (mutual TLS).
     ///
     /// # Errors
-    /// When there is no certificate to show.
+    /// Fails if `certificates` has no certificate to present.
     pub fn of_known(mode: Mode, certificates: Certificates) -> Result<Self, TlsError> {
         Self::new(mode, certificates, true, Allowlist::Any)
     }
 
-    /// Accepts connections with TLS only of those who show a certificate for one of these names: host names,
-    /// IP addresses, wildcards (`*.example.org`) or URIs.
+    /// Creates an acceptor whose TLS clients must present a certificate for one of `names`: host
+    /// names, IP addresses, wildcards (`*.example.org`) or URIs. An empty list allows any name.
     ///
     /// # Errors
-    /// When there is no certificate to show, or one of the names is none.
+    /// Fails if `certificates` has no certificate to present, or a name is invalid.
     pub fn of(mode: Mode, certificates: Certificates, names: &[String]) -> Result<Self, TlsError> {
         let allowlist = if names.is_empty() { Allowlist::Any } else { Allowlist::of(names)? };
         Self::new(mode, certificates, true, allowlist)
@@ -115,23 +117,24 @@ impl Acceptor {
         Ok(Self { mode, certificates: Some(certificates), requires, allowlist, monitored: None })
     }
 
-    /// Gives [`Stream::Monitored`] instead of [`Stream::Tls`], on which released programs may match.
+    /// Makes the acceptor return `Stream::Monitored`. This is opt-in because released programs may
+    /// match on [`Stream::Tls`].
     #[doc(hidden)]
     #[must_use]
     pub fn monitored(self) -> Self {
         Self { monitored: Some(Connections::default()), ..self }
     }
 
-    /// Whether it takes every connection as it is, without waiting for a word.
+    /// Returns whether connections are accepted as plaintext, without waiting for their first byte.
     #[must_use]
     pub fn is_plain(&self) -> bool {
         self.mode == Mode::Plain
     }
 
-    /// Checks that others with the same list of names let this side in.
+    /// Checks that peers with the same allowlist would accept this side's certificate.
     ///
     /// # Errors
-    /// Whose name is not in the list.
+    /// Fails if none of the certificate's names is in the allowlist.
     pub fn check_own(&self) -> Result<(), TlsError> {
         let Some(now) = self.certificates.as_ref().map(Certificates::now) else { return Ok(()) };
         let checked = now.presented().first().map_or(Ok(()), |own| self.allowlist.check(own));
@@ -146,10 +149,10 @@ impl Acceptor {
         checked.map_err(|refusal| TlsError::Refused(refusal.of_peer()))
     }
 
-    /// Finds out what a connection is. Ends within a time limit.
+    /// Detects whether a connection uses TLS, and runs the handshake if so. Times out after 10 s.
     ///
     /// # Errors
-    /// When the other side is refused, refuses this one, or says nothing.
+    /// Fails if either side rejects the other, or the client sends nothing.
     pub async fn accept(&self, stream: TcpStream) -> Result<Accepted, TlsError> {
         let plain = |stream, is_refused| Accepted {
             stream: Stream::Plain(stream),
@@ -169,7 +172,7 @@ impl Acceptor {
             }
             let (tls, peer) = self.handshake(stream, certificates).await?;
             if tls.get_ref().1.alpn_protocol() == Some(renewal::PROTOCOL) {
-                // A failure is the client's to report. Either way, there is nothing to serve.
+                // The client reports any failure. Either way, there is nothing to serve.
                 if let Some(connections) = &self.monitored {
                     drop(connections.renew(tls, peer).await);
                 }

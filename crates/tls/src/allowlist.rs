@@ -1,4 +1,4 @@
-//! The names that a peer's certificate must have one of.
+//! Checks a peer's certificate against the allowed names.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::{
     refusal::Refusal,
 };
 
-/// See the module.
+/// The allowed names. A peer's certificate must match at least one.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum Allowlist {
     /// Any name.
@@ -27,7 +27,7 @@ pub(crate) enum Allowlist {
     Names(Arc<[Entry]>),
 }
 
-/// What a certificate may have.
+/// One allowed name.
 #[derive(Debug)]
 pub(crate) enum Entry {
     /// A DNS or IP SAN that is valid for this host.
@@ -41,7 +41,7 @@ pub(crate) enum Entry {
 }
 
 impl Allowlist {
-    /// Host names, IP addresses, wildcards and URIs.
+    /// Parses a list of host names, IP addresses, wildcards and URIs.
     pub(crate) fn of(names: &[String]) -> Result<Self, TlsError> {
         names.iter().map(|name| Entry::parse(name)).collect::<Result<_, _>>().map(Self::Names)
     }
@@ -52,7 +52,7 @@ impl Allowlist {
         Self::Names(alt_names.chain(names.iter().cloned().map(Entry::CommonName)).collect())
     }
 
-    /// Checks the holder's certificate.
+    /// Checks that a leaf certificate has an allowed name.
     pub(crate) fn check(&self, leaf: &CertificateDer<'_>) -> Result<(), Refusal> {
         let (kind, why) = match self {
             Self::Any => return Ok(()),

@@ -1,4 +1,5 @@
-//! A small authority: signs the certificates of a cluster's coordinators and clients.
+//! A minimal certificate authority (CA) that signs certificates for a cluster's coordinators and
+//! clients.
 
 use std::{
     path::Path,
@@ -20,15 +21,15 @@ use crate::{
     naming::is_same_holder,
 };
 
-/// Clocks differ: certificates are valid a little before they are made.
+/// How far certificates are backdated, to tolerate clock skew.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(60 * 60);
 
 /// What a certificate is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// A coordinator or worker: others connect to it, and it connects to others.
+    /// A coordinator or worker, which acts as both TLS server and client.
     Member,
-    /// Somebody who connects.
+    /// A TLS client only.
     Client,
 }
 
@@ -37,11 +38,11 @@ pub enum Purpose {
 pub struct Issued {
     /// The certificate.
     pub certificate: String,
-    /// Its key: a secret.
+    /// The private key, which must be kept secret.
     pub key: String,
 }
 
-/// An authority that can sign.
+/// A certificate authority (CA) with its signing key.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     key: String,
@@ -52,10 +53,10 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Makes a new one, valid for this long.
+    /// Creates a self-signed CA that is valid for the duration `valid`.
     ///
     /// # Errors
-    /// When the name is none.
+    /// Fails if `name` is not a valid certificate name.
     pub fn new(name: &str, valid: Duration) -> Result<Self, TlsError> {
         let mut params = params(name, &[], valid)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -65,10 +66,10 @@ impl Authority {
         Self::of(Issued { certificate, key: key.serialize_pem() })
     }
 
-    /// One that was made before. Of several certificates, the one that belongs to the key signs.
+    /// Loads an existing CA. If there are several certificates, the one that matches the key signs.
     ///
     /// # Errors
-    /// When the key is invalid, or belongs to no CA certificate.
+    /// Fails if the key is invalid, or matches no CA certificate.
     pub fn of(Issued { certificate, key }: Issued) -> Result<Self, TlsError> {
         let pair = KeyPair::from_pem(&key).map_err(|_| {
             invalid(
@@ -90,17 +91,17 @@ impl Authority {
         Ok(Self { issuer, key, certificate, intermediate })
     }
 
-    /// Its own certificate, which others trust, and its key.
+    /// Returns the CA's certificate, for peers to trust, and its key.
     #[must_use]
     pub fn issued(&self) -> Issued {
         Issued { certificate: self.certificate.clone(), key: self.key.clone() }
     }
 
-    /// Signs a certificate with a new key. The holder's name comes first among its names; others reach it by
-    /// the addresses: host names and IP addresses.
+    /// Issues a certificate with a new key. Its subject alternative names are `name`, followed by
+    /// `addresses`: the host names and IP addresses at which the holder is reached.
     ///
     /// # Errors
-    /// When the name or an address is none.
+    /// Fails if the name or an address is invalid.
     pub fn sign(
         &self,
         purpose: Purpose,
@@ -129,7 +130,7 @@ impl Authority {
 /// Signs a certificate with a new key, and with the subject, names and purpose of the first one in `old` (PEM).
 ///
 /// # Errors
-/// When that is a CA's, or its names cannot be kept.
+/// Fails if `old` holds no certificate or a CA certificate, or its names cannot be preserved.
 pub fn renew(authority: &Authority, old: &[u8], valid: Duration) -> Result<Issued, TlsError> {
     let none = || invalid("it contains no PEM certificate");
     let der = CertificateDer::from_pem_slice(old).map_err(|_| none())?;
@@ -151,20 +152,20 @@ pub fn renew(authority: &Authority, old: &[u8], valid: Duration) -> Result<Issue
 /// Verifies a certificate (PEM) against the authority's CA file, and returns its chain up to the CA.
 ///
 /// # Errors
-/// Why it would be refused.
+/// Fails with the reason why a peer would reject the certificate.
 pub fn verify(authority: &Authority, pem: &[u8]) -> Result<Vec<Certificate>, TlsError> {
     let trust = trust(Path::new("the CA file"), authority.certificate.as_bytes())?;
     let chain = certificates(Path::new("the certificate"), pem)?;
     trust.verify_any(&chain).map_err(|refusal| invalid(format!("the certificate {}", refusal.why)))
 }
 
-/// Whether the first certificate in PEM is a CA's.
+/// Returns whether the first certificate in `pem` is a CA certificate.
 #[must_use]
 pub fn is_ca(pem: &[u8]) -> bool {
     CertificateDer::from_pem_slice(pem).is_ok_and(|der| parse(&der).is_some_and(|it| it.is_ca()))
 }
 
-/// rcgen holds one value of each attribute: the first is kept.
+/// Copies a subject. rcgen holds one value per attribute, so only the first is kept.
 fn subject(old: &X509Name<'_>) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     for attribute in old.iter_attributes() {
@@ -208,7 +209,7 @@ fn valid_for(valid: Duration) -> CertificateParams {
     params
 }
 
-/// A name as certificates have it: an IP address, an address of mail, or a host name.
+/// Parses a subject alternative name: an IP address, an email address or a host name.
 fn alternative(name: &str) -> Result<SanType, TlsError> {
     let wrong = |why| TlsError::Invalid(format!("{name:?} is not a valid certificate name: {why}"));
     if name.is_empty() || name.len() > 253 {

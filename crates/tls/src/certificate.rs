@@ -1,4 +1,4 @@
-//! What a certificate says of its holder.
+//! Parses the names and validity period of an X.509 certificate.
 
 use std::{
     net::IpAddr,
@@ -8,23 +8,23 @@ use std::{
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer as _};
 
-/// What a certificate says of its holder. Says nothing about whether it can be trusted.
+/// The names and validity period in a certificate. Parsing does not establish trust.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificate {
-    /// Its alternative names, in their order: host names, addresses of mail and of the network, URIs.
+    /// The subject alternative names, in order: host names, email addresses, IP addresses and URIs.
     pub names: Vec<String>,
     /// The common name of its subject.
     pub common_name: Option<String>,
-    /// It is valid from then on,
+    /// The start of the validity period.
     pub valid_from: SystemTime,
-    /// and no longer than this.
+    /// The end of the validity period.
     pub valid_until: SystemTime,
-    /// Whether its holder may serve with it.
+    /// Whether the extended key usage allows server authentication.
     pub is_server: bool,
 }
 
 impl Certificate {
-    /// Reads a certificate; None: it is none.
+    /// Parses a DER certificate. Returns `None` if it is malformed.
     #[must_use]
     pub fn read(der: &CertificateDer<'_>) -> Option<Self> {
         let read = parse(der)?;
@@ -37,13 +37,14 @@ impl Certificate {
         })
     }
 
-    /// Reads the first certificate in PEM; None: there is none.
+    /// Parses the first certificate in `pem`. Returns `None` if it is missing or malformed.
     #[must_use]
     pub fn read_pem(pem: &[u8]) -> Option<Self> {
         Self::read(&CertificateDer::from_pem_slice(pem).ok()?)
     }
 
-    /// The first alternative name, or else the common name. Coordinators name accounts by `security.name_from` instead.
+    /// Returns the first alternative name, or else the common name. Coordinators derive account
+    /// names from `security.name_from` instead.
     #[must_use]
     pub fn holder(&self) -> Option<&str> {
         self.names.first().or(self.common_name.as_ref()).map(String::as_str)
@@ -74,7 +75,8 @@ pub(crate) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-/// The SANs without empty ones, which cfssl writes for `"hosts": [""]`. None: the extension is malformed.
+/// Returns the SANs, or `None` if the extension is malformed. Skips empty ones, which cfssl writes
+/// for `"hosts": [""]`.
 pub(crate) fn alt_names(certificate: &X509Certificate<'_>) -> Option<Vec<AltName>> {
     let extension = certificate.subject_alternative_name().ok()?;
     let names = extension.iter().flat_map(|it| &it.value.general_names).filter_map(alt_name);
@@ -96,7 +98,7 @@ fn alt_name(name: &GeneralName<'_>) -> Option<AltName> {
     Some(AltName { kind, text })
 }
 
-/// From seconds since 1970.
+/// Converts seconds since the Unix epoch.
 fn time(seconds: i64) -> SystemTime {
     let since = Duration::from_secs(seconds.unsigned_abs());
     if seconds < 0 { UNIX_EPOCH - since } else { UNIX_EPOCH + since }

@@ -1,4 +1,4 @@
-//! Connections to others: that they are who they should be.
+//! Opens outgoing connections, and authenticates their servers.
 
 use std::{
     io,
@@ -27,22 +27,23 @@ use crate::{
     stream::Stream,
 };
 
-/// The ALPN protocols: of coordinators and workers, and of other servers.
+/// ALPN protocols: HTTP/2 for coordinators and workers, HTTP/1.1 for other servers.
 const HTTP_2: &[u8] = b"h2";
 const HTTP_1: &[u8] = b"http/1.1";
 
-/// Who the other side should be.
+/// The name that the server's certificate must have.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Expected {
-    /// Who is named as the host that is connected to.
+    /// The host that is dialed.
     #[default]
     Host,
-    /// One of these, wherever it is.
+    /// Any of these names, regardless of the host that is dialed.
     AnyOf(Vec<String>),
 }
 
-/// Makes connections, for whatever speaks HTTP. A clone is a handle to the same.
+/// Opens connections for HTTP and gRPC clients, with or without TLS. Clones share their
+/// credentials.
 #[derive(Debug, Clone)]
 pub struct Connector {
     tcp: HttpConnector,
@@ -54,38 +55,41 @@ pub struct Connector {
 #[derive(Debug, Clone)]
 struct Secured {
     certificates: Certificates,
-    /// None: the host that is dialed.
+    /// `None`: the certificate must match the host that is dialed.
     allowlist: Option<Allowlist>,
     protocol: &'static [u8],
     is_monitored: bool,
 }
 
 impl Connector {
-    /// Connects without TLS, by this connector of TCP.
+    /// Creates a connector that opens plaintext connections through `tcp`.
     #[must_use]
     pub fn plain(mut tcp: HttpConnector) -> Self {
         tcp.enforce_http(false);
         Self { tcp, handshake_max: Duration::MAX, tls: None, or_plain: false }
     }
 
-    /// Connects without TLS to who does not speak it: while a cluster changes from one to the other.
+    /// Falls back to plaintext if the server does not speak TLS. For a cluster that is migrating
+    /// between the two.
     #[must_use]
     pub fn or_plain(self) -> Self {
         Self { or_plain: true, ..self }
     }
 
-    /// Gives [`Stream::Monitored`] instead of [`Stream::Tls`], on which released programs may match.
+    /// Makes the connector return `Stream::Monitored`. This is opt-in because released programs may
+    /// match on [`Stream::Tls`].
     #[doc(hidden)]
     #[must_use]
     pub fn monitored(self) -> Self {
         Self { tls: self.tls.map(|tls| Secured { is_monitored: true, ..tls }), ..self }
     }
 
-    /// Connects with TLS. A handshake may take this long. A connection survives the renewal of either side's
-    /// certificate, and is closed when the server has no valid one.
+    /// Creates a TLS connector with the handshake timeout `handshake_max`. After `monitored`, a
+    /// connection survives the renewal of either side's certificate, and is closed when the server
+    /// has no valid one.
     ///
     /// # Errors
-    /// When one of the expected names is none.
+    /// Fails if one of the expected names is invalid.
     pub fn secured(
         tcp: HttpConnector,
         certificates: Certificates,
@@ -109,11 +113,11 @@ impl Connector {
         Self { handshake_max, tls: Some(tls), ..Self::plain(tcp) }
     }
 
-    /// Connects with TLS to others than coordinators and workers, who speak HTTP/1.1 and are trusted by the authorities
-    /// of this system. A handshake may take this long.
+    /// Creates a TLS connector for external HTTP/1.1 servers, verified against the system's trusted
+    /// CAs. `handshake_max` is the handshake timeout.
     ///
     /// # Errors
-    /// When the system trusts no authority.
+    /// Fails if the system has no trusted CA certificates.
     pub fn of_system(tcp: HttpConnector, handshake_max: Duration) -> Result<Self, TlsError> {
         let certificates = Certificates::open(Files { ca: PathBuf::new(), own: None })?;
         let tls = Secured { certificates, allowlist: None, protocol: HTTP_1, is_monitored: false };
@@ -154,7 +158,6 @@ pub(crate) async fn start(
     TlsConnector::from(Arc::new(config)).connect(host, tcp).await
 }
 
-/// An error of a connector.
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 impl Service<Uri> for Connector {

@@ -20,7 +20,7 @@ use crate::{
     trust::Trust,
 };
 
-/// Where credentials are.
+/// The paths of the credential files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Files {
     /// The certificates of the trusted CAs, PEM. Empty: those that the system trusts.
@@ -29,18 +29,18 @@ pub struct Files {
     pub own: Option<(PathBuf, PathBuf)>,
 }
 
-/// The bytes of [`Files`].
+/// The raw contents of [`Files`].
 #[derive(PartialEq, Eq)]
 pub(crate) struct Contents {
     ca: Option<Vec<u8>>,
     own: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-/// Checked credentials.
+/// A validated set of trusted CAs, with an optional certificate and key.
 pub struct Credentials {
     trust: Trust,
     key: Option<Arc<CertifiedKey>>,
-    /// From this side's certificate to its CA.
+    /// The chain from this side's certificate to its CA.
     path: Vec<Certificate>,
     contents: Contents,
 }
@@ -51,7 +51,7 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// The cryptography that is used.
+/// Returns the cryptography provider, ring.
 #[expect(
     deprecated,
     reason = "it has no post-quantum exchange of keys yet; the one that has takes a minute to build"
@@ -70,11 +70,11 @@ impl Contents {
 }
 
 impl Credentials {
-    /// Reads and validates them: the key belongs to the certificate, whose whole chain is valid now and leads to a
-    /// trusted CA.
+    /// Reads and validates credentials: the key must match the certificate, whose whole chain must
+    /// be valid now and lead to a trusted CA.
     ///
     /// # Errors
-    /// [`TlsError::File`].
+    /// [`TlsError::File`] if a file is unreadable or invalid.
     pub fn read(files: &Files) -> Result<Self, TlsError> {
         // A renewal may replace the files between the reads of certificate and key.
         let read = || Self::parse(files, Contents::read(files)?);
@@ -106,13 +106,14 @@ impl Credentials {
         }
     }
 
-    /// This side's certificate.
+    /// Returns this side's certificate, if it has one.
     #[must_use]
     pub fn certificate(&self) -> Option<&Certificate> {
         self.path.first()
     }
 
-    /// This side's certificate, its intermediates and its CA. Peers refuse it when any of them expires.
+    /// Returns this side's certificate, its intermediates and its CA. Peers reject the chain once
+    /// any of them expires.
     #[must_use]
     pub fn chain(&self) -> &[Certificate] {
         &self.path
@@ -136,7 +137,7 @@ impl Credentials {
     }
 }
 
-/// The CAs in a file.
+/// Parses the trusted CAs in `pem`. `file` is for error messages.
 pub(crate) fn trust(file: &Path, pem: &[u8]) -> Result<Trust, TlsError> {
     let mut trust = Trust::empty();
     for certificate in certificates(file, pem)? {
@@ -154,7 +155,7 @@ fn system_trust() -> Result<Trust, TlsError> {
     (added > 0).then_some(trust).ok_or_else(none)
 }
 
-/// The certificates in a file: at least one.
+/// Parses the certificates in `pem`. Fails if there are none.
 pub(crate) fn certificates(
     file: &Path,
     pem: &[u8],
@@ -167,7 +168,7 @@ pub(crate) fn certificates(
     Ok(found)
 }
 
-/// The parser's errors are dropped, since they may quote the key.
+/// Loads a private key. The parser's errors are dropped, since they may quote the key.
 fn signing_key(pem: &[u8], leaf: &CertificateDer<'_>) -> Result<Arc<dyn SigningKey>, String> {
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| {
         match String::from_utf8_lossy(pem).contains("ENCRYPTED") {

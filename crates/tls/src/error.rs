@@ -1,45 +1,44 @@
-//! What can be wrong with certificates and with connections.
+//! Errors of certificates and TLS connections.
 
 use std::{io, path::Path};
 
-/// Why something cannot be read, trusted or connected.
+/// Why credentials cannot be loaded, or a connection cannot be established.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// A file: which one, and what is wrong with it.
+    /// A file is unreadable or invalid.
     #[error("{file}: {why}")]
     File {
-        /// The file.
+        /// The file's path.
         file: String,
-        /// What is wrong.
+        /// What is wrong with the file.
         why: String,
     },
-    /// A name, a period or a key that no certificate can have.
+    /// A name, validity period or key is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The other side does not speak TLS.
+    /// The peer does not speak TLS.
     #[error("{0}")]
     Plain(String),
-    /// The other side was refused, or refused this one.
+    /// One side rejected the other, or the handshake failed.
     #[error("{0}")]
     Refused(String),
-    /// The other side closed the connection before it said anything, as probes do.
+    /// The peer closed the connection without sending anything, as health probes do.
     #[error("the peer closed the connection without sending anything")]
     Left,
 }
 
 impl TlsError {
-    /// Something is wrong with a file.
     pub(crate) fn file(file: &Path, why: impl ToString) -> Self {
         Self::File { file: file.display().to_string(), why: why.to_string() }
     }
 
-    /// Credentials without a certificate were given to a server.
+    /// Creates the error for a server whose credentials have no certificate.
     pub(crate) fn no_certificate() -> Self {
         Self::Invalid("no server certificate is configured".into())
     }
 
-    /// A handshake failed. Says which side refused whom.
+    /// Converts a handshake error into a message that says which side rejected the other.
     pub(crate) fn handshake(error: &io::Error) -> Self {
         match error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
             Some(rustls::Error::InvalidMessage(_)) => Self::Plain(
@@ -56,12 +55,12 @@ impl TlsError {
     }
 }
 
-/// Whether the other side just ended the connection.
+/// Returns whether the peer closed or reset the connection.
 fn ended(kind: io::ErrorKind) -> bool {
     matches!(kind, io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
 }
 
-/// What a failed handshake means for whoever runs one of the two sides.
+/// Explains a failed handshake to an operator.
 fn explain(error: &rustls::Error) -> String {
     use rustls::{AlertDescription as Alert, Error};
     let alert = match error {

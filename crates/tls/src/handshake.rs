@@ -1,4 +1,4 @@
-//! The TLS configuration of one handshake, and what it finds out about the peer.
+//! The TLS configuration of one handshake, and the peer identity that it verifies.
 //!
 //! Invariant: sessions are never resumed, because a resumed handshake verifies no certificate.
 
@@ -42,12 +42,13 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// The holder's certificate.
+    /// Returns the peer's own certificate.
     pub(crate) fn leaf(&self) -> &CertificateDer<'static> {
         &self.chain[0]
     }
 
-    /// How much longer the chain is valid under these credentials.
+    /// Returns how much longer the chain is valid under the current credentials, `now`. Fails if it
+    /// is no longer valid.
     pub(crate) fn remaining(&mut self, now: &Arc<Credentials>) -> Result<Duration, Refusal> {
         if !Arc::ptr_eq(now, &self.verified_with) || self.valid_until <= SystemTime::now() {
             self.valid_until = valid_until(&now.trust().verify(&self.chain, self.usage)?);
@@ -77,7 +78,7 @@ impl Handshake {
         Arc::new(Self { credentials, allowlist, requires_certificate, algorithms, outcome })
     }
 
-    /// The configuration for accepting, with these ALPN protocols.
+    /// Builds the server configuration, with these ALPN protocols.
     pub(crate) fn server(self: &Arc<Self>, protocols: &[&[u8]]) -> Result<ServerConfig, TlsError> {
         let key = self.credentials.key().ok_or_else(TlsError::no_certificate)?.clone();
         let mut config = ServerConfig::builder_with_provider(provider())
@@ -91,7 +92,7 @@ impl Handshake {
         Ok(config)
     }
 
-    /// The configuration for connecting, with these ALPN protocols.
+    /// Builds the client configuration, with these ALPN protocols.
     pub(crate) fn client(
         self: &Arc<Self>,
         protocols: &[&[u8]],
@@ -111,7 +112,8 @@ impl Handshake {
         Ok(config)
     }
 
-    /// The other side, once the handshake has succeeded. None: it presented no certificate.
+    /// Returns the verified peer after a successful handshake, or `None` if it presented no
+    /// certificate.
     pub(crate) fn peer(&self) -> Option<Peer> {
         self.outcome.get()?.clone().ok()
     }

@@ -1,8 +1,8 @@
-//! Many connections at once, each as it turns out to be.
+//! Runs the handshakes of incoming connections concurrently.
 //!
-//! Invariants: who takes its time keeps nobody else waiting: of too many that have not said who they are, the oldest is
-//! closed. Who is refused is logged, at most [`LINES_MAX`] times a second. When this process has too many open files to
-//! accept more, it waits a little.
+//! Invariants: a slow client never blocks others: if too many handshakes are pending, the oldest
+//! connection is closed. Rejections are logged, at most [`LINES_MAX`] times per second. If the
+//! process has too many open files to accept a connection, it backs off briefly.
 
 use std::{
     collections::BTreeMap,
@@ -26,16 +26,16 @@ use crate::{
     stream::Stream as Secured,
 };
 
-/// Refused connections that are logged in a second, at most.
+/// Maximum number of rejected connections logged per second.
 const LINES_MAX: u32 = 10;
-/// Characters that are logged of the reason: certificates can make it long.
+/// Maximum length of a logged reason, in characters. Certificates can make it long.
 const REASON_MAX: usize = 400;
-/// How long it waits when no connection can be accepted.
+/// The backoff after `accept` fails.
 const REST: Duration = Duration::from_secs(1);
 
 impl Acceptor {
-    /// Accepts connections, each of which comes with something of the caller's. At most `waiting_max` may have yet to
-    /// say who they are.
+    /// Accepts a stream of connections, each paired with a value of the caller's. At most
+    /// `waiting_max` handshakes are pending; beyond that, the oldest connection is closed.
     pub fn accept_all<T: Send + 'static>(
         self,
         incoming: impl Stream<Item = io::Result<(TcpStream, T)>> + Send + 'static,
@@ -43,7 +43,7 @@ impl Acceptor {
     ) -> impl Stream<Item = io::Result<(Accepted, T)>> + Send {
         let incoming = incoming.filter_map(accepted);
         if self.is_plain() {
-            // One at a time: what nobody has taken yet waits for whoever serves on the socket next.
+            // Do not read ahead: unaccepted connections stay queued for the socket's next server.
             let plain = |(stream, with)| {
                 let stream = Secured::Plain(stream);
                 Ok((Accepted { stream, certificate: None, is_refused: false }, with))
@@ -67,7 +67,8 @@ impl Acceptor {
     }
 }
 
-/// A connection, if there is one. Else the next one is waited for: at once, if only this one is lost.
+/// Returns the connection, or `None` after an accept error. Backs off first, unless the error
+/// affects only that connection.
 async fn accepted<T>(arrived: io::Result<(TcpStream, T)>) -> Option<(TcpStream, T)> {
     let error = match arrived {
         Ok(arrived) => return Some(arrived),
@@ -82,18 +83,18 @@ async fn accepted<T>(arrived: io::Result<(TcpStream, T)>) -> Option<(TcpStream, 
     None
 }
 
-/// What came of a handshake, with what came with the connection, and from where.
+/// A handshake's result, with the caller's value and the peer's address.
 type Known<T> = (Result<Accepted, TlsError>, T, Option<SocketAddr>);
-/// One that is under way, by its number.
+/// A pending handshake, tagged with its arrival number.
 type Handshake<T> = BoxFuture<'static, (u64, Result<Known<T>, Aborted>)>;
 
-/// Connections that have yet to say who they are.
+/// The queue of connections whose handshake is pending.
 struct Door<S, T> {
     acceptor: Acceptor,
     pacer: Pacer,
     incoming: Pin<Box<stream::Fuse<S>>>,
     waiting: FuturesUnordered<Handshake<T>>,
-    /// To close them, by the order in which they came.
+    /// Abort handles of the pending handshakes, in order of arrival.
     handles: BTreeMap<u64, AbortHandle>,
     arrived: u64,
     waiting_max: usize,
@@ -105,7 +106,8 @@ where
     S: Stream<Item = (TcpStream, T)>,
     T: Send + 'static,
 {
-    /// The next connection whose other side is known. None: there will be no more.
+    /// Returns the next connection that completes its handshake, or `None` when there will be no
+    /// more.
     async fn next(&mut self) -> Option<io::Result<(Accepted, T)>> {
         loop {
             tokio::select! {
@@ -145,7 +147,7 @@ where
     }
 }
 
-/// Lines about those who are refused.
+/// A rate-limited log of rejected connections.
 #[derive(Debug, Default)]
 struct Log {
     second: Option<Instant>,

@@ -1,4 +1,4 @@
-//! Certificates and secured connections.
+//! Certificates and TLS connections.
 //!
 //! ```text
 //! files --> Credentials --> Certificates (read again when they change)
@@ -7,13 +7,14 @@
 //!                   who connects, by name     to whom, by name
 //! ```
 //!
-//! Owns what is read from certificates and keys, who is trusted, how a connection is secured, a small authority that
-//! signs certificates, and tokens. All cryptography is that of rustls and ring.
+//! Owns certificate and key parsing, trust decisions, TLS connections, a minimal certificate
+//! authority (CA), and tokens. All cryptography comes from rustls and ring.
 //!
-//! Invariants: credentials are replaced as a whole, and only by valid ones. A handshake has a time limit. A connection
-//! ends with the validity of its peer's certificate, unless that is renewed (see `renewal`). No message contains a key.
+//! Invariants: credentials are replaced atomically, and only by valid ones. Every handshake has a
+//! timeout. A monitored connection is closed when its peer's certificate expires, unless that is
+//! renewed (see `renewal`). No message contains a key.
 //!
-//! Must not know what is sent, or what a name may do.
+//! Must not know what is sent, or which permissions a name has.
 
 mod accept;
 mod allowlist;

@@ -16,7 +16,7 @@ use crate::{
     trust::Usage,
 };
 
-/// One member's credentials, and the names of all members. A clone is a handle to the same.
+/// One member's credentials, and the names of all members. Clones share the credentials.
 #[derive(Debug, Clone)]
 pub struct Members {
     certificates: Certificates,
@@ -24,17 +24,17 @@ pub struct Members {
 }
 
 impl Members {
-    /// Whether a certificate can match this name.
+    /// Returns whether `name` is valid in the list of members under the rule `naming`.
     #[must_use]
     pub fn is_name(name: &str, naming: Naming) -> bool {
         allowlist(&[name.to_owned()], naming).is_ok()
     }
 
-    /// Reads credentials that the other members accept, and later reloads only such. Without `has_peers`, the
-    /// certificate need not be usable by a client. Blocks.
+    /// Loads credentials that the other members would accept; reloads must pass the same check.
+    /// Unless `has_peers` is set, the certificate need not allow client authentication. Blocks.
     ///
     /// # Errors
-    /// What is wrong with the names or the files.
+    /// Fails if a name or a file is invalid, or the other members would reject the certificate.
     pub fn open(
         files: Files,
         (names, naming): (&[String], Naming),
@@ -54,22 +54,22 @@ impl Members {
         Ok(Self { certificates: Certificates::open_with(files, Box::new(requirement))?, allowlist })
     }
 
-    /// This member's credentials.
+    /// Returns this member's credentials.
     #[must_use]
     pub fn certificates(&self) -> &Certificates {
         &self.certificates
     }
 
-    /// Accepts the other members.
+    /// Returns an acceptor for connections from the other members.
     ///
     /// # Errors
-    /// When there is no certificate to present.
+    /// Fails if there is no certificate to present.
     pub fn acceptor(&self, mode: Mode) -> Result<Acceptor, TlsError> {
         Acceptor::new(mode, self.certificates.clone(), true, self.allowlist.clone())
             .map(Acceptor::monitored)
     }
 
-    /// Connects to the other members. A handshake may take this long.
+    /// Returns a connector to the other members, with the handshake timeout `handshake_max`.
     #[must_use]
     pub fn connector(&self, tcp: HttpConnector, handshake_max: Duration) -> Connector {
         Connector::of(tcp, self.certificates.clone(), Some(self.allowlist.clone()), handshake_max)
@@ -79,14 +79,14 @@ impl Members {
     /// Checks that this member would accept `other`, in both directions.
     ///
     /// # Errors
-    /// Why not.
+    /// Fails with the reason why the certificate of `other` would be rejected.
     pub fn accepts(&self, other: &Self) -> Result<(), TlsError> {
         let (own, other) = (self.certificates.now(), other.certificates.now());
         admit(&own, &self.allowlist, &other, &[Usage::Server, Usage::Client])
             .map_err(|refusal| TlsError::Refused(format!("the certificate {}", refusal.why)))
     }
 
-    /// Whether a client that connects to this host name or IP address accepts this member's certificate.
+    /// Returns whether this member's certificate is valid for `host`, a host name or IP address.
     #[must_use]
     pub fn is_valid_for(&self, host: &str) -> bool {
         let own = self.certificates.now();

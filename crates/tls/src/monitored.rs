@@ -1,4 +1,4 @@
-//! A TLS connection that a task of its own can close.
+//! A TLS connection that a background monitor task can close.
 
 use std::{
     io::{self, IoSlice},
@@ -50,7 +50,8 @@ impl Monitored {
         Self { tls, closing, monitor: task.abort_handle() }
     }
 
-    /// Registers before it checks, so that no wake-up is lost.
+    /// Fails if the monitor has closed the connection. Registers the waker first, so that no
+    /// wake-up is lost.
     fn check(&self, waker: &AtomicWaker, context: &Context<'_>) -> io::Result<()> {
         waker.register(context.waker());
         let closed = |reason: &TlsError| {

@@ -32,7 +32,8 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// The holder's name, given which accounts exist. None: the certificate lacks the field.
+    /// Returns the holder's name, given which accounts exist, or `None` if the certificate lacks
+    /// the field.
     pub fn name(&self, has_account: impl Fn(&str) -> bool) -> Option<&str> {
         self.aliases.iter().find(|it| has_account(it)).or(self.name.as_ref()).map(String::as_str)
     }
@@ -88,7 +89,8 @@ fn automatic(common_name: Option<String>, names: &[AltName]) -> Holder {
     Holder { name, aliases }
 }
 
-/// Addresses and wildcards say where a holder is reached, not who it is.
+/// Returns whether a SAN identifies its holder. Addresses and wildcards only say where it is
+/// reached.
 fn identifies(name: &AltName) -> bool {
     name.kind != NameKind::Ip && !name.text.starts_with("*.") && !is_loopback(&name.text)
 }

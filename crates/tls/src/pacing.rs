@@ -7,7 +7,7 @@ use std::{future::poll_fn, mem, pin::pin, sync::Arc, task::Poll};
 
 use tokio::{sync::Mutex, task::yield_now};
 
-/// Lets futures take turns. A clone is a handle to the same.
+/// Polls futures one at a time. Clones share the same queue.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pacer(Arc<Mutex<()>>);
 

@@ -11,7 +11,7 @@ use crate::{
     trust::Usage,
 };
 
-/// The algorithms of ring.
+/// The algorithms that ring supports, for error messages.
 pub(crate) const SUPPORTED: &str = "supported are ECDSA P-256 and P-384 with SHA-256 or SHA-384, Ed25519, and RSA of 2048 \
      to 4096 bits with SHA-2";
 
@@ -65,7 +65,7 @@ impl Refusal {
         Self { why, kind }
     }
 
-    /// The chain leads to a trusted CA that has expired.
+    /// Creates the refusal for a chain that leads to an expired trusted CA.
     pub(crate) fn expired_ca(ca: &Certificate) -> Self {
         let name = ca.common_name.as_deref().unwrap_or_default();
         let why =
@@ -73,18 +73,18 @@ impl Refusal {
         Self { why, kind: CertificateError::Expired }
     }
 
-    /// Whether the certificate is meant for the other side of a connection.
+    /// Returns whether the certificate lacks the extended key usage for its role, client or server.
     pub(crate) fn is_about_usage(&self) -> bool {
         self.kind == CertificateError::InvalidPurpose
     }
 
-    /// The sentence about a peer.
+    /// Formats the refusal as a sentence about the peer's certificate.
     pub(crate) fn of_peer(&self) -> String {
         format!("the peer's certificate {}", self.why)
     }
 }
 
-/// A time for messages.
+/// Formats a time in UTC, for messages.
 #[must_use]
 pub fn utc(time: SystemTime) -> String {
     utc_of(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed())
@@ -114,7 +114,7 @@ fn unknown_issuer(chain: &[X509Certificate<'_>]) -> String {
     )
 }
 
-/// ring also reports a short RSA key as a bad signature.
+/// Explains a signature error. ring also reports a short RSA key as a bad signature.
 fn bad_signature(
     error: &Error,
     chain: &[X509Certificate<'_>],

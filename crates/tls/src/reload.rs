@@ -1,4 +1,4 @@
-//! Credentials that follow their files.
+//! Reloads credentials when their files change.
 //!
 //! The files are read by path and compared by content, so a swapped symlink counts as a change. They are read before a
 //! handshake and, while a connection is open, every second; no task outlives the connections.
@@ -29,7 +29,7 @@ const READ_MAX: Duration = Duration::from_millis(100);
 /// An additional condition that credentials must meet.
 type Requirement = Box<dyn Fn(&Credentials) -> Result<(), TlsError> + Send + Sync>;
 
-/// Credentials that can be replaced while connections are made with them. A clone is a handle to the same.
+/// Credentials that are reloaded when their files change, while in use. Clones share state.
 #[derive(Clone)]
 pub struct Certificates(Arc<Shared>);
 
@@ -40,7 +40,7 @@ struct Shared {
     read_at: Mutex<Instant>,
     /// Held during a read, so that an older read cannot replace a newer one.
     reading: Mutex<()>,
-    /// Held by the one waiter that polls for all.
+    /// Held by the one waiter that polls the files on behalf of all.
     polling: tokio::sync::Mutex<()>,
     rejection: Mutex<Option<TlsError>>,
 }
@@ -55,7 +55,7 @@ impl Certificates {
     /// Reads credentials from files.
     ///
     /// # Errors
-    /// As [`Credentials::read`].
+    /// Fails like [`Credentials::read`].
     pub fn open(files: Files) -> Result<Self, TlsError> {
         Self::open_with(files, Box::new(|_| Ok(())))
     }
@@ -74,13 +74,13 @@ impl Certificates {
         })))
     }
 
-    /// The current credentials.
+    /// Returns the current credentials.
     #[must_use]
     pub fn now(&self) -> Arc<Credentials> {
         self.0.current.borrow().clone()
     }
 
-    /// Why the last read of the files was ignored. None: it was not.
+    /// Returns why the last reload was rejected, or `None` if it was not.
     #[must_use]
     pub fn rejection(&self) -> Option<TlsError> {
         lock(&self.0.rejection).clone()
@@ -89,13 +89,13 @@ impl Certificates {
     /// Reloads the files if they have changed and are valid. Returns whether it did. Blocks.
     ///
     /// # Errors
-    /// As [`Credentials::read`]: the current credentials stay in use.
+    /// Fails like [`Credentials::read`]. The current credentials then stay in use.
     pub fn read_again(&self) -> Result<bool, TlsError> {
         let _reading = lock(&self.0.reading);
         self.reload()
     }
 
-    /// The current credentials, after reading the files if that is due.
+    /// Returns the current credentials, after reloading the files if that is due.
     pub(crate) async fn fresh(&self) -> Arc<Credentials> {
         let is_due = {
             let mut read_at = lock(&self.0.read_at);
@@ -152,7 +152,7 @@ impl Certificates {
     }
 }
 
-/// No value behind these locks can be left half-changed by a panic.
+/// Locks a mutex and ignores poisoning: a panic cannot leave any of these values half-changed.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

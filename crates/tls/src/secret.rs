@@ -1,4 +1,4 @@
-//! Tokens: what somebody shows instead of a certificate.
+//! Bearer tokens, which authenticate a client without a certificate.
 
 use std::{fmt, str::FromStr};
 
@@ -9,7 +9,8 @@ use ring::{
 
 use crate::error::TlsError;
 
-/// A token: an account's name and 256 random bits, as text `alice:0123...`. Who has it is taken for the account.
+/// A bearer token: an account name and 256 random bits, written as `alice:0123...`. Anyone who has
+/// it can authenticate as the account.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
     account: String,
@@ -17,10 +18,10 @@ pub struct Secret {
 }
 
 impl Secret {
-    /// Makes one of a new random number.
+    /// Generates a random token for `account`.
     ///
     /// # Errors
-    /// When the system has no random numbers.
+    /// Fails if the system's random number generator fails.
     pub fn generate(account: &str) -> Result<Self, TlsError> {
         let mut random = [0; 32];
         let filled = SystemRandom::new().fill(&mut random);
@@ -29,13 +30,14 @@ impl Secret {
         Ok(Self { account: account.to_owned(), random })
     }
 
-    /// Whose it is.
+    /// Returns the name of the token's account.
     #[must_use]
     pub fn account(&self) -> &str {
         &self.account
     }
 
-    /// What may be known of it: nobody finds the secret by its hash, which is that of as many random bits.
+    /// Returns the hash of the random bits. It is safe to store, since 256 random bits cannot be
+    /// recovered from their hash.
     #[must_use]
     pub fn sha256(&self) -> [u8; 32] {
         let mut hash = [0; 32];
@@ -43,7 +45,7 @@ impl Secret {
         hash
     }
 
-    /// The whole text. To be shown once, to its holder.
+    /// Returns the token as text, including the secret. Show it only once, to its holder.
     #[must_use]
     pub fn reveal(&self) -> String {
         let digits = self.random.iter().map(|byte| format!("{byte:02x}"));
@@ -51,7 +53,7 @@ impl Secret {
     }
 }
 
-/// Without the secret.
+/// Omits the secret.
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Secret").field("account", &self.account).finish_non_exhaustive()
@@ -61,7 +63,7 @@ impl fmt::Debug for Secret {
 impl FromStr for Secret {
     type Err = TlsError;
 
-    /// Errors do not quote the text.
+    /// Parses a token. Errors never quote the input.
     fn from_str(text: &str) -> Result<Self, TlsError> {
         let invalid = || {
             TlsError::Invalid(

@@ -1,4 +1,4 @@
-//! Signatures by which the holders of listed certificates vouch for a statement to each other, without a shared secret.
+//! Signed statements between holders of allowlisted certificates, which need no shared secret.
 //!
 //! Invariant: a signature verifies only while its signer would be accepted in a handshake.
 
@@ -7,7 +7,7 @@ use x509_parser::{certificate::X509Certificate, prelude::FromDer as _};
 
 use crate::{accept::Acceptor, allowlist::Allowlist, credentials::provider, error::TlsError};
 
-/// Precedes what is signed, so that it is never valid as a part of a TLS handshake.
+/// A domain-separation prefix, so that a signed statement is never valid in a TLS handshake.
 const CONTEXT: &[u8] = b"Quorate signed statement\0";
 
 /// For coordinators only. Not part of the released API.
@@ -16,7 +16,7 @@ impl Acceptor {
     /// Signs a statement with this side's key. Returns the signature and the certificate chain, in DER.
     ///
     /// # Errors
-    /// When this side has no key.
+    /// Fails if this side has no key.
     pub fn sign(&self, statement: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), TlsError> {
         let no_key = TlsError::no_certificate;
         let credentials = self.certificates.as_ref().ok_or_else(no_key)?.now();
@@ -28,7 +28,7 @@ impl Acceptor {
         Ok((signature, own.cert.iter().map(|it| it.to_vec()).collect()))
     }
 
-    /// Whether the holder of a trusted and listed certificate has signed a statement.
+    /// Returns whether the holder of a trusted, allowlisted certificate signed `statement`.
     #[must_use]
     pub fn verifies(&self, statement: &[u8], signature: &[u8], chain: &[Vec<u8>]) -> bool {
         let chain: Vec<_> = chain.iter().map(|der| CertificateDer::from(&der[..])).collect();
@@ -42,7 +42,8 @@ impl Acceptor {
             && algorithms.iter().any(|it| it.verify_signature(key, &message, signature).is_ok())
     }
 
-    /// Whether a certificate, in DER, is for one of the listed names. Says nothing about whether it is trusted.
+    /// Returns whether a DER certificate has one of the allowlisted names. Does not check that it
+    /// is trusted.
     #[must_use]
     pub fn lists(&self, certificate: &[u8]) -> bool {
         matches!(self.allowlist, Allowlist::Names(_))

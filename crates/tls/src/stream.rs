@@ -1,4 +1,4 @@
-//! A connection, secured or not.
+//! A connection with or without TLS.
 
 use std::{
     io::{self, IoSlice},
@@ -16,26 +16,26 @@ use tonic::transport::server::Connected;
 
 use crate::monitored::Monitored;
 
-/// A connection.
+/// A TCP connection, with or without TLS.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Stream {
-    /// As it is.
+    /// Plaintext.
     Plain(TcpStream),
-    /// Secured by TLS.
+    /// TLS.
     Tls(Box<TlsStream<TcpStream>>),
-    /// Secured by TLS, and closed when the peer's certificate expires or its CA is no longer trusted.
+    /// TLS, closed when the peer's certificate expires or its CA is no longer trusted.
     Monitored(Box<Monitored>),
 }
 
 impl Stream {
-    /// Whether it is secured by TLS.
+    /// Returns whether the connection uses TLS.
     #[must_use]
     pub fn is_tls(&self) -> bool {
         !matches!(self, Self::Plain(_))
     }
 
-    /// The certificate that the other side presented in the handshake, DER.
+    /// Returns the DER certificate that the peer presented in the handshake, if any.
     #[must_use]
     pub fn peer_certificate(&self) -> Option<&[u8]> {
         let tls = match self {
@@ -47,7 +47,7 @@ impl Stream {
     }
 }
 
-/// The same call on whichever it is.
+/// Forwards a call to the inner stream.
 macro_rules! on {
     ($stream:expr, $method:ident($($argument:expr),*)) => {
         match $stream.get_mut() {
@@ -58,7 +58,7 @@ macro_rules! on {
     };
 }
 
-/// Calls learn of nothing but what their server adds.
+/// Provides no connection info: handlers see only what their server adds.
 impl Connected for Stream {
     type ConnectInfo = ();
 

@@ -34,12 +34,12 @@ pub(crate) struct Trust {
 }
 
 impl Trust {
-    /// Trusts nobody.
+    /// Creates a set that trusts no CA.
     pub(crate) fn empty() -> Self {
         Self { roots: RootCertStore::empty(), certificates: Vec::new(), subjects: Vec::new() }
     }
 
-    /// Trusts one more CA.
+    /// Adds a trusted CA.
     pub(crate) fn add(&mut self, ca: CertificateDer<'static>) -> Result<(), rustls::Error> {
         self.roots.add(ca.clone())?;
         let added = self.roots.roots.last().map(|root| root.subject.as_ref());
@@ -48,7 +48,7 @@ impl Trust {
         Ok(())
     }
 
-    /// The names of the CAs, by which a client chooses its certificate.
+    /// Returns the CAs' subject names, which a client uses to choose its certificate.
     pub(crate) fn subjects(&self) -> &[DistinguishedName] {
         &self.subjects
     }
@@ -67,7 +67,7 @@ impl Trust {
         let holder = Certificate::read(leaf).ok_or(webpki::Error::BadDer).map_err(refusal)?;
         let now = SystemTime::now();
         let (paths, expired_ca) = (RefCell::new(Vec::new()), Cell::new(None));
-        // Every path is rejected, so that webpki goes on to find the others.
+        // Reject every path, so that webpki continues to search for the others.
         let collect = |path: &VerifiedPath<'_>| {
             let path: Vec<_> = iter::once(holder.clone()).chain(self.issuers(path)).collect();
             match valid_until(&path) > now {
@@ -114,7 +114,7 @@ impl Trust {
     }
 }
 
-/// When the first certificate of a path expires.
+/// Returns the earliest expiry of the certificates in `path`.
 pub(crate) fn valid_until(path: &[Certificate]) -> SystemTime {
     path.iter().map(|it| it.valid_until).min().unwrap_or(UNIX_EPOCH)
 }

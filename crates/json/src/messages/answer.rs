@@ -1,7 +1,7 @@
-//! Messages as JSON.
+//! Converts response messages to JSON.
 //!
-//! The header of an answer stands among its other fields, as `revision` does with `--output json`. What is not set is
-//! null, and of a choice only what was chosen is there.
+//! A response's header is flattened into its other fields, like `revision` with `--output json`.
+//! Unset fields are null, and a oneof shows only the variant that is set.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ use crate::{
 
 type Object = Map<String, Value>;
 
-/// A message as JSON.
+/// Converts a message to JSON.
 pub(super) fn message(message: &DynamicMessage) -> Result<Value, ConvertError> {
     let descriptor = message.descriptor();
     match Shape::of(&descriptor) {
@@ -133,7 +133,8 @@ fn single(name: &str, kind: &Kind, found: &Field) -> Result<Value, ConvertError>
     })
 }
 
-/// `snapshot_end` for `EVENT_TYPE_SNAPSHOT_END`; null when it is not set, and the number when it is unknown.
+/// Converts an enum value, such as `EVENT_TYPE_SNAPSHOT_END` to `snapshot_end`. An unspecified
+/// value becomes null, and an unknown one stays a number.
 fn word(descriptor: &EnumDescriptor, number: i32) -> Value {
     let Some(found) = descriptor.get_value(number) else { return number.into() };
     let name = found.name().to_owned();
@@ -161,7 +162,7 @@ fn insert_bytes(object: &mut Object, name: &str, bytes: &[u8]) -> Option<Value> 
     }
 }
 
-/// Records of the store: whatever kind they are of, with key, value and revisions.
+/// Converts store records of any kind, with key, value and revisions.
 fn stored(found: &Field) -> Result<Value, ConvertError> {
     match found {
         Field::List(all) => all.iter().map(stored).collect(),
@@ -173,7 +174,7 @@ fn stored(found: &Field) -> Result<Value, ConvertError> {
 fn stored_record(record: v1::Record) -> Result<Value, ConvertError> {
     let session = record.session.map(|id| format!("{}.{}", id.restore, id.revision));
     let (mut object, (key, revisions)) = match record.value {
-        // Only keys were asked for.
+        // Only keys were requested.
         None => (Object::new(), keyed_revisions(record)?),
         Some(_) => {
             let (key, record) = keyed_record(record)?;
@@ -194,7 +195,7 @@ fn stored_record(record: v1::Record) -> Result<Value, ConvertError> {
     Ok(with_revisions(object, &revisions).into())
 }
 
-/// A record of a list of one kind: its own fields.
+/// Converts a record in a list of a single kind, with its own fields at the top level.
 fn listed(record: v1::Record) -> Result<Value, ConvertError> {
     if record.value.is_none() {
         return stored_record(record);
@@ -213,7 +214,8 @@ fn listed(record: v1::Record) -> Result<Value, ConvertError> {
     Ok(merged(fields, &key, &record))
 }
 
-/// The fields of a record with its revisions. What is no object keeps its key.
+/// Adds a record's revisions to its fields. A value that is not an object is wrapped together with
+/// its key.
 fn merged<T>(fields: Value, key: &Key, record: &Versioned<T>) -> Value {
     let object = match fields {
         Value::Object(object) => object,

@@ -1,7 +1,8 @@
-//! Events of a change stream: the lines of `quorate watch --output json`, and what they say in words.
+//! Converts change stream events to the lines of `quorate watch --output json`, with human-readable
+//! notices.
 //!
-//! Invariant: events are read and written as what they are, not by their descriptors, since a snapshot has very many
-//! records.
+//! Invariant: events are converted through their static types, not by reflection, since a snapshot
+//! has very many records.
 
 use prost::Message as _;
 use quorate_core::{Notice, notice};
@@ -22,7 +23,7 @@ struct Shown<'a> {
     notices: Option<Vec<NoticeRow<'a>>>,
 }
 
-/// An answer of a change stream: a part for each event. The last one says where the stream goes on.
+/// Converts a watch response to one part per event. The last part carries the resume token.
 pub(super) fn parts(encoded: &[u8]) -> Result<Vec<Part>, ConvertError> {
     let answer = v1::WatchResponse::decode(encoded);
     let answer = answer.map_err(|error| ConvertError::new("", error.to_string()))?;
@@ -36,7 +37,7 @@ pub(super) fn parts(encoded: &[u8]) -> Result<Vec<Part>, ConvertError> {
     Ok(parts)
 }
 
-/// A position as text.
+/// Formats a resume token.
 pub(super) fn position(token: &v1::ResumeToken) -> String {
     format!("{:016x}.{}.{}", token.cluster_id, token.restore_epoch, token.revision)
 }
@@ -51,7 +52,8 @@ fn shown(event: &WatchEvent) -> String {
     text(&Shown { step, time_ms: Some(*time_ms), notices })
 }
 
-/// What happened in words; None: the records before the changes are not there.
+/// Describes an event's changes as notices. Returns `None` if the previous records are not
+/// included.
 fn notices(event: &WatchEvent) -> Option<Vec<Notice>> {
     let WatchEvent::Changes { revision, changes, origin, time_ms, .. } = event else { return None };
     if !changes.iter().all(|change| change.previous.is_some() || change.created) {

@@ -1,7 +1,8 @@
-//! Every method of the gRPC interface, by the path that it has over HTTP, and its messages as JSON.
+//! Maps HTTP paths to gRPC methods, and converts their messages to and from JSON.
 //!
-//! Follows from the descriptors: a new method or field needs nothing here. Names are those of `proto/quorate/v1`; records,
-//! lists and change streams look as with `--output json`.
+//! Driven by the protobuf descriptors, so a new method or field needs no change here. Names are
+//! those in `proto/quorate/v1`. Records, lists and change streams look the same as with
+//! `--output json`.
 
 mod answer;
 mod event;
@@ -22,7 +23,8 @@ use serde_json::Value;
 
 pub use self::query::from_query;
 
-/// The services that coordinators serve to each other, and those that workers serve.
+/// Internal services, which are not exposed: those between coordinators, and those that workers
+/// serve.
 const OTHERS: [&str; 6] = [
     "RaftService",
     "ForwardService",
@@ -36,16 +38,16 @@ const OTHERS: [&str; 6] = [
 #[derive(Debug, Clone)]
 pub struct Methods(BTreeMap<String, Method>);
 
-/// A method.
+/// A gRPC method that can be called with JSON.
 #[derive(Debug, Clone)]
 pub struct Method(MethodDescriptor);
 
-/// A part of an answer.
+/// One JSON document of a response: the whole response, or one event of a change stream.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Part {
-    /// What it says: one line of JSON.
+    /// The content, as one line of JSON.
     pub json: String,
-    /// Where a change stream goes on after it.
+    /// The token for resuming a change stream after this part.
     pub resume: Option<String>,
 }
 
@@ -59,19 +61,20 @@ impl Default for Methods {
 }
 
 impl Methods {
-    /// The method with this path, such as `store/put`.
+    /// Returns the method at an HTTP path such as `store/put`.
     #[must_use]
     pub fn get(&self, path: &str) -> Option<&Method> {
         self.0.get(path)
     }
 
-    /// All of them, by their paths.
+    /// Iterates over all methods with their paths, sorted by path.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Method)> {
         self.0.iter().map(|(path, method)| (path.as_str(), method))
     }
 }
 
-/// `store/put` for `StoreService.Put`; `watch` for `WatchService.Watch`.
+/// Returns a method's HTTP path: `store/put` for `StoreService.Put`, `watch` for
+/// `WatchService.Watch`.
 fn path(method: &MethodDescriptor) -> String {
     let service = shape::kebab(method.parent_service().name().trim_end_matches("Service"));
     let name = shape::kebab(method.name());
@@ -79,43 +82,43 @@ fn path(method: &MethodDescriptor) -> String {
 }
 
 impl Method {
-    /// Its path for gRPC.
+    /// Returns the method's gRPC path.
     #[must_use]
     pub fn grpc_path(&self) -> String {
         format!("/{}/{}", self.0.parent_service().full_name(), self.0.name())
     }
 
-    /// Whether it changes nothing.
+    /// Returns whether the method has no side effects.
     #[must_use]
     pub fn only_reads(&self) -> bool {
         let options = self.0.method_descriptor_proto().options.as_ref();
         options.is_some_and(|it| it.idempotency_level() == IdempotencyLevel::NoSideEffects)
     }
 
-    /// Whether it has many answers, or none yet.
+    /// Returns whether the method takes one request and streams its responses.
     #[must_use]
     pub fn is_stream(&self) -> bool {
         self.0.is_server_streaming() && !self.0.is_client_streaming()
     }
 
-    /// The names of the fields of a request.
+    /// Returns the names of the request's fields.
     #[must_use]
     pub fn fields(&self) -> Vec<String> {
         self.0.input().fields().map(|field| field.name().to_owned()).collect()
     }
 
-    /// Encodes a request.
+    /// Converts a JSON request to encoded protobuf.
     ///
     /// # Errors
-    /// [`ConvertError`] for an unknown field, or a value that does not fit.
+    /// [`ConvertError`] for an unknown field or an invalid value.
     pub fn request(&self, json: &Value) -> Result<Vec<u8>, ConvertError> {
         Ok(request::message(&self.0.input(), json)?.encode_to_vec())
     }
 
-    /// Reads an answer. One of a change stream has a part for each event.
+    /// Converts an encoded response to JSON. A change stream response gives one part per event.
     ///
     /// # Errors
-    /// [`ConvertError`] when it is none.
+    /// [`ConvertError`] if the bytes are not a valid response.
     pub fn answer(&self, encoded: &[u8]) -> Result<Vec<Part>, ConvertError> {
         if self.0.output().name() == "WatchResponse" {
             return event::parts(encoded);
@@ -126,7 +129,7 @@ impl Method {
     }
 }
 
-/// What has only texts as names can always be written.
+/// Serializes a value to JSON, which cannot fail because all map keys are strings.
 fn text(found: &impl Serialize) -> String {
     serde_json::to_string(found).expect("names are texts")
 }

@@ -1,8 +1,9 @@
-//! A request from the query of an address: `selector=greeting&read.consistency=local`.
+//! Builds a request from a URL query string, such as `selector=greeting&read.consistency=local`.
 
 use serde_json::{Map, Value};
 
-/// The request that names and values say. A dot leads into a field; a name that comes again makes a list.
+/// Builds a JSON request from query parameters. A dot selects a nested field, and a repeated name
+/// makes a list.
 #[must_use]
 pub fn from_query(pairs: impl IntoIterator<Item = (String, String)>) -> Value {
     let mut request = Map::new();

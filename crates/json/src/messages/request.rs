@@ -1,7 +1,7 @@
-//! Requests from JSON.
+//! Converts JSON to request messages.
 //!
-//! Strict about names, since a misspelt field would be ignored in silence; lenient about texts that are numbers, since
-//! addresses of a browser have nothing else.
+//! Strict about field names, since a misspelled one would otherwise be silently ignored. Accepts
+//! numbers as strings, since URL query parameters are always strings.
 
 use std::collections::HashMap;
 
@@ -118,7 +118,7 @@ fn value(field: &FieldDescriptor, json: &Value) -> Result<Field, ConvertError> {
     }
     let all = match json {
         Value::Array(all) => all.as_slice(),
-        // One of a list, as the address of a browser has it.
+        // Accept a single value as a list, as a URL query provides it.
         one => std::slice::from_ref(one),
     };
     let one = |(at, json): (usize, &Value)| {

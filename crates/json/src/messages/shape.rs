@@ -1,8 +1,8 @@
-//! Where a message is no object of its fields: ids, amounts and hashes are written as everywhere else.
+//! Special JSON forms, so that ids, amounts and hashes look the same as in all other output.
 
 use prost_reflect::{EnumDescriptor, MessageDescriptor};
 
-/// Messages that are a text or a map.
+/// How a message is represented in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
     /// An object of its fields.
@@ -13,9 +13,9 @@ pub(super) enum Shape {
     Resume,
     /// Amounts by resource.
     Amounts,
-    /// A key, or text for the key of an entry.
+    /// A key object, or a string as shorthand for an entry's key.
     Key,
-    /// A selector, or text for one entry.
+    /// A selector object, or a string as shorthand for one entry.
     Selector,
     /// The JSON document in its field `json`.
     Document,
@@ -35,17 +35,17 @@ impl Shape {
     }
 }
 
-/// Whether a number is written as 16 hex digits.
+/// Returns whether a numeric field is written as 16 hex digits.
 pub(super) fn is_hex(field: &str) -> bool {
     ["cluster_id", "state_hash"].contains(&field)
 }
 
-/// What all values of an enum begin with: `MEMBER_ROLE_` for `MemberRole`.
+/// Returns the prefix of an enum's value names: `MEMBER_ROLE_` for `MemberRole`.
 pub(super) fn enum_prefix(descriptor: &EnumDescriptor) -> String {
     kebab(descriptor.name()).replace('-', "_").to_uppercase() + "_"
 }
 
-/// `what-if-lost` for `WhatIfLost`.
+/// Converts a name to kebab case: `what-if-lost` for `WhatIfLost`.
 pub(super) fn kebab(name: &str) -> String {
     let mut text = String::new();
     for letter in name.chars() {

@@ -1,21 +1,21 @@
-//! Roles and accounts. Of tokens only what is no secret.
+//! The JSON form of roles and accounts. Token secrets are never included.
 
 use quorate_core::{Account, AccountName, Name, Role, Token};
 use serde::Serialize;
 
 use crate::time::rfc3339;
 
-/// A role.
+/// A role, for JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RoleRow {
-    /// Its name.
+    /// The role's name.
     pub name: String,
-    /// What it allows, such as `write keys:orders/*`.
+    /// The permissions that the role grants, such as `write keys:orders/*`.
     pub permissions: Vec<String>,
 }
 
 impl RoleRow {
-    /// The row of a role.
+    /// Builds the row of a role.
     #[must_use]
     pub fn new(name: &Name, role: &Role) -> Self {
         let permissions = role.permissions.iter().map(ToString::to_string).collect();
@@ -23,28 +23,28 @@ impl RoleRow {
     }
 }
 
-/// An account.
+/// An account, for JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct AccountRow {
-    /// Its name.
+    /// The account's name.
     pub name: String,
-    /// Its roles.
+    /// The names of the account's roles.
     pub roles: Vec<String>,
-    /// Its tokens.
+    /// The account's tokens.
     pub tokens: Vec<TokenRow>,
 }
 
-/// A token.
+/// A token's metadata, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct TokenRow {
-    /// Its name.
+    /// The token's name.
     pub id: String,
-    /// When it ends.
+    /// The expiry time, in RFC 3339 format.
     pub ends: String,
 }
 
 impl AccountRow {
-    /// The row of an account.
+    /// Builds the row of an account.
     #[must_use]
     pub fn new(name: &AccountName, account: &Account) -> Self {
         let token = |(id, token): (&Name, &Token)| TokenRow {

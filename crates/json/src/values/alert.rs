@@ -1,29 +1,29 @@
-//! Alerts.
+//! The JSON form of alerts.
 
 use quorate_core::{Alert, AlertId};
 use serde::Serialize;
 
 use crate::time::rfc3339;
 
-/// An alert that is raised.
+/// An active alert, for JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct AlertRow {
-    /// The check that raised it.
+    /// The health check that raised the alert.
     pub check: String,
-    /// What it is about.
+    /// The affected object.
     pub subject: String,
-    /// How serious it is.
+    /// The alert's severity.
     pub severity: &'static str,
-    /// Since when it is raised.
+    /// When the alert was raised, in RFC 3339 format.
     pub since: String,
-    /// What is wrong.
+    /// A description of the problem.
     pub message: String,
     /// The measured value, in the unit of the check.
     pub value: u64,
 }
 
 impl AlertRow {
-    /// The row of an alert.
+    /// Builds the row of an alert.
     #[must_use]
     pub fn new(id: &AlertId, alert: &Alert) -> Self {
         Self {

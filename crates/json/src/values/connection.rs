@@ -10,53 +10,53 @@ use super::network::EdgeRow;
 /// A connection between two partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ConnectionRow {
-    /// Its id, such as `net/0->net/1`.
+    /// The connection's id, such as `net/0->net/1`.
     pub id: String,
-    /// Its network.
+    /// The name of the connection's network.
     pub network: String,
-    /// The partition that sends.
+    /// The sending partition.
     pub from: String,
-    /// The partition that receives.
+    /// The receiving partition.
     pub to: String,
-    /// Number of edges between processes that it carries.
+    /// Number of process edges that the connection carries.
     pub edges: usize,
-    /// Its state. None: not known from the record alone.
+    /// The connection's state, or `None` if the row was built without its status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<&'static str>,
-    /// The edges that it carries.
+    /// The process edges that the connection carries.
     pub process_edges: Vec<EdgeRow>,
-    /// How it is doing. None: not known from the record alone.
+    /// The status details, or `None` if the row was built without them.
     #[serde(flatten)]
     pub status: Option<StatusRow>,
-    /// Its limits and time-outs that are not 0.
+    /// The connection's limits and timeouts, omitting those that are 0.
     pub policy: BTreeMap<&'static str, u64>,
 }
 
-/// How a connection is doing.
+/// The status of a connection, for JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct StatusRow {
-    /// The connection, if the status stands on its own.
+    /// The connection's id. Set only if the status is not embedded in a connection's row.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// Its state, if the status stands on its own.
+    /// The connection's state. Set only if the status is not embedded in a connection's row.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<&'static str>,
-    /// Epoch of the partition that sends.
+    /// The epoch of the sending partition.
     pub from_epoch: Option<String>,
-    /// Epoch of the partition that receives.
+    /// The epoch of the receiving partition.
     pub to_epoch: Option<String>,
     /// Number of retries.
     pub attempts: u32,
-    /// Since when it has been in its state, milliseconds since 1970.
+    /// When the connection entered its state, in milliseconds since the Unix epoch.
     pub since_ms: Option<u64>,
-    /// When it is retried, milliseconds since 1970.
+    /// The time of the next retry, in milliseconds since the Unix epoch.
     pub retry_at_ms: Option<u64>,
     /// The last error.
     pub error: Option<String>,
 }
 
 impl StatusRow {
-    /// The status on its own, with the id and state of the connection.
+    /// Builds a standalone status row, with the connection's id and state.
     #[must_use]
     pub fn with_id(id: &ConnectionId, status: &ConnectionStatus) -> Self {
         let state = Some(status.state.as_str());
@@ -78,7 +78,7 @@ impl StatusRow {
 }
 
 impl ConnectionRow {
-    /// The row of a connection whose status is not known.
+    /// Builds the row of a connection whose status is unknown.
     #[must_use]
     pub fn new(id: &ConnectionId, connection: &Connection) -> Self {
         let end = |index| PartitionId { network: id.network.clone(), index }.to_string();
@@ -95,7 +95,7 @@ impl ConnectionRow {
         }
     }
 
-    /// The row of a connection with its status. None: it is pending.
+    /// Builds the row of a connection with its status. A `status` of `None` means pending.
     #[must_use]
     pub fn with(
         id: &ConnectionId,
@@ -110,7 +110,7 @@ impl ConnectionRow {
     }
 }
 
-/// What is given of a policy, by name.
+/// Returns the nonzero fields of a policy, by name.
 pub(super) fn policy(policy: &ConnectionPolicy) -> BTreeMap<&'static str, u64> {
     policy.fields().into_iter().filter(|(_, value)| *value > 0).collect()
 }

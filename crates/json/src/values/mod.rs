@@ -1,4 +1,4 @@
-//! What records hold, as JSON objects.
+//! The JSON form of record values.
 
 mod access;
 mod alert;
@@ -23,7 +23,7 @@ pub use self::{
     worker::WorkerRow,
 };
 
-/// What a record of any kind holds, as JSON.
+/// Converts the value of a record of any kind to JSON.
 #[must_use]
 pub fn record_value(key: &Key, record: &Record) -> Value {
     let text = key.text();
@@ -72,7 +72,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
     }
 }
 
-/// Amounts by the names of their resources.
+/// Converts resources to a map from resource name to amount.
 #[must_use]
 pub fn amounts(resources: &Resources) -> BTreeMap<String, u64> {
     resources.iter().map(|(name, amount)| (name.to_string(), amount)).collect()

@@ -20,7 +20,7 @@ pub struct EdgeRow {
 }
 
 impl EdgeRow {
-    /// The row of an edge.
+    /// Builds the row of an edge.
     #[must_use]
     pub fn new(edge: &ProcessEdge) -> Self {
         Self { from: edge.from.to_string(), to: edge.to.to_string(), rate: edge.rate }
@@ -30,11 +30,11 @@ impl EdgeRow {
 /// A process of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ProcessRow {
-    /// Its id.
+    /// The process's id.
     pub id: String,
-    /// What its worker runs.
+    /// The component that the process runs.
     pub component: String,
-    /// What each instance needs.
+    /// The resources that each instance needs.
     pub needs: BTreeMap<String, u64>,
     /// Minimum number of instances.
     pub parallelism_min: u32,
@@ -49,7 +49,7 @@ pub struct ProcessRow {
 }
 
 impl ProcessRow {
-    /// The row of a process.
+    /// Builds the row of a process.
     #[must_use]
     pub fn new(process: &Process) -> Self {
         Self {
@@ -65,7 +65,7 @@ impl ProcessRow {
     }
 }
 
-/// A network's description.
+/// Converts a network's definition to JSON.
 #[must_use]
 pub fn network_value(network: &Network) -> Value {
     let spec = &network.spec;

@@ -1,4 +1,4 @@
-//! Partitions.
+//! The JSON form of partitions.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use serde::Serialize;
 
 use super::amounts;
 
-/// A partition.
+/// A partition of a network, for JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PartitionRow {
-    /// Its id, such as `net/0`.
+    /// The partition's id, such as `net/0`.
     pub id: String,
-    /// Its network.
+    /// The name of the partition's network.
     pub network: String,
     /// The ids of its processes.
     pub processes: Vec<String>,
-    /// What they need together.
+    /// The total resources that its processes need.
     pub demand: BTreeMap<String, u64>,
     /// Its share of the network's demand, parts per million.
     pub load_ppm: u64,
@@ -24,22 +24,22 @@ pub struct PartitionRow {
     pub owner: Option<String>,
     /// The epoch of the newest grant.
     pub epoch: Option<String>,
-    /// Its state.
+    /// The partition's state.
     pub state: &'static str,
     /// Number of instances by process.
     pub parallelism: BTreeMap<String, u32>,
     /// The session of its owner.
     pub session: Option<String>,
-    /// The worker that gets it next.
+    /// The worker that will own the partition next.
     pub target: Option<String>,
     /// Labels that its worker must have.
     pub requires: BTreeMap<String, String>,
-    /// Groups whose partitions are on different workers.
+    /// Anti-affinity groups: partitions that share one are placed on different workers.
     pub apart: Vec<String>,
 }
 
 impl PartitionRow {
-    /// The row of a partition.
+    /// Builds the row of a partition.
     #[must_use]
     pub fn new(id: &PartitionId, partition: &Partition) -> Self {
         let placed = &partition.processes;

@@ -10,66 +10,66 @@ use serde_json::{Value, json};
 
 use super::amounts;
 
-/// What is in use of a pool.
+/// The current usage of a pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PoolUse {
-    /// All grants together.
+    /// The sum of all grants.
     pub granted: Resources,
     /// Number of allocations that have a grant.
     pub grants: u64,
-    /// Number of allocations that wait.
+    /// Number of allocations that are waiting for a grant.
     pub waiting: u64,
-    /// The same by tenant; only those that have allocations.
+    /// Usage by tenant, for the tenants that have allocations.
     pub tenants: BTreeMap<Name, TenantUse>,
 }
 
-/// What a tenant uses of a pool.
+/// One tenant's usage of a pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TenantUse {
-    /// All its grants together.
+    /// The sum of the tenant's grants.
     pub granted: Resources,
-    /// Number of its allocations.
+    /// Number of the tenant's allocations.
     pub allocations: u64,
 }
 
-/// A pool.
+/// A resource pool with its usage, for JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PoolRow {
-    /// Its name.
+    /// The pool's name.
     pub name: String,
-    /// What it has.
+    /// The pool's capacity, by resource.
     pub capacity: BTreeMap<String, u64>,
-    /// What is granted of it.
+    /// The amounts currently granted, by resource.
     pub granted: BTreeMap<String, u64>,
     /// Number of allocations that have a grant.
     pub grants: u64,
-    /// Number of allocations that wait.
+    /// Number of allocations that are waiting for a grant.
     pub waiting: u64,
-    /// Who shares it.
+    /// The tenants that share the pool.
     pub tenants: Vec<TenantRow>,
 }
 
 /// A tenant of a pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct TenantRow {
-    /// Its name.
+    /// The tenant's name.
     pub name: String,
-    /// Its weight.
+    /// The tenant's weight in fair sharing.
     pub weight: u64,
-    /// What it gets first.
+    /// The capacity guaranteed to the tenant, which is served first.
     pub guarantee: BTreeMap<String, u64>,
-    /// The most that it gets.
+    /// The most that the tenant may be granted, by resource.
     pub limit: BTreeMap<String, u64>,
-    /// Tenants with a higher one are served first.
+    /// Tenants with a higher priority are served first.
     pub priority: u32,
-    /// What it is granted.
+    /// The amounts currently granted to the tenant.
     pub granted: BTreeMap<String, u64>,
-    /// Number of its allocations.
+    /// Number of the tenant's allocations.
     pub allocations: u64,
 }
 
 impl PoolRow {
-    /// The row of a pool with what is in use of it.
+    /// Builds the row of a pool with its usage.
     #[must_use]
     pub fn new(name: &Name, pool: &Pool, in_use: &PoolUse) -> Self {
         let tenants = pool.tenants.iter().map(|(name, tenant)| {
@@ -99,35 +99,35 @@ fn limits(tenant: &Tenant) -> BTreeMap<String, u64> {
     tenant.limit.iter().map(|(it, most)| (it.to_string(), *most)).collect()
 }
 
-/// An allocation.
+/// A request for pool resources, waiting or granted, for JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct AllocationRow {
-    /// Its id, such as `pool/17`.
+    /// The allocation's id, such as `pool/17`.
     pub id: String,
-    /// Its pool.
+    /// The name of the allocation's pool.
     pub pool: String,
-    /// The session or partition that it belongs to.
+    /// The session or partition that holds the allocation.
     pub owner: String,
-    /// What it asks for, or has.
+    /// The amounts requested or granted.
     pub amount: BTreeMap<String, u64>,
     /// The epoch of its grant.
     pub epoch: Option<String>,
-    /// The tenant that it counts for.
+    /// The tenant that the allocation is charged to.
     pub tenant: String,
-    /// Its state.
+    /// The allocation's state.
     pub state: &'static str,
-    /// Among those of its tenant, higher ones are served first.
+    /// Within a tenant, allocations with a higher priority are served first.
     pub priority: u32,
-    /// While it is revoked: until when it may be used, milliseconds since 1970.
+    /// During revocation: the deadline for using the grant, in milliseconds since the Unix epoch.
     pub until_ms: Option<u64>,
-    /// While it is revoked: the allocation that needs it.
+    /// During revocation: the allocation that preempts this one.
     pub revoked_for: Option<String>,
     /// Whether the network of its partition requires it.
     pub required: bool,
 }
 
 impl AllocationRow {
-    /// The row of an allocation.
+    /// Builds the row of an allocation.
     #[must_use]
     pub fn new(id: &AllocationId, allocation: &Allocation) -> Self {
         let (until_ms, revoked_for) = match &allocation.state {
@@ -155,7 +155,7 @@ impl AllocationRow {
     }
 }
 
-/// What a pool's record holds.
+/// Converts a pool's record to JSON.
 pub(super) fn value(name: &str, pool: &Pool) -> Value {
     let tenant = |(name, tenant): (&Name, &Tenant)| {
         let row = json!({

@@ -1,4 +1,4 @@
-//! Workers.
+//! The JSON form of workers.
 
 use std::collections::BTreeMap;
 
@@ -8,32 +8,32 @@ use serde_json::{Value, json};
 
 use super::amounts;
 
-/// A worker, with what it owns.
+/// A worker with its load and partition count, for JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct WorkerRow {
-    /// Its name.
+    /// The worker's name.
     pub name: String,
-    /// Where other workers reach it.
+    /// The address at which other workers reach this one.
     pub address: String,
-    /// Its state.
+    /// The worker's state.
     pub state: &'static str,
-    /// Its session.
+    /// The id of the worker's session.
     pub session: Option<String>,
-    /// What it has.
+    /// The worker's capacity, by resource.
     pub capacity: BTreeMap<String, u64>,
-    /// Its labels, without those that name components.
+    /// The worker's labels, excluding those that name components.
     pub labels: BTreeMap<String, String>,
-    /// What it can run; empty: it does not say.
+    /// The components that the worker can run. Empty if it declares none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub components: Vec<String>,
-    /// The load that it reported last, parts per million.
+    /// The last reported load, in parts per million.
     pub load_ppm: u64,
     /// Number of partitions that it owns.
     pub partitions: u32,
 }
 
 impl WorkerRow {
-    /// The row of a worker with this load and this number of partitions.
+    /// Builds the row of a worker with its load and partition count.
     #[must_use]
     pub fn new(name: &Name, worker: &Worker, load_ppm: u64, partitions: u32) -> Self {
         let (mut labels, mut components) = (BTreeMap::new(), Vec::new());
@@ -57,7 +57,7 @@ impl WorkerRow {
     }
 }
 
-/// What a worker's record holds.
+/// Converts a worker's record to JSON.
 pub(super) fn value(name: &str, worker: &Worker) -> Value {
     json!({
         "name": name,

@@ -21,12 +21,13 @@ use crate::{
     reload::Certificates,
 };
 
-/// Time limit of a renewal, and so the longest that a connection outlives the server's certificate.
+/// Timeout of a renewal, and therefore the longest that a connection outlives the server's
+/// certificate.
 const RENEWAL_MAX: Duration = Duration::from_secs(2);
-/// The first and the longest pause after a failed renewal.
+/// The initial and maximum backoff after a failed renewal.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(30));
 
-/// An open connection, as its client sees it.
+/// The client-side monitor of an open connection.
 pub(crate) struct Monitor {
     pub(crate) certificates: Certificates,
     pub(crate) allowlist: Allowlist,
@@ -46,7 +47,7 @@ enum Failure {
 }
 
 impl Monitor {
-    /// Returns when the server is no longer valid.
+    /// Monitors the connection, and returns when the server's certificate is no longer valid.
     pub(crate) async fn run(mut self) -> Refusal {
         let (mut backoff, mut retry_at) = (Backoff::new(BACKOFF.0, BACKOFF.1), Instant::now());
         // Up to half a second, so that many connections do not renew at the same moment.
@@ -111,7 +112,8 @@ impl Monitor {
         }
     }
 
-    /// The server's reply. None: it ignored the ALPN protocol.
+    /// Sends the binding on a new connection. Returns the server's reply, or `None` if it ignored
+    /// the ALPN protocol.
     async fn exchange(&self, handshake: &Arc<Handshake>) -> io::Result<Option<u8>> {
         let tcp = TcpStream::connect(self.address).await?;
         tcp.set_nodelay(true)?;

@@ -1,4 +1,4 @@
-//! The accepting side: monitors the clients of open connections, and takes their renewals.
+//! The accepting side: monitors the clients of open connections, and serves their renewals.
 
 use std::{
     collections::HashMap,
@@ -22,7 +22,7 @@ use crate::{
     reload::{Certificates, lock},
 };
 
-/// The open connections of an acceptor. A clone is a handle to the same.
+/// The open connections of an acceptor, by binding. Clones share state.
 #[derive(Clone, Default)]
 pub(crate) struct Connections(Arc<Mutex<HashMap<Binding, Option<Arc<Client>>>>>);
 
@@ -41,7 +41,7 @@ impl Drop for Registration {
     }
 }
 
-/// Without the bindings, which are secret.
+/// Omits the bindings, which are secret.
 impl std::fmt::Debug for Connections {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Connections").field(&lock(&self.0).len()).finish()
@@ -49,7 +49,8 @@ impl std::fmt::Debug for Connections {
 }
 
 impl Connections {
-    /// Registers a connection. The future returns when its client is no longer valid.
+    /// Registers a connection. The future completes when the client's certificate is no longer
+    /// valid.
     pub(crate) fn monitor(
         &self,
         binding: Binding,
