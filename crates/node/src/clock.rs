@@ -1,8 +1,9 @@
-//! The time of day, behind a trait so that tests can move it, and the one by which a leader stamps.
+//! The wall clock, behind a trait so that tests can control it, and the clock with which a leader
+//! timestamps entries.
 //!
-//! A wall clock can be set wrong at any moment. So a leader asks a majority for the time once, and from
-//! then on counts with a clock that nobody sets (`LeaderClock`). Must not know how the others are
-//! asked. Timers use tokio's clock, which a simulation can pause.
+//! A wall clock can jump at any moment. So a leader asks a majority for the time once, and from
+//! then on advances it with a monotonic clock (`LeaderClock`). This module must not know how peers
+//! are queried. Timers use tokio's clock, which a simulation can pause.
 
 use std::{
     sync::Arc,
@@ -11,13 +12,13 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
-/// Tells the time of day.
+/// A source of wall clock time.
 pub trait Clock: Send + Sync + 'static {
     /// Milliseconds since 1970-01-01 UTC.
     fn unix_ms(&self) -> u64;
 
-    /// The time since some moment, by a clock that nobody sets and that runs while the machine sleeps.
-    /// None: by the runtime's, which may stand still then.
+    /// Returns the time since an arbitrary origin, on a monotonic clock that also runs during
+    /// system suspend. `None`: use the runtime's clock, which may stop during suspend.
     fn uptime(&self) -> Option<Duration> {
         None
     }
@@ -38,15 +39,15 @@ impl Clock for SystemClock {
     }
 }
 
-/// The time by which a coordinator stamps while it leads: from a start that a majority agreed on, by a
-/// clock that nobody sets. While it does not lead, its wall clock.
+/// The clock that timestamps a leader's entries: a start time agreed by a majority, advanced
+/// monotonically. While the coordinator does not lead, it is the wall clock.
 pub(crate) struct LeaderClock {
     wall: Arc<dyn Clock>,
     created: Instant,
     start: watch::Sender<Option<Start>>,
 }
 
-/// The time of day at a moment of the clock that nobody sets.
+/// A wall clock time paired with a reading of the monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Start {
     unix_ms: u64,
@@ -54,27 +55,27 @@ pub(crate) struct Start {
 }
 
 impl LeaderClock {
-    /// Of a coordinator that does not lead yet.
+    /// Creates a stopped clock, for a coordinator that does not lead yet.
     pub(crate) fn new(wall: Arc<dyn Clock>) -> Self {
         Self { wall, created: Instant::now(), start: watch::Sender::new(None) }
     }
 
-    /// It is this late now, whatever the wall clock says from now on.
+    /// Sets the current time to `unix_ms`, and ignores the wall clock from then on.
     pub(crate) fn start(&self, unix_ms: u64) {
         self.start.send_replace(Some(Start { unix_ms, uptime: self.uptime_here() }));
     }
 
-    /// The wall clock counts again.
+    /// Reverts to the wall clock.
     pub(crate) fn stop(&self) {
         self.start.send_replace(None);
     }
 
-    /// Tells when it is started or stopped. None: it is stopped.
+    /// Returns a receiver that is notified when the clock starts or stops. `None`: it is stopped.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Start>> {
         self.start.subscribe()
     }
 
-    /// What the wall clock says.
+    /// Returns the wall clock's time, even while leading.
     pub(crate) fn wall_ms(&self) -> u64 {
         self.wall.unix_ms()
     }
@@ -97,9 +98,9 @@ impl Clock for LeaderClock {
     }
 }
 
-/// The time on which these clocks agree: the one in the middle. Of two in the middle one is wrong when
-/// they differ, and nothing says which: it is the earlier one, since too late a time ends things too
-/// early, unless `known_ms`, the last time that is known, was later already. None: there is no clock.
+/// Returns the median of `clocks_ms`, or `None` if it is empty. Of two middle values either may be
+/// wrong. The earlier one is used, since a fast clock expires things too soon, unless it is before
+/// `known_ms`, the last known time.
 pub(crate) fn agreed(mut clocks_ms: Vec<u64>, known_ms: u64) -> Option<u64> {
     clocks_ms.sort_unstable();
     let earlier = *clocks_ms.get(clocks_ms.len().checked_sub(1)? / 2)?;

@@ -52,64 +52,64 @@ pub type CheckSeen = CheckCounts;
 #[deprecated(note = "use `WebhookCounts`")]
 pub type WebhookSeen = WebhookCounts;
 
-/// What the balancer did since this coordinator started.
+/// The balancer's counters since this coordinator started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Balancer {
-    /// How often it looked.
+    /// Number of reconcile passes.
     pub looks: u64,
     /// Partitions that it moved, by cause.
     pub moves: BTreeMap<MoveCause, u64>,
-    /// Its commands that were refused, because the state had changed or by a limit.
+    /// Commands that were rejected because the state had changed or a limit was reached.
     pub refused: u64,
-    /// What held it back at its last look. None: nothing.
+    /// Why its last pass was held back. `None`: it was not.
     pub held: Option<HoldReason>,
 }
 
-/// What the connection manager did since this coordinator started.
+/// The connection manager's counters since this coordinator started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Connections {
-    /// How often it looked.
+    /// Number of reconcile passes.
     pub looks: u64,
     /// Connections that it changed, by their new state.
     pub changes: BTreeMap<ConnectionState, u64>,
-    /// Its commands that were refused by a limit.
+    /// Commands that were rejected because a limit was reached.
     pub refused: u64,
     /// How many connections it waits for.
     pub waiting: usize,
-    /// What held it back at its last look. None: nothing.
+    /// Why its last pass was held back. `None`: it was not.
     pub held: Option<HoldReason>,
 }
 
-/// What the distributor did since this coordinator started.
+/// The distributor's counters since this coordinator started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Distribution {
-    /// How often it looked while this coordinator led.
+    /// Number of reconcile passes while this coordinator led.
     pub looks: u64,
     /// Allocations that it granted.
     pub granted: u64,
     /// Grants that it revoked.
     pub revoked: u64,
-    /// Grants that it ended, because their grace was over or nobody used them.
+    /// Grants that it ended, because their grace period was over or they were unused.
     pub ended: u64,
-    /// Its commands that were refused by a limit.
+    /// Commands that were rejected because a limit was reached.
     pub refused: u64,
-    /// Whether this coordinator led at its last look.
+    /// Whether this coordinator led during the last pass.
     pub leads: bool,
-    /// Whether the setting `distribute_enabled` held it back then.
+    /// Whether the setting `distribute_enabled` suppressed the last pass.
     pub disabled: bool,
     /// Partitions whose required allocation it changed.
     pub required: u64,
 }
 
 impl Activity {
-    /// What a controller did.
+    /// Returns a controller's counters.
     #[deprecated(note = "use `counts`")]
     #[must_use]
     pub fn acts(&self, controller: ControllerName) -> ControllerCounts {
         self.counts(controller)
     }
 
-    /// What the balancer did.
+    /// Returns the balancer's counters.
     #[deprecated(note = "use `counts`")]
     #[must_use]
     pub fn balancer(&self) -> Balancer {
@@ -120,7 +120,7 @@ impl Activity {
         Balancer { looks, moves, refused, held }
     }
 
-    /// What the connection manager did.
+    /// Returns the connection manager's counters.
     #[deprecated(note = "use `counts`")]
     #[must_use]
     pub fn connections(&self) -> Connections {
@@ -134,7 +134,7 @@ impl Activity {
         Connections { looks, changes, refused, waiting, held }
     }
 
-    /// What the distributor did.
+    /// Returns the distributor's counters.
     #[deprecated(note = "use `counts`")]
     #[must_use]
     pub fn distribution(&self) -> Distribution {

@@ -1,8 +1,8 @@
 //! The handle through which everything above consensus reads and writes.
 //!
-//! Services, controllers and embedders hold a [`Coordinator`]; it is cheap to clone. It leads a call
-//! to the part of consensus that answers it, waits while there is no leader, and tries again what was
-//! surely not applied. Must not know who calls.
+//! Services, controllers and embedders hold a [`Coordinator`], which is cheap to clone. It routes
+//! each call to the responsible part of consensus, waits while there is no leader, and retries what
+//! was definitely not applied. It must not depend on who the caller is.
 
 mod membership;
 
@@ -49,11 +49,11 @@ pub use crate::{
     outcome::{Committed, Fate, Freshness, Role, Status, Unanswered},
 };
 
-/// What a member waits for first after its start.
+/// The first readiness condition after a start, as text that completes "waiting for".
 pub(crate) const CATCHING_UP: &str =
     "a leader: a majority of the voters must run and reach each other";
 
-/// What a [`Coordinator`] is made of.
+/// The shared state behind a [`Coordinator`].
 pub(crate) struct Parts {
     pub(crate) me: MemberId,
     pub(crate) cluster: ClusterId,
@@ -68,17 +68,17 @@ pub(crate) struct Parts {
     pub(crate) activity: Activity,
     pub(crate) health_activity: HealthActivity,
     pub(crate) tasks: Tasks,
-    /// A member that is silent for longer is lost.
+    /// A member that has not responded for longer than this counts as unreachable.
     pub(crate) contact_max: Duration,
     /// How long a call waits for a leader.
     pub(crate) leader_wait_max: Duration,
-    /// How many reads were asked of it.
+    /// Number of reads requested from this coordinator.
     pub(crate) reads_asked: AtomicU64,
-    /// What it waits for before it is ready: see `presence`. None: it is ready.
+    /// What this coordinator waits for before it is ready: see `presence`. `None`: it is ready.
     pub(crate) pending: watch::Sender<Option<&'static str>>,
 }
 
-/// The handle. See the module.
+/// A cloneable handle for reading and writing the replicated state through one coordinator.
 #[derive(Clone)]
 pub struct Coordinator {
     parts: Arc<Parts>,
@@ -90,31 +90,32 @@ impl Coordinator {
         Self { parts: Arc::new(parts), published }
     }
 
-    /// This coordinator.
+    /// Returns this coordinator's member id.
     #[must_use]
     pub fn member_id(&self) -> MemberId {
         self.parts.me
     }
 
-    /// Where its plans are made.
+    /// Returns the planner, which runs this coordinator's planning jobs.
     #[must_use]
     pub fn planner(&self) -> &Planner {
         &self.parts.planner
     }
 
-    /// What its controllers did.
+    /// Returns the counters of this coordinator's controllers.
     #[must_use]
     pub fn activity(&self) -> &Activity {
         &self.parts.activity
     }
 
-    /// What its health checks found, and which events it logged.
+    /// Returns the results of this coordinator's health checks, and the events that it logged.
     #[must_use]
     pub fn health_activity(&self) -> &HealthActivity {
         &self.parts.health_activity
     }
 
-    /// Work that lasts until `stop`: if it ends before, this coordinator fails, by that name.
+    /// Wraps a critical task. If it exits before `stop`, the coordinator fails with `name` as the
+    /// cause.
     pub(crate) fn lasting(
         &self,
         name: &'static str,
@@ -124,34 +125,37 @@ impl Coordinator {
         self.parts.tasks.lasting(name, stop.clone(), work)
     }
 
-    /// Panics that it survived.
+    /// Returns the record of the panics that this coordinator caught and survived.
     #[must_use]
     pub fn panics(&self) -> &Panics {
         self.parts.planner.panics()
     }
 
-    /// The level that it knows. The one in force is in the state.
+    /// Returns the highest feature level that this coordinator supports. The cluster's current
+    /// level is in the state.
     #[must_use]
     pub fn level_known(&self) -> Level {
         self.parts.members.level_known
     }
 
-    /// A member that is silent for longer is lost.
+    /// Returns the time without a response after which a member counts as unreachable.
     pub(crate) fn contact_max(&self) -> Duration {
         self.parts.contact_max
     }
 
-    /// Its cluster.
+    /// Returns the id of this coordinator's cluster.
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
         self.parts.cluster
     }
 
-    /// Commits a request through the leader, wherever it is, and waits until it is applied there.
+    /// Commits a request, forwarding it to the leader if necessary, and waits until the leader has
+    /// applied it.
     ///
     /// # Errors
-    /// [`Unanswered`]; its fate says whether the command was applied. By the deadline at the
-    /// latest; without a quorum, within twice the largest election timeout.
+    /// Fails with [`Unanswered`], whose `fate` says whether the command may have been applied. It
+    /// fails by the deadline at the latest, and without a quorum within twice the maximum election
+    /// timeout.
     pub async fn propose(
         &self,
         request: impl Into<Request>,
@@ -160,7 +164,8 @@ impl Coordinator {
         self.propose_as(None, request.into(), deadline).await
     }
 
-    /// As [`Coordinator::propose`], within the share of a flow. None: that of this process.
+    /// Like [`Coordinator::propose`], but counts against the fair share of `flow`. `None`: this
+    /// process's own flow.
     pub(crate) async fn propose_as(
         &self,
         flow: Option<Flow>,
@@ -183,7 +188,7 @@ impl Coordinator {
                 Err(error) if error.is_worth_another_try() => error,
                 answer => return answer,
             };
-            // Nothing was applied: the leader was just changing. Try again while there is time.
+            // Nothing was applied, because leadership was changing. Retry while there is time.
             if Instant::now() + backoff.peek() >= patience {
                 return Err(refused);
             }
@@ -191,7 +196,7 @@ impl Coordinator {
         }
     }
 
-    /// Proposes a request, and tells what it will come to if nothing comes in between: the fault
+    /// Proposes a request, and returns its predicted outcome before it commits: the injected fault
     /// [`Mutation::AckBeforeQuorum`].
     fn answer_early(&self, request: Request, deadline: Instant) -> Committed {
         let (view, here) = (self.view(), self.clone());
@@ -204,7 +209,7 @@ impl Coordinator {
     /// Commits a request in the control lane, only if this coordinator leads: it is never forwarded.
     ///
     /// # Errors
-    /// As [`Coordinator::propose`], at once when another leads.
+    /// Fails like [`Coordinator::propose`], and immediately if another member leads.
     pub(crate) async fn propose_here(
         &self,
         request: &Request,
@@ -215,16 +220,16 @@ impl Coordinator {
         self.outcome(waiting, deadline).await
     }
 
-    /// The term in which this coordinator leads, once it has applied an entry of that term. None:
-    /// it does not lead, as far as it knows, or not yet with all that was committed before.
+    /// Returns the term in which this coordinator leads, once it has applied an entry of that term.
+    /// `None`: it does not lead as far as it knows, or has not yet applied all earlier commits.
     pub(crate) fn leads(&self) -> Option<Term> {
         let leads = self.parts.raft.is_leader();
         let term = Term(self.parts.raft.metrics().borrow_watched().current_term);
         (leads && self.view().term == term).then_some(term)
     }
 
-    /// Members whom this leader has not heard for the largest election timeout; none while another
-    /// leads.
+    /// Returns the members that have not responded to this leader within the maximum election
+    /// timeout. Empty if this coordinator does not lead.
     pub(crate) fn unheard(&self) -> Vec<MemberId> {
         let limit = self.parts.contact_max;
         let metrics = self.parts.raft.metrics();
@@ -236,7 +241,8 @@ impl Coordinator {
         members.filter(|id| !in_contact(&metrics, *id, limit)).map(MemberId).collect()
     }
 
-    /// How far the log is committed, and how far each voter has confirmed it; None while another leads.
+    /// Returns the commit index, and the index that each voter has acknowledged. `None` if this
+    /// coordinator does not lead.
     pub(crate) fn progress(&self) -> Option<(LogIndex, BTreeMap<MemberId, LogIndex>)> {
         let metrics = self.parts.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -259,7 +265,7 @@ impl Coordinator {
                 return unknown("the write was not committed in time; it may still be committed");
             }
             () = self.parts.contact.lost() => {
-                // What arrived together with the loss still counts.
+                // A response that arrived together with the loss of contact still counts.
                 match waiting.try_recv() {
                     Ok(answer) => return answer,
                     Err(_) => return unknown(
@@ -271,10 +277,10 @@ impl Coordinator {
         answer.unwrap_or(Err(Unanswered::Stopped { fate: Fate::Unknown }))
     }
 
-    /// The newest view that is fresh enough. Waits for it.
+    /// Waits until the local state satisfies `freshness`, and returns its newest view.
     ///
     /// # Errors
-    /// [`Unanswered`] when freshness cannot be had by the deadline.
+    /// Fails with [`Unanswered`] if that freshness is not reached by the deadline.
     pub async fn read(
         &self,
         freshness: Freshness,
@@ -292,11 +298,12 @@ impl Coordinator {
         }
     }
 
-    /// An index that covers everything acknowledged, by any coordinator, before this call.
+    /// Returns a read index: a log index that covers every write acknowledged, by any coordinator,
+    /// before this call.
     ///
     /// # Errors
-    /// [`Unanswered`] when no quorum confirms it by the deadline, or within twice the largest
-    /// election timeout.
+    /// Fails with [`Unanswered`] if no quorum confirms the index by the deadline, or within twice
+    /// the maximum election timeout.
     pub async fn read_index(&self, deadline: Instant) -> Result<LogIndex, Unanswered> {
         let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
@@ -384,18 +391,19 @@ impl Coordinator {
         }
     }
 
-    /// Tells the leader, wherever it is, that the holders of these sessions are alive. Gives those
-    /// that have ended; all others were alive after this call began. A session lives at least for
-    /// its time to live after that, minus what clock rates differ (1%).
+    /// Renews these sessions (leases) on the leader, and returns those that have ended. All others
+    /// were alive after this call began, and live for at least their time to live from then, minus
+    /// 1% for clock rate error.
     ///
     /// # Errors
-    /// [`Unanswered`] when no leader with a quorum could be asked within about the largest election
-    /// timeout: nothing is known then.
+    /// Fails with [`Unanswered`] if no leader with a quorum is reached within about the maximum
+    /// election timeout. The state of the sessions is then unknown.
     pub async fn keep_alive(&self, sessions: Vec<SessionId>) -> Result<Vec<SessionId>, Unanswered> {
         self.noting_failure(self.parts.sessions.keep_alive(sessions).await)
     }
 
-    /// How long a session has left, as the leader counts. None: its time has not begun, or it has ended.
+    /// Returns a session's remaining time to live, according to the leader. `None`: its timer has
+    /// not started, or it has ended.
     #[cfg(feature = "etcd")]
     pub(crate) async fn time_to_live(&self, id: SessionId) -> Result<Option<Duration>, Unanswered> {
         self.parts.sessions.remaining.of(id).await
@@ -407,13 +415,13 @@ impl Coordinator {
         self.parts.sessions.keeper().expired()
     }
 
-    /// How many batches of keep-alives this coordinator has answered, as the leader.
+    /// How many batches of keep-alives this coordinator has served, as the leader.
     #[must_use]
     pub fn keep_alive_batches(&self) -> u64 {
         self.parts.sessions.keeper().batches()
     }
 
-    /// What it waits for before it is ready. None: nothing.
+    /// Returns what this coordinator waits for before it is ready. `None`: it is ready.
     pub(crate) fn pending(&self) -> &watch::Sender<Option<&'static str>> {
         &self.parts.pending
     }
@@ -423,40 +431,42 @@ impl Coordinator {
         self.parts.members.ticker.every(interval).await;
     }
 
-    /// How many reads were asked of it.
+    /// Returns the number of reads requested from this coordinator.
     pub(crate) fn reads_asked(&self) -> u64 {
         self.parts.reads_asked.load(Ordering::Relaxed)
     }
 
-    /// Where the newest view is found.
+    /// Returns the cell in which new views are published.
     pub(crate) fn published(&self) -> Arc<Published> {
         self.published.clone()
     }
 
-    /// The newest view here.
+    /// Returns the newest local view, which may be stale.
     #[must_use]
     pub fn view(&self) -> Arc<View> {
         self.published.load()
     }
 
-    /// Tells whenever a newer view is there, and its index.
+    /// Returns a receiver that is notified with the log index of each newer view.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<LogIndex> {
         self.published.subscribe()
     }
 
-    /// What the state here was after some log entries, for comparison, and what it is now.
+    /// Returns hashes of the local state, now and at some earlier log entries, for comparison
+    /// between members.
     #[must_use]
     pub fn marks(&self) -> Vec<Mark> {
         self.published.marks()
     }
 
-    /// A handle to another member, for short questions.
+    /// Returns a handle to another member on the control lane, for short calls.
     pub(crate) fn peer(&self, id: MemberId, address: &str) -> Arc<dyn Peer> {
         self.parts.transport.peer(id, address, Lane::Control)
     }
 
-    /// When this leader heard each of the other members last; none while another leads.
+    /// Returns when this leader last heard from each other member. Empty if this coordinator does
+    /// not lead.
     pub(crate) fn contacts(&self) -> Vec<MemberContact> {
         let metrics = self.parts.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -471,8 +481,8 @@ impl Coordinator {
         others.map(contact).collect()
     }
 
-    /// What this coordinator knows of itself now. One that has lost its majority does not call itself or
-    /// another one the leader.
+    /// Returns this coordinator's current Raft status. Without contact with a quorum, it reports
+    /// neither itself nor another member as the leader.
     #[must_use]
     pub fn status(&self) -> Status {
         let there = self.parts.contact.is_there();
@@ -495,8 +505,8 @@ impl Coordinator {
         }
     }
 
-    /// Waits until the leader known here is another than `known`, and tells it (inner None: nobody
-    /// leads). Outer None: this coordinator has stopped.
+    /// Waits until the locally known leader differs from `known`, and returns it. Inner `None`:
+    /// there is no leader. Outer `None`: this coordinator has stopped.
     pub async fn next_leader(&self, known: Option<MemberId>) -> Option<Option<MemberId>> {
         let mut metrics = self.parts.raft.server_metrics();
         loop {
@@ -508,9 +518,10 @@ impl Coordinator {
         }
     }
 
-    /// False when this coordinator has had no leader in contact (heard from, or, leading, backed by
-    /// a quorum, within the largest election timeout) for half as long again, or is stopping.
-    /// Streams end then; an election that succeeds in time ends none.
+    /// Returns a receiver that is true while this coordinator is in contact with a leader. It turns
+    /// false after 1.5 times the maximum election timeout without a message from the leader (on the
+    /// leader: from a quorum), or at shutdown. Streams end then; an election that succeeds in time
+    /// ends none.
     #[must_use]
     pub fn in_contact(&self) -> watch::Receiver<bool> {
         self.parts.contact.subscribe()

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use crate::{coordinator::Coordinator, outcome::Committed};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// While the disk is far from full.
+/// The interval while the disk is far from full.
 const RELAXED_INTERVAL: Duration = Duration::from_secs(10);
 const CALL_MAX: Duration = Duration::from_secs(2);
 /// A budget is reported again when it has changed by this fraction.
@@ -40,7 +40,7 @@ pub(crate) async fn report(coordinator: Coordinator, space: Arc<Space>) {
     let mut reporter = Reporter { coordinator, space, previous: None, sent: None };
     while reporter.space.is_tracked() {
         let space = reporter.space.clone();
-        // A disk that hangs blocks a thread for blocking work, and not this one.
+        // A hung disk must block a thread of the blocking pool, not the runtime.
         let measured = tokio::task::spawn_blocking(move || space.maintain()).await;
         let is_relaxed = match measured.unwrap_or_else(|error| Err(error.into())) {
             Ok(it) => {
@@ -148,7 +148,7 @@ impl Reporter {
         }
     }
 
-    /// None: it was not applied. The next pass tries again.
+    /// Commits a command. `None`: it failed or was rejected, and the next pass retries.
     async fn propose(&self, command: Command, reason: &str) -> Option<Committed> {
         let request = Request { origin: Origin::new("member", reason), ..command.into() };
         let committed = self.coordinator.propose(request, Instant::now() + CALL_MAX).await;
@@ -158,7 +158,8 @@ impl Reporter {
     }
 }
 
-/// What to report. A change must show in two measurements, since files come and go during one.
+/// Returns the budget to report, if any. A change must show in two measurements, since files come
+/// and go during one.
 fn next_report(reported: Option<u64>, previous: Option<u64>, measured: u64) -> Option<u64> {
     let Some(reported) = reported else { return Some(measured) };
     let previous = previous?;

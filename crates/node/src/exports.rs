@@ -1,4 +1,4 @@
-//! What this crate exposes of the crates below it, so that embedders need one dependency.
+//! Re-exports of the crates below this one, so that embedders need only one dependency.
 //!
 //! These are allowlists: a new module or top-level item of those crates is internal until it is named
 //! here. Everything public inside a listed module is public API.

@@ -1,11 +1,12 @@
-//! Who calls, and what that one may do.
+//! Authenticates callers, and checks their permissions.
 //!
 //! ```text
 //! certificate of the connection, or token of the call --> account --> what its roles allow
 //!                            nothing shown ------> the account `anonymous`, if there is one
 //! ```
 //!
-//! Invariant: who shows nothing may do nothing where TLS is required, unless an administrator has said what.
+//! Invariant: where TLS is required, an unauthenticated caller has no permissions, unless an
+//! administrator has granted some to `anonymous`.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -21,40 +22,41 @@ use crate::{
     security::Gate,
 };
 
-/// The other side of a connection.
+/// The peer identity of a client connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Visitor {
-    /// The holder of the certificate that it presented.
+    /// The subject of the client certificate, if one was presented.
     pub(crate) holder: Option<Arc<Holder>>,
-    /// Whether nobody else can read what is sent.
+    /// Whether the connection uses TLS.
     pub(crate) is_secured: bool,
-    /// What the configuration says of visitors.
+    /// The configured authentication policy.
     pub(crate) gate: Gate,
-    /// Its address.
+    /// The remote address.
     pub(crate) from: Option<SocketAddr>,
 }
 
 impl Visitor {
-    /// Who has connected.
+    /// Identifies the peer of an accepted connection.
     pub(crate) fn new(accepted: &Accepted, gate: Gate, from: Option<SocketAddr>) -> Self {
         let holder = accepted.stream.peer_certificate().map(|it| Arc::new(gate.naming.holder(it)));
         Self { holder, is_secured: accepted.stream.is_tls(), gate, from }
     }
 
-    /// The account that its certificate names.
+    /// Returns the account that the client certificate names.
     pub(crate) fn account(&self) -> Option<AccountName> {
         self.gate.account(self.holder.as_ref()?)
     }
 
-    /// Whether nobody knows yet who it is, where that must be known.
+    /// Whether the connection is unauthenticated although authentication is required.
     pub(crate) fn is_stranger(&self) -> bool {
         self.account().is_none() && !self.gate.is_open
     }
 
-    /// Who makes a call with these headers.
+    /// Identifies the caller by the bearer token in `headers`, or else by the client certificate.
     ///
     /// # Errors
-    /// When its token is none, or should not have been sent there.
+    /// Fails if the token is malformed or was sent without TLS, or the certificate names no account
+    /// where one is required.
     pub(crate) fn identify(&self, headers: &HeaderMap) -> Result<Identity, Status> {
         let Some(token) = headers.get(AUTHORIZATION) else {
             let account = self.account();
@@ -78,60 +80,62 @@ impl Visitor {
         Ok(self.shown(AccountName::new(secret.account()).ok(), Some(secret.sha256())))
     }
 
-    /// Somebody on this connection who has shown this.
+    /// Returns the identity of a caller on this connection with these credentials.
     pub(crate) fn shown(&self, account: Option<AccountName>, token: Option<[u8; 32]>) -> Identity {
         Identity(Some(Shown { account, token, gate: self.gate.clone(), from: self.from }))
     }
 }
 
-/// What somebody is told who shows nothing.
+/// The error message for a caller without credentials.
 const NOBODY: &str = "authentication required: provide a client certificate (--cert and --key) or \
                       a token (--token-file, or the header `authorization: Bearer TOKEN`)";
 
-/// Who makes a call. The default is this process itself, which may do everything.
+/// The identity of a caller. The default is this process itself, which has every permission.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Identity(Option<Shown>);
 
-/// What somebody showed who is connected.
+/// The credentials that a remote caller presented.
 #[derive(Debug, Clone)]
 struct Shown {
     account: Option<AccountName>,
-    /// The hash of the token that it showed, if that is how it is known.
+    /// The SHA-256 hash of the caller's token, if it authenticated with one.
     token: Option<[u8; 32]>,
     gate: Gate,
     from: Option<SocketAddr>,
 }
 
 impl Identity {
-    /// A sender that has authenticated to a worker.
+    /// Returns the identity of a sender that has authenticated to a worker.
     pub(crate) fn of(account: Option<AccountName>, token: Option<[u8; 32]>, gate: Gate) -> Self {
         Self(Some(Shown { account, token, gate, from: None }))
     }
 
-    /// The hash of its token, if it authenticated with one.
+    /// Returns the hash of the caller's token, if it authenticated with one.
     pub(crate) fn token(&self) -> Option<[u8; 32]> {
         self.0.as_ref()?.token
     }
 
-    /// The account, as far as it is shown.
+    /// Returns the account that the credentials name, without checking them against the state.
     pub(crate) fn account(&self) -> Option<&AccountName> {
         self.0.as_ref()?.account.as_ref()
     }
 
-    /// The address that it calls from.
+    /// Returns the caller's remote address.
     pub(crate) fn from(&self) -> Option<SocketAddr> {
         self.0.as_ref()?.from
     }
 
-    /// Whose share its requests count against. None: that of this process.
+    /// Returns the flow whose fair share the caller's requests count against. `None`: this
+    /// process's own.
     pub(crate) fn flow(&self) -> Option<Flow> {
         self.account().map(Flow::of).or_else(|| self.from().as_ref().map(Flow::of))
     }
 
-    /// Whose roles count. None: nobody is known, and everything is allowed.
+    /// Resolves the account whose roles apply to the caller. `None`: there is no account, and
+    /// everything is allowed.
     ///
     /// # Errors
-    /// When it must be known who calls, and is not.
+    /// Fails if the token is expired, revoked or unknown, or if required credentials are missing.
     pub(crate) fn attribution(&self, state: &State) -> Result<Option<Attribution>, Status> {
         let Some(Shown { account, token, gate, .. }) = &self.0 else { return Ok(None) };
         let known = account.as_ref().and_then(|name| state.account(name));
@@ -162,7 +166,7 @@ impl Identity {
         }
     }
 
-    /// The account whose roles limit the caller. None: it may do everything.
+    /// Returns the account whose roles limit the caller. `None`: the caller has every permission.
     ///
     /// # Errors
     /// As [`Self::attribution`].
@@ -170,16 +174,17 @@ impl Identity {
         Ok(self.attribution(state)?.filter(|who| who.is_limited).map(|who| who.account))
     }
 
-    /// Refuses a caller whose account does not exist, or may not do all of this.
+    /// Checks that the caller's account exists and has all of `needs`.
     ///
     /// # Errors
-    /// Says what is lacked.
+    /// Fails with a status that names the missing credential or permission.
     pub(crate) fn check(&self, state: &State, needs: &[Need]) -> Result<(), Status> {
         let Some(account) = self.limited_account(state)? else { return Ok(()) };
         Ok(authorize(state, &account, needs).map_err(ErrorDetails::from)?)
     }
 
-    /// When it is not known any more, milliseconds since 1970. None: not by itself.
+    /// Returns when the caller's token expires, in milliseconds since 1970. `None`: the caller has
+    /// no known token.
     pub(crate) fn ends_ms(&self, state: &State) -> Option<u64> {
         let Shown { account, token, .. } = self.0.as_ref()?;
         let (account, token) = (state.account(account.as_ref()?)?, (*token)?);

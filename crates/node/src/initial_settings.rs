@@ -1,8 +1,9 @@
-//! The settings that a new cluster begins with: what the file of the member says that forms it.
+//! Writes a new cluster's initial settings, from the configuration file of the member that forms
+//! it.
 //!
-//! Written once, with preconditions, so that a write that is repeated or comes late changes nothing
-//! that is there. A member that fails before it has written them leaves the defaults, and its next
-//! start says so.
+//! They are written once, with preconditions, so that a retried or delayed write overwrites
+//! nothing. If the member fails before writing them, the defaults remain, and its next start logs
+//! the difference.
 
 use std::time::Duration;
 
@@ -14,14 +15,15 @@ use crate::{
     coordinator::{Coordinator, Freshness},
 };
 
-/// How long one attempt may take.
+/// Timeout of one attempt.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The rest after an attempt that failed.
+/// Delay after a failed attempt.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// Writes them when the cluster is new, then says which are not in force.
+/// Writes the settings if the cluster is new, then logs those that differ from the cluster's
+/// values.
 pub(crate) async fn run(coordinator: Coordinator, initial: InitialSettings, new: bool) {
-    // What was restored from a backup is not new.
+    // A cluster that was restored from a backup does not get the defaults of a new one.
     let is_restored = coordinator.view().state.identity().restore_epoch != RestoreEpoch(0);
     let begins_with = if is_restored { initial.clone() } else { initial.of_new_cluster() };
     if let Some(command) = begins_with.command().filter(|_| new) {

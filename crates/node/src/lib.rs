@@ -4,43 +4,45 @@
 //! [`Coordinator`], or over gRPC through its sockets. [`Replica`] is the same without sockets, for
 //! simulations.
 //!
-//! Invariants: no globals, several nodes run in one process; nothing but the log changes the state;
-//! an error of a write says whether it was applied. Must not know about command lines.
+//! Invariants: there are no globals, so several nodes can run in one process; only the log changes
+//! the state; a write's error says whether it may have been applied. This crate must not know about
+//! command lines.
 //!
 //! # Modules
 //!
-//! Each uses only those above it. A test of `tests/tests/layout` reads this list and holds the order.
+//! Each module uses only those above it. A test in `tests/tests/layout` parses this table and
+//! enforces the order.
 //!
 //! | module | what it holds |
 //! | --- | --- |
 //! | `exports` | the public parts of `core`, `plan`, `proto` and `storage` |
-//! | `clock` | the time of day, as a trait |
-//! | `tasks` | the tasks of a coordinator, of which some must not end before it |
+//! | `clock` | the wall clock, as a trait |
+//! | `tasks` | the tasks of a coordinator; a critical one that exits early is fatal |
 //! | `overload` | what requests cost, and fair queueing between callers |
 //! | `config` | configuration: shape, defaults, file, environment, rules |
-//! | `security` | how connections are secured, by one set of credentials |
-//! | `identity` | who calls, and what that one may do |
-//! | `strangers` | connections of which nobody knows who made them, a bounded number |
-//! | `members` | who the coordinators are, as callers see it |
+//! | `security` | TLS for all connections, from one set of credentials |
+//! | `identity` | authentication of callers, and permission checks |
+//! | `strangers` | a limit on the number of unauthenticated connections |
+//! | `members` | the membership, as callers see it |
 //! | `redundancy` | how many failures the members tolerate |
-//! | `outcome` | what a caller is told: freshness, outcome of a write, why there is no answer |
-//! | `activity` | what controllers and health checks did, in numbers |
-//! | `planner` | where plans are made: beside consensus, a bounded number at a time |
+//! | `outcome` | types of reads and writes: freshness, the outcome of a write, errors |
+//! | `activity` | counters of controllers and health checks |
+//! | `planner` | runs planning jobs outside consensus, a bounded number at a time |
 //! | `network` | planning of networks, splits and merges |
-//! | `transport` | how coordinators reach each other: the traits, and gRPC behind them |
-//! | `bootstrap` | how a cluster comes into being exactly once, and how a coordinator joins one |
-//! | `consensus` | openraft and the ways in and out of it: proposals, read indexes, members, leadership |
-//! | `session` | keep-alives on their way to the leader, and the end of sessions that are not heard |
+//! | `transport` | the transport between coordinators: the traits, and their gRPC implementation |
+//! | `bootstrap` | forming a cluster exactly once, and joining one |
+//! | `consensus` | openraft and the layer around it: proposals, read indexes, membership, leadership |
+//! | `session` | forwarding of keep-alives to the leader, and session expiry |
 //! | `coordinator` | [`Coordinator`], the handle through which everything below reads and writes |
 //! | `compat` | adapters for released APIs, and deprecated names |
-//! | `other_members` | what the other members say of themselves |
+//! | `other_members` | queries for the status of the other members |
 //! | `memory` | the memory limit of this coordinator, and its report to the cluster |
 //! | `disk` | the disk budget of this coordinator, and its report to the cluster |
-//! | `vitals` | how all members are doing |
-//! | `periodic` | what is done periodically, with an interval that is a setting |
-//! | `controller` | what the leader does without being asked, in seven controllers of one shape |
+//! | `vitals` | health data of all members |
+//! | `periodic` | periodic work whose interval is a setting |
+//! | `controller` | the leader's seven controllers, which share one reconcile loop |
 //! | `health` | health checks, alerts and the log of events |
-//! | `metrics` | what is counted, for Prometheus |
+//! | `metrics` | Prometheus metrics |
 //! | `rpc` | what all gRPC calls have in common: deadline, header, status |
 //! | `watch` | change streams |
 //! | `service` | the gRPC services for clients |
@@ -48,7 +50,7 @@
 //! | `initial_settings` | the settings that a new cluster begins with |
 //! | `seeds` | founding, joining and rejoining a cluster from a list of seeds |
 //! | `presence` | when a member is ready, and the handoff of its vote when it stops |
-//! | `replica` | [`Replica`]: storage, consensus and all that acts by itself, without sockets |
+//! | `replica` | [`Replica`]: storage, consensus and all background tasks, without sockets |
 //! | `rejoin` | the identity of a member that comes back on an empty disk |
 //! | `restore` | a new cluster from a backup or a surviving member, offline |
 //! | `servers` | the servers for clients and for metrics |

@@ -1,55 +1,55 @@
-//! Who the coordinators are, as callers see it: what can be asked for, and what there is.
+//! The membership as callers see it: the members, and the changes that can be requested.
 //!
-//! Two things know of members. Raft's membership says who votes and who learns. The records of
-//! kind `member` keep the ids that were ever added or removed at run time, so that none is used
-//! again. A member that was added is in the records alone until it has contacted the cluster.
+//! Members are stored in two places. Raft's membership lists the voters and learners. The records
+//! of kind `member` keep every id that was added or removed at run time, so that none is reused. An
+//! added member is only in the records until it has contacted the cluster.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_core::{Key, Member, MemberId, MemberState, Record, State};
 use quorate_storage::{Membership, View};
 
-/// What to do with the members.
+/// A requested change of the membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberChange {
-    /// Note that a coordinator joins; it becomes a learner when it is started.
+    /// Registers a new coordinator, which becomes a learner when it is started.
     Add {
-        /// Its id, never used before. None: the one after the highest that ever was.
+        /// An id that was never used before. `None`: one above the highest id ever used.
         id: Option<MemberId>,
         /// Where its peers will reach it, host:port.
         peer: String,
         /// Where clients will reach it, host:port.
         client: String,
     },
-    /// Make a learner that has caught up a voter.
+    /// Promotes a learner that has caught up to a voter.
     Promote {
         /// The learner.
         id: MemberId,
     },
-    /// Take a member out for good.
+    /// Removes a member permanently.
     Remove {
         /// The member.
         id: MemberId,
-        /// Also when the voters in contact that remain are no majority.
+        /// Whether to remove it even if the remaining reachable voters are not a majority.
         force: bool,
     },
 }
 
-/// What a member is in the cluster.
+/// A member's role in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Standing {
-    /// Votes.
+    /// Replicates the log and votes.
     Voter,
-    /// Follows without a vote.
+    /// Replicates the log without voting.
     Learner,
     /// Was added and has not contacted the cluster yet.
     Joining,
-    /// Was removed for good.
+    /// Was removed permanently.
     Removed,
 }
 
-/// A member.
+/// A member's id, addresses and role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberInfo {
     /// Its id.
@@ -58,34 +58,34 @@ pub struct MemberInfo {
     pub peer: String,
     /// Where clients reach it, host:port.
     pub client: String,
-    /// What it is.
+    /// Its role in the cluster.
     pub standing: Standing,
 }
 
-/// When the leader heard a member last.
+/// When the leader last heard from a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MemberContact {
     /// The member.
     pub(crate) id: MemberId,
-    /// For how long it has not. None: never.
+    /// Time since the member's last response. `None`: it has never responded.
     pub(crate) silent: Option<Duration>,
     /// Whether that is longer than the largest election timeout.
     pub(crate) lost: bool,
 }
 
-/// All members, by id, without those that were removed.
+/// Returns all members that were not removed, ordered by id.
 #[must_use]
 pub fn list(view: &View) -> Vec<MemberInfo> {
     let there = |member: &MemberInfo| member.standing != Standing::Removed;
     all(view.membership.membership(), &view.state).into_iter().filter(there).collect()
 }
 
-/// What a member is; None: the id was never used.
+/// Returns a member's role. `None`: the id was never used.
 pub(crate) fn standing(view: &View, id: MemberId) -> Option<Standing> {
     find(view.membership.membership(), &view.state, id).map(|member| member.standing)
 }
 
-/// Every id that was ever used, in order.
+/// Returns all members, including removed ones, ordered by id.
 pub(crate) fn all(membership: &Membership, state: &State) -> Vec<MemberInfo> {
     let in_raft = membership.nodes().map(|(id, _)| MemberId(*id));
     let noted = state.all::<Member>().map(|(id, _)| id);

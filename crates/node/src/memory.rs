@@ -48,7 +48,8 @@ pub(crate) fn fit_buffers(mut config: Config, configured: Option<u64>) -> Config
     config
 }
 
-/// Keeps this member's report current. Returns only if this member is a learner that cannot hold the data: the reason.
+/// Keeps this member's report current. Returns, with the reason, only if this member is a learner
+/// that cannot hold the data.
 pub(crate) async fn report(coordinator: Coordinator, configured: Option<u64>) -> String {
     let me = coordinator.member_id();
     let (mut memory, mut read_at) = (limit(configured), Instant::now());

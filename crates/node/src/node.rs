@@ -13,7 +13,7 @@
 //! # }
 //! ```
 //!
-//! Invariants: no globals, so several run in one process; every task ends with
+//! Invariants: there are no globals, so several nodes can run in one process; every task ends with
 //! [`Node::shutdown`], or when the node is dropped.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -50,9 +50,9 @@ mod seeded;
 pub use fault::Fault;
 use internal::Sockets;
 
-/// How long open calls may take to end at shutdown.
+/// Grace period for calls in flight at shutdown.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long a start may take before clients are told what it waits for.
+/// How long startup may take before a temporary server reports to clients what the node waits for.
 const SOON: Duration = Duration::from_millis(300);
 
 /// A running coordinator.
@@ -88,8 +88,8 @@ impl Addresses {
 }
 
 impl Node {
-    /// Binds the configured addresses and starts. Returns when this member is part of a cluster:
-    /// waits for the other initial members when there is none yet.
+    /// Binds the configured addresses and starts a coordinator. Returns once this member is part of
+    /// a cluster; if none exists yet, it waits for the other initial members.
     ///
     /// # Errors
     /// [`StartError`].
@@ -99,7 +99,7 @@ impl Node {
         Self::start_on(config, listeners).await
     }
 
-    /// Like [`Node::start`], on sockets that are bound already.
+    /// Like [`Node::start`], on sockets that are already bound.
     ///
     /// # Errors
     /// [`StartError`].
@@ -107,7 +107,8 @@ impl Node {
         Self::serve_on(config.into(), listeners).await
     }
 
-    /// Like [`Node::start`], with everything that `quorate serve` knows: security and seeds, too.
+    /// Like [`Node::start`], with the full configuration of `quorate serve`, including TLS and
+    /// seeds.
     ///
     /// # Errors
     /// [`StartError`].
@@ -117,7 +118,7 @@ impl Node {
         Self::serve_on(server, listeners).await
     }
 
-    /// Like [`Node::serve`], on sockets that are bound already.
+    /// Like [`Node::serve`], on sockets that are already bound.
     ///
     /// # Errors
     /// [`StartError`].
@@ -171,8 +172,8 @@ impl Node {
         Self::start_replica(replica, server, security, sockets, services).await
     }
 
-    /// Like [`Node::start_on`], with strategies or health checks of one's own, or, for tests that make faults, with a disk,
-    /// a transport or a clock. Begin with [`Environment::of_machine`].
+    /// Like [`Node::start_on`], with a custom environment: your own strategies or health checks,
+    /// or, for fault injection, a disk, transport or clock. Begin with `Environment::of_machine`.
     ///
     /// # Errors
     /// [`StartError`].
@@ -253,38 +254,38 @@ impl Node {
         })
     }
 
-    /// The handle to read and write in this process, without gRPC.
+    /// Returns the handle for reading and writing in this process, without gRPC.
     #[must_use]
     pub fn coordinator(&self) -> &Coordinator {
         &self.coordinator
     }
 
-    /// Where it serves clients.
+    /// Returns the address on which clients are served.
     #[must_use]
     pub fn client_address(&self) -> SocketAddr {
         self.addresses.client
     }
 
-    /// Where it serves its peers.
+    /// Returns the address on which peers are served.
     #[must_use]
     pub fn peer_address(&self) -> SocketAddr {
         self.addresses.peer
     }
 
-    /// Where it serves its page, calls over HTTP, /metrics and /health.
+    /// Returns the address of the web UI, the HTTP API, /metrics and /health.
     #[must_use]
     pub fn metrics_address(&self) -> SocketAddr {
         self.addresses.metrics
     }
 
-    /// Reads the files of its certificates again, which it does by itself after some seconds. What is not valid as a
-    /// whole changes nothing, and is logged.
+    /// Reloads the certificate files now. This also happens automatically every few seconds. If the
+    /// files are not valid as a set, the error is logged and nothing changes.
     pub async fn read_certificates_again(&self) {
         self.security.read_again().await;
     }
 
-    /// Returns when the storage has failed, or when this member was removed from its cluster: the
-    /// process must exit, non-zero.
+    /// Waits until this coordinator fails, for example because its storage failed or it was removed
+    /// from its cluster. The process must then exit with a non-zero status.
     pub async fn failed(&self) -> Fatal {
         let mut fatal = self.replica.fatal();
         let failed = fatal.wait_for(Option::is_some).await.map(|fatal| fatal.clone());
@@ -295,7 +296,8 @@ impl Node {
         }
     }
 
-    /// Stops: passes on its vote and leadership, ends streams, finishes open calls, closes the storage.
+    /// Stops gracefully: transfers this member's vote and leadership, ends streams, finishes calls
+    /// in flight, and closes the storage.
     pub async fn shutdown(self) {
         let member = self.replica.member_id();
         tracing::info!(%member, "stopping");
@@ -314,7 +316,7 @@ impl Node {
     }
 }
 
-/// A coordinator whose storage failed, or that was removed, serves nobody any more.
+/// Stops serving clients when this coordinator fails or is removed.
 async fn stop_when_failed(mut fatal: watch::Receiver<Option<Fatal>>, stop: CancellationToken) {
     tokio::select! {
         biased;
@@ -327,7 +329,7 @@ async fn stop_when_failed(mut fatal: watch::Receiver<Option<Fatal>>, stop: Cance
     }
 }
 
-/// As which member it starts, in a configuration that keeps the rules.
+/// Applies the data directory's rejoin file to the configuration, and validates the result.
 fn followed(config: Config) -> Result<Config, StartError> {
     let config = rejoin::follow(config).map_err(|error| StartError::Config(error.to_string()))?;
     config.validate().map_err(|error| StartError::Config(error.to_string()))?;
@@ -335,11 +337,11 @@ fn followed(config: Config) -> Result<Config, StartError> {
 }
 
 impl Environment {
-    /// What a coordinator needs of the machine that it runs on: the disk in its data directory,
-    /// which is created when it is not there, gRPC to its peers, and the clock.
+    /// Returns the environment of the real machine: a disk in the data directory, which is created
+    /// if missing, the gRPC transport, and the system clock.
     ///
     /// # Errors
-    /// When the data directory cannot be created.
+    /// Fails if the data directory cannot be created.
     pub fn of_machine(config: &Config) -> Result<Self, StartError> {
         Self::of_secured(config, &Security::default(), false)
     }
@@ -357,7 +359,7 @@ impl Environment {
             simulated_barrier: SimulatedBarrier::default(),
             transport: Arc::new(transport),
             clock: Arc::new(SystemClock),
-            // JavaScript has no larger whole numbers than 53 bits.
+            // JavaScript integers have only 53 bits.
             draw_cluster_id: || rand::random::<u64>() >> 11,
             strategies: Strategies::builtin(),
             checks: Checks::builtin(&config.node.data_dir).with_server(security, serves_etcd),
@@ -370,7 +372,7 @@ fn disk_of(config: &Config) -> Result<Arc<dyn Disk>, StartError> {
     Ok(Arc::new(SledDisk::new(&config.node.data_dir, options)?))
 }
 
-/// Joins the cluster. Clients are told what is waited for when it takes longer than a moment.
+/// Joins the cluster. If that takes longer than `SOON`, reports to clients what the node waits for.
 async fn join(
     replica: &Arc<Replica>,
     servers: &Servers,
@@ -383,13 +385,13 @@ async fn join(
     }
     let stop = CancellationToken::new();
     let _stop_on_drop = stop.clone().drop_guard();
-    // A connection that stays open does not keep the storage open.
+    // A weak reference, so that an open connection does not keep the storage open.
     let replica = Arc::downgrade(replica);
     let waits_for = move || replica.upgrade().map(|it| it.waits_for()).unwrap_or_default();
     let serving = servers.serve_forming(Arc::new(waits_for), clients, stop.clone())?;
     let joined = joining.await;
     stop.cancel();
-    // Whoever holds a call open does not hold up the coordinator.
+    // A client that holds a call open must not delay the start.
     drop(tokio::time::timeout(SOON, serving).await);
     joined
 }

@@ -1,4 +1,4 @@
-//! Asks the other members who they are and how they are doing.
+//! Queries the other members for their identity and health.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -16,21 +16,22 @@ use crate::{
 /// Handles to members, by id and address.
 type Peers = BTreeMap<(MemberId, String), Arc<dyn Peer>>;
 
-/// See the module. A clone shares the connections.
+/// A client for querying the other members. Clones share the connections.
 #[derive(Clone)]
 pub(crate) struct OtherMembers {
-    /// The one that asks.
+    /// The local coordinator.
     pub(crate) coordinator: Coordinator,
     peers: Arc<Mutex<Peers>>,
 }
 
 impl OtherMembers {
-    /// The members of this coordinator's cluster.
+    /// Creates a client for the members of `coordinator`'s cluster.
     pub(crate) fn new(coordinator: &Coordinator) -> Self {
         Self { coordinator: coordinator.clone(), peers: Arc::default() }
     }
 
-    /// What those of these members that take part say of themselves within this time. Who does not answer is left out.
+    /// Queries the other voters and learners among `members`. Those that do not respond within
+    /// `patience` are omitted.
     pub(crate) async fn ask(
         &self,
         members: &[MemberInfo],
@@ -63,7 +64,7 @@ impl OtherMembers {
     }
 }
 
-/// Whether a member follows the log.
+/// Whether a member replicates the log, as a voter or learner.
 pub(crate) fn takes_part(member: &MemberInfo) -> bool {
     matches!(member.standing, Standing::Voter | Standing::Learner)
 }

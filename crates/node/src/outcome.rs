@@ -1,100 +1,102 @@
-//! What a caller is told: how fresh a read is, what came of a write, and why there is no answer.
+//! The caller-facing types of reads and writes: read consistency, write results and errors.
 //!
-//! Values only, which everything above may use. Public as part of [`crate::coordinator`].
+//! Plain values that all higher modules may use. Public as part of [`crate::coordinator`].
 
 use std::time::Duration;
 
 use quorate_core::{Level, LogIndex, MemberId, Outcome, Revision, Term, level::too_low};
 
-/// How fresh an answer must be.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
-    /// Everything acknowledged before the request began is seen.
+    /// Sees every write that was acknowledged before the read began.
     Linearizable,
-    /// Never from before this revision.
+    /// Sees at least this revision.
     AtLeast(Revision),
-    /// What this coordinator has now.
+    /// Sees this coordinator's current state, which may be stale.
     Local,
 }
 
-/// A command that was committed and applied (perhaps to a rejection).
+/// A command that was committed and applied. Its outcome may still be a rejection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
     /// The term of its log entry.
     pub term: Term,
     /// The index of its log entry.
     pub index: LogIndex,
-    /// What came of it.
+    /// The result of applying the command.
     pub outcome: Outcome,
 }
 
-/// Whether a failed write was applied.
+/// The outcome of a failed write: definitely not applied, or indeterminate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It never will be.
+    /// The write was not applied and never will be.
     NotApplied,
-    /// It may have been, or may yet be.
+    /// The write may have been applied, or may be applied later.
     Unknown,
 }
 
-/// A read or write that has no answer. Nothing deterministic: those are rejections.
+/// The error of a read or write that got no result from the state machine. Deterministic failures
+/// are rejections instead.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unanswered {
-    /// No quorum, no leader, or contact with it was lost. gRPC `UNAVAILABLE`, reason `NO_QUORUM`.
+    /// There is no quorum or leader, or contact with it was lost. gRPC `UNAVAILABLE`, reason
+    /// `NO_QUORUM`.
     #[error("{message}")]
     Unavailable {
-        /// Whether a write was applied.
+        /// Whether a write may have been applied.
         fate: Fate,
         /// The leader, when one is known.
         leader: Option<MemberId>,
-        /// What happened.
+        /// A human-readable description.
         message: String,
     },
     /// A queue for writes is full. gRPC `RESOURCE_EXHAUSTED`, reason `OVERLOADED`.
     #[error("{}", overloaded(*limit))]
     Overloaded {
-        /// The queue's length. 0: it is full by cost, or it is the leader's.
+        /// The queue's capacity. 0: it is full by cost, or it is the leader's queue.
         limit: usize,
-        /// When to try again.
+        /// How long to wait before a retry.
         retry_after: Duration,
     },
     /// The command is too large for a log entry. gRPC `INVALID_ARGUMENT`, reason `LIMIT_EXCEEDED`.
     #[error("the request takes {bytes} bytes in the log; the maximum is {max}")]
     TooLarge {
-        /// What it takes.
+        /// The encoded size of the command, in bytes.
         bytes: usize,
-        /// What is allowed.
+        /// The maximum size, in bytes.
         max: usize,
     },
-    /// Some member of the cluster may not know the command. gRPC `FAILED_PRECONDITION`, reason
-    /// `LEVEL_TOO_LOW`.
+    /// The command needs a higher feature level than the cluster's. gRPC `FAILED_PRECONDITION`,
+    /// reason `LEVEL_TOO_LOW`.
     #[error("{}", too_low(*needed, *in_force))]
     LevelTooLow {
-        /// The level that it needs.
+        /// The feature level that the command needs.
         needed: Level,
-        /// The level that the cluster is at.
+        /// The cluster's current feature level.
         in_force: Level,
     },
-    /// `AtLeast` asked for a revision that did not come in time. gRPC `DEADLINE_EXCEEDED`,
+    /// The revision requested with `AtLeast` was not reached in time. gRPC `DEADLINE_EXCEEDED`,
     /// reason `FUTURE_REVISION`.
     #[error("revision {wanted} was not reached in time; this coordinator is at revision {current}")]
     NotReached {
-        /// What was asked for.
+        /// The requested revision.
         wanted: Revision,
-        /// What there is.
+        /// This coordinator's current revision.
         current: Revision,
     },
     /// This coordinator is stopping or has failed. gRPC `UNAVAILABLE`, reason `NO_QUORUM`.
     #[error("this coordinator is shutting down")]
     Stopped {
-        /// Whether a write was applied.
+        /// Whether a write may have been applied.
         fate: Fate,
     },
 }
 
 impl Unanswered {
-    /// Whether a write was applied.
+    /// Returns whether a write that failed with this error may have been applied.
     #[must_use]
     pub fn fate(&self) -> Fate {
         match self {
@@ -106,7 +108,7 @@ impl Unanswered {
         }
     }
 
-    /// Whether the same call may well succeed a moment later, and surely was not applied.
+    /// Whether the call was definitely not applied, and a prompt retry may succeed.
     pub(crate) fn is_worth_another_try(&self) -> bool {
         matches!(self, Self::Unavailable { fate: Fate::NotApplied, .. })
     }
@@ -119,21 +121,21 @@ fn overloaded(limit: usize) -> String {
     }
 }
 
-/// What a coordinator does in the cluster.
+/// A coordinator's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
-    /// Leads.
+    /// The leader of the current term.
     Leader,
-    /// Votes and follows.
+    /// A voter that follows a leader.
     Follower,
-    /// Asks for votes.
+    /// A voter that is campaigning, or a leader that has lost its quorum.
     Candidate,
-    /// Follows without a vote.
+    /// A member that replicates the log without voting.
     Learner,
 }
 
-/// What a coordinator knows of itself now.
+/// A coordinator's current Raft status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     /// Its role.
@@ -148,6 +150,6 @@ pub struct Status {
     pub checkpoint_index: LogIndex,
     /// The last entry that it knows to be committed.
     pub committed_index: LogIndex,
-    /// Commands that wait to be proposed here.
+    /// Number of commands queued on this coordinator.
     pub proposals_waiting: usize,
 }

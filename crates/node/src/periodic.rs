@@ -1,4 +1,4 @@
-//! What is done periodically, with an interval that is a setting.
+//! A timer for periodic work whose interval is a cluster setting.
 
 use std::time::Duration;
 
@@ -10,19 +10,19 @@ use crate::coordinator::Coordinator;
 /// How soon after a change of the state the setting is read again.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// When something was done last.
+/// A periodic timer that follows changes of its interval setting.
 pub(crate) struct Periodic {
     interval_ms: fn(&Settings) -> u64,
     last: Instant,
 }
 
 impl Periodic {
-    /// Done for the first time after one interval.
+    /// Creates a timer that first fires after one interval.
     pub(crate) fn new(interval_ms: fn(&Settings) -> u64) -> Self {
         Self { interval_ms, last: Instant::now() }
     }
 
-    /// Waits for the next time.
+    /// Waits until the timer next fires.
     pub(crate) async fn next(&mut self, coordinator: &Coordinator) {
         let mut applied = coordinator.applied();
         loop {

@@ -1,10 +1,11 @@
-//! Where plans are made: beside what consensus runs on, and not too many at a time.
+//! Runs planning jobs off the threads of consensus, with bounded concurrency.
 //!
-//! Invariants: clients' plans and questions are at most `limits.plans_max` at a time, those whose caller
-//! has given up included; further ones wait until their deadline. What the leader plans by itself does
-//! not wait for them. In a simulation all work runs where it is asked for, so that there is one thread.
+//! Invariants: at most `limits.plans_max` jobs of clients (plans and queries) run at a time,
+//! including those whose caller has given up; further ones wait until their deadline. The leader's
+//! own plans do not wait for them. In a simulation all jobs run inline, so that there is only one
+//! thread.
 //!
-//! What it does not do: stop a plan whose caller has given up.
+//! A job is not cancelled when its caller gives up.
 
 use std::sync::Arc;
 
@@ -17,10 +18,11 @@ use tokio::{
 
 use crate::activity::{PanicPlace, Panics};
 
-/// How often a plan is made that others make stale each time, before that is the answer.
+/// Maximum attempts at a plan that concurrent changes keep invalidating, before the conflict is
+/// returned.
 pub const PLANS_MAX: usize = 4;
 
-/// Makes plans. A clone shares its places.
+/// Runs planning jobs. Clones share the concurrency limit.
 #[derive(Debug, Clone)]
 pub struct Planner {
     strategies: Arc<Strategies>,
@@ -30,23 +32,23 @@ pub struct Planner {
     panics: Panics,
 }
 
-/// No plan was made, and nothing was changed.
+/// Why no plan was made. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NoPlan {
-    /// No place became free in time.
+    /// The planner had no free capacity before the deadline.
     #[error("too many plans are being computed: limits.plans_max = {max}")]
     Busy {
-        /// How many places there are: `limits.plans_max`.
+        /// The concurrency limit, `limits.plans_max`.
         max: usize,
     },
-    /// A bug, most likely in a strategy.
+    /// The job panicked: a bug, most likely in a strategy.
     #[error("the strategy panicked")]
     Panicked,
 }
 
 impl Planner {
-    /// One that works on at most `plans_max` plans of clients at a time.
+    /// Creates a planner that runs at most `plans_max` jobs of clients at a time.
     #[must_use]
     pub fn new(strategies: Strategies, executor: Executor, plans_max: usize) -> Self {
         let places = Arc::new(Semaphore::new(plans_max));
@@ -54,21 +56,21 @@ impl Planner {
         Self { strategies, executor, places, max: plans_max, panics }
     }
 
-    /// Where it counts its panics, and everything that asks it does too.
+    /// Returns the panic counters, which the planner shares with its users.
     pub(crate) fn panics(&self) -> &Panics {
         &self.panics
     }
 
-    /// How networks may be partitioned.
+    /// Returns the available partitioning strategies.
     #[must_use]
     pub fn strategies(&self) -> Arc<Strategies> {
         self.strategies.clone()
     }
 
-    /// Works on something for a client, when there is a place.
+    /// Runs a client's job once there is capacity.
     ///
     /// # Errors
-    /// [`NoPlan`].
+    /// Fails with [`NoPlan`] if there is no capacity by `deadline`, or the job panics.
     pub async fn ask<T: Send + 'static>(
         &self,
         deadline: Instant,
@@ -76,7 +78,7 @@ impl Planner {
     ) -> Result<T, NoPlan> {
         let place = timeout_at(deadline, self.places.clone().acquire_owned()).await;
         let Ok(Ok(place)) = place else { return Err(NoPlan::Busy { max: self.max }) };
-        // The place is taken until the work is done, whether or not somebody still waits for it.
+        // Hold the permit until the job ends, even if the caller has given up.
         self.run(move || {
             let done = work();
             drop(place);
@@ -85,7 +87,7 @@ impl Planner {
         .await
     }
 
-    /// Works on something at once.
+    /// Runs a job immediately, bypassing the concurrency limit.
     ///
     /// # Errors
     /// [`NoPlan::Panicked`].

@@ -5,9 +5,9 @@
 //! stop:  not ready --> reports that it stops --> waits for votes that are due --> transfers leadership
 //! ```
 //!
-//! The reports are replicated state, from which any leader's autopilot derives who should vote. A member evaluates the
-//! same policy to know whether a change is due. So whoever stops one member at a time, and waits until the next is
-//! ready, keeps the quorum.
+//! The reports are replicated state, from which any leader's autopilot derives who should vote. A
+//! member evaluates the same policy to know whether a change is due. So a rolling restart keeps the
+//! quorum if it stops one member at a time, and waits for readiness before it stops the next.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -40,17 +40,18 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const CALL_MAX: Duration = Duration::from_secs(5);
-/// How long a member that stops tries to pass on its vote. If a quorum remains, the leader can finish that later.
+/// How long a stopping member tries to transfer its vote. If a quorum remains, the leader can
+/// finish that later.
 const VOTE_HANDOFF_MAX: Duration = Duration::from_secs(4);
-/// How long a leader that stops tries to transfer leadership.
+/// How long a stopping leader tries to transfer leadership.
 const TRANSFER_MAX: Duration = Duration::from_millis(1_500);
 
-/// See the module. A clone is another handle.
+/// A cloneable handle that manages this member's readiness, presence reports and graceful stop.
 #[derive(Clone)]
 pub(crate) struct Lifecycle {
     coordinator: Coordinator,
     others: OtherMembers,
-    /// None: its configuration names its id.
+    /// `None`: this member has no seeds, and its id is configured.
     seeds: Option<Arc<Context>>,
     /// Ends [`Lifecycle::run`].
     leaving: CancellationToken,
@@ -83,8 +84,8 @@ impl Lifecycle {
         self.leaving.run_until_cancelled(running).await;
     }
 
-    /// Passes on this member's vote and leadership, as far as that is possible in a few seconds. One that has failed
-    /// does not report a graceful stop.
+    /// Transfers this member's vote and leadership, as far as that is possible in a few seconds. A
+    /// failed member does not report a graceful stop.
     pub(crate) async fn leave(&self, has_failed: bool) {
         self.leaving.cancel();
         self.coordinator.pending().send_replace(Some(STOPPING));
@@ -148,7 +149,8 @@ impl Lifecycle {
         Some(Presence::Running { seeds, is_seed: context.is_seed(), is_new })
     }
 
-    /// Returns when this member's state shows the report, or the cluster does not take it.
+    /// Proposes a presence report, and waits until the local state shows it or the cluster does not
+    /// accept it.
     async fn report(&self, wanted: Option<Presence>) {
         loop {
             let view = self.coordinator.view();
@@ -186,7 +188,7 @@ impl Lifecycle {
         if is_joint || members::standing(&view, me) != Some(standing) {
             return is_joint;
         }
-        // Without learners only a spare vote can move, and nobody needs to be asked.
+        // Without learners only a spare vote can move, so no member needs to be probed.
         let has_learners = view.membership.membership().learner_ids().next().is_some();
         let responding = if has_learners { Some(self.responding().await) } else { None };
         let Some(leader) = self.coordinator.status().leader else { return true };
@@ -213,7 +215,7 @@ impl Lifecycle {
     }
 
     fn set_pending(&self, pending: Option<&'static str>) {
-        // `leave` may run on another thread, and has the last word.
+        // `leave` may run on another thread, and takes precedence.
         self.coordinator.pending().send_if_modified(|now| {
             *now != Some(STOPPING) && std::mem::replace(now, pending) != pending
         });

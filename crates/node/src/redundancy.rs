@@ -1,6 +1,6 @@
 //! How many failures a cluster tolerates, and whether its running members could raise that. No IO.
 
-/// The members of a cluster, counted.
+/// Counts of a cluster's voters and running members, from which its fault tolerance follows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Redundancy {
     voters: usize,
@@ -30,7 +30,7 @@ impl Redundancy {
         self.running_voters.saturating_sub(self.voters / 2 + 1)
     }
 
-    /// One line for people.
+    /// Returns a one-line, human-readable summary.
     #[must_use]
     pub fn summary(&self) -> String {
         let Self { voters, running_voters, .. } = self;
@@ -45,14 +45,16 @@ impl Redundancy {
         }
     }
 
-    /// The summary, if the cluster is weaker than intended. Three or five voters with spare learners are a choice.
+    /// Returns the summary if the cluster tolerates fewer failures than intended. Three or five
+    /// voters with spare learners count as deliberate.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
         let intended = (self.voters | 1).max(3);
         (self.voters == 2 || self.possible(intended).is_some()).then(|| self.summary())
     }
 
-    /// What at most `voters_max` of the running members would tolerate, if that is more.
+    /// Returns the failures that at most `voters_max` of the running members would tolerate as
+    /// voters, if that is more than now.
     fn possible(&self, voters_max: usize) -> Option<usize> {
         let running = self.running_voters + self.running_learners.len();
         let best = running.min(voters_max).saturating_sub(1) / 2;

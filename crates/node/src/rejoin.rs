@@ -1,9 +1,9 @@
-//! A new identity for a machine whose member was lost: a note in its data directory that says as
-//! which member it comes back.
+//! Gives a machine whose member was lost a new identity, through a rejoin file in its data
+//! directory.
 //!
-//! Written by `quorate member rejoin` into the directory that takes the place of the one that was
-//! set aside, and followed by [`crate::Node::start`], so that the configuration file, which still
-//! names the member that was lost, stays as it is.
+//! `quorate member rejoin` writes the file into the directory that replaces the archived one, and
+//! [`crate::Node::start`] applies it. So the configuration file, which still names the lost member,
+//! need not change.
 
 use std::{fs, io, io::Write, path::Path};
 
@@ -13,30 +13,30 @@ use serde::Deserialize;
 
 use crate::config::{Config, ConfigError};
 
-/// The note's file in the data directory.
+/// The name of the rejoin file in the data directory.
 pub const FILE: &str = "member.toml";
 
-/// As which member a coordinator comes back.
+/// The contents of the rejoin file: the identity under which a coordinator rejoins.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rejoin {
     /// Its new id.
     pub id: MemberId,
-    /// The id that was lost.
+    /// The id of the lost member.
     pub replaces: MemberId,
     /// Where its peers reach it, host:port.
     pub peer: String,
     /// Where clients reach it, host:port.
     pub client: String,
-    /// Peer addresses of members that let it in, host:port.
+    /// Peer addresses of the members to join through, host:port.
     pub join: Vec<String>,
 }
 
 impl Rejoin {
-    /// Reads the note of a data directory. None: there is none.
+    /// Reads the rejoin file of a data directory. `None`: there is none.
     ///
     /// # Errors
-    /// [`ConfigError`] when there is one that cannot be read.
+    /// Fails with [`ConfigError`] if the file exists but cannot be read or parsed.
     pub fn read(dir: &Path) -> Result<Option<Self>, ConfigError> {
         let path = dir.join(FILE);
         match fs::read_to_string(&path) {
@@ -48,11 +48,10 @@ impl Rejoin {
         }
     }
 
-    /// Writes the note into a data directory, which is created when it is not there. Durable when
-    /// it returns.
+    /// Durably writes the rejoin file into a data directory, which is created if missing.
     ///
     /// # Errors
-    /// Of the disk.
+    /// Fails on any disk error.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
         private::create_dir_all(dir)?;
         let Self { id, replaces, peer, client, join } = self;
@@ -69,8 +68,8 @@ impl Rejoin {
         fs::File::open(dir)?.sync_all()
     }
 
-    /// The configuration of the member that it is now. What the file says of addresses counts: the machines
-    /// may have got other ones.
+    /// Returns `config` adapted to the new identity. Addresses in `config` take precedence, since
+    /// they may have changed.
     #[must_use]
     pub fn of(self, config: Config) -> Config {
         let mut config = config;
@@ -91,10 +90,11 @@ impl Rejoin {
     }
 }
 
-/// The configuration to start with: what the note in its data directory says, where there is one.
+/// Returns the configuration to start with: `config`, adapted by the rejoin file in its data
+/// directory if there is one.
 ///
 /// # Errors
-/// [`ConfigError`] when there is one that cannot be read.
+/// Fails with [`ConfigError`] if the file exists but cannot be read or parsed.
 pub fn follow(config: Config) -> Result<Config, ConfigError> {
     let Some(note) = Rejoin::read(&config.node.data_dir)? else { return Ok(config) };
     if note.id != config.node.id {

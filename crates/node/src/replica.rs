@@ -51,27 +51,28 @@ use crate::{
 
 /// How long consensus, and then the tasks, may take to end when a coordinator stops.
 const END_MAX: Duration = Duration::from_secs(5);
-/// How long the storage may take to close: it writes what it has in memory, and a failed disk can hold that up for ever.
+/// Timeout for closing the storage. It flushes its buffers, which a failed disk can block forever.
 const CLOSE_MAX: Duration = Duration::from_secs(30);
 
-/// What a coordinator needs of the world.
+/// A coordinator's external dependencies, which tests and simulations can replace.
 #[derive(Clone)]
 pub struct Environment {
-    /// Where it keeps its data.
+    /// The disk that stores its data.
     pub disk: Arc<dyn Disk>,
     /// Where blocking work runs.
     pub executor: Executor,
-    /// How long a barrier of the log takes where work runs in tasks. A real disk takes what it takes.
+    /// The simulated duration of a log fsync. Applies only where blocking work runs in tasks.
     pub simulated_barrier: SimulatedBarrier,
-    /// How it reaches its peers.
+    /// The transport to its peers.
     pub transport: Arc<dyn Transport>,
-    /// The time of day.
+    /// The wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Draws the id of a new cluster.
+    /// Generates the random id of a new cluster.
     pub draw_cluster_id: fn() -> u64,
-    /// How networks may be partitioned. The same on every member: the one that is asked plans.
+    /// The partitioning strategies. Must be the same on every member, since the one that receives a
+    /// request plans it.
     pub strategies: Strategies,
-    /// What is checked. The same on every member: whoever leads checks.
+    /// The health checks. Must be the same on every member, since the current leader runs them.
     pub checks: Checks,
 }
 
@@ -79,22 +80,22 @@ pub struct Environment {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The data directory.
+    /// The data directory cannot be opened.
     #[error(transparent)]
     Storage(#[from] OpenError),
-    /// Forming or joining the cluster.
+    /// Forming or joining the cluster failed.
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
-    /// The configuration.
+    /// The configuration is invalid.
     #[error("invalid configuration: {0}")]
     Config(String),
-    /// Consensus.
+    /// Consensus could not be started.
     #[error("consensus did not start: {0}")]
     Consensus(String),
-    /// The operating system.
+    /// An operating system call failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// It was told to stop while it started.
+    /// The coordinator was shut down while it started.
     #[error("stopped before it was started")]
     Stopped,
 }
@@ -102,9 +103,9 @@ pub enum StartError {
 /// A coordinator without sockets.
 pub struct Replica {
     config: Config,
-    /// Its transport follows members to where they are.
+    /// The environment, with its transport wrapped to follow address changes.
     environment: Environment,
-    /// The one that goes to the address that it is given.
+    /// The unwrapped transport, which dials exactly the given address.
     transport: Arc<dyn Transport>,
     directory: Arc<Directory>,
     storage: Storage,
@@ -115,22 +116,22 @@ pub struct Replica {
     stop: CancellationToken,
     raft: std::sync::OnceLock<Raft>,
     lifecycle: std::sync::OnceLock<Lifecycle>,
-    /// By which it stamps and counts while it leads.
+    /// The clock for timestamps and timers while this member leads.
     clock: Arc<LeaderClock>,
     heard: Arc<LeaderHeard>,
     acknowledgements: Arc<Acknowledgements>,
-    /// How long its leader may be silent.
+    /// Time without a message after which the leader counts as failed.
     silence_max: Duration,
     webhook_request: RequestOptions,
     /// Where controllers and health checks run. None: on the runtime of consensus.
     services: Option<Handle>,
     fatal: watch::Sender<Option<Fatal>>,
-    /// None: the configuration names its id.
+    /// `None`: this member has no seeds, and its id is configured.
     seeded: Option<SeededMember>,
 }
 
 impl Replica {
-    /// Opens the storage. Blocks while it reads what is there.
+    /// Opens the storage. Blocks while it reads the existing data.
     ///
     /// # Errors
     /// [`StartError`].
@@ -138,8 +139,8 @@ impl Replica {
         Self::open_at(Level::NEWEST, config, environment)
     }
 
-    /// As [`Replica::open`], for a member that knows no higher level than this: what an older release is
-    /// to the others, for tests of upgrades.
+    /// Like [`Replica::open`], but supports feature levels only up to `level`. Simulates an older
+    /// release in upgrade tests.
     ///
     /// # Errors
     /// [`StartError`].
@@ -200,62 +201,63 @@ impl Replica {
         }
     }
 
-    /// With `[health.webhook_request]`.
+    /// Sets the options from `[health.webhook_request]`.
     pub(crate) fn with_webhook_request(mut self, options: RequestOptions) -> Self {
         self.webhook_request = options;
         self
     }
 
-    /// With another runtime for controllers and health checks.
+    /// Sets a separate runtime for controllers and health checks.
     pub(crate) fn with_services(mut self, runtime: Handle) -> Self {
         self.services = Some(runtime);
         self
     }
 
-    /// With `raft.silence_ms_max`, where that is set.
+    /// Applies `raft.silence_ms_max`, if it is set.
     pub(crate) fn with_silence(mut self, silence_ms_max: Option<u64>) -> Self {
         self.silence_max = silence_ms_max.map_or(self.silence_max, Duration::from_millis);
         self
     }
 
-    /// What its peers call. Serve it before [`Replica::join`].
+    /// Returns the service that peers call. Serve it before calling [`Replica::join`].
     #[must_use]
     pub fn peer(&self) -> Arc<dyn Peer> {
         self.peer.clone()
     }
 
-    /// What coordinators with seeds call, if this one has seeds.
+    /// Returns the seed service, if this coordinator has seeds.
     pub(crate) fn seed_service(&self) -> Option<Arc<dyn Seed>> {
         Some(self.seeded.as_ref()?.context.state.clone())
     }
 
-    /// Its configuration. With seeds, it includes the id and the addresses that were found.
+    /// Returns the configuration. With seeds, it includes the discovered id and addresses.
     pub(crate) fn config(&self) -> &Config {
         &self.config
     }
 
-    /// Begins to tell the others how this coordinator is doing.
+    /// Starts reporting this coordinator's health data to peers that request it.
     pub(crate) fn tell(&self, vitals: Arc<dyn Introspection>) {
         self.peer.tell(vitals);
     }
 
-    /// Becomes Some once, when storage or consensus has failed: this coordinator must stop.
+    /// Returns a receiver that becomes `Some` when this coordinator must stop, for example because
+    /// storage or consensus has failed.
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<Fatal>> {
         self.fatal.subscribe()
     }
 
-    /// Its tasks, and those that serve it.
+    /// Returns the task set of this replica and its servers.
     pub(crate) fn tasks(&self) -> &Tasks {
         &self.tasks
     }
 
-    /// What it waits for in [`Replica::join`], for people. Empty: nothing so far.
+    /// Describes what [`Replica::join`] is waiting for. Empty: nothing so far.
     pub(crate) fn waits_for(&self) -> String {
         self.introduction.waits_for()
     }
 
-    /// What storage counts.
+    /// Returns the storage metrics.
     #[must_use]
     pub fn storage_metrics(&self) -> Arc<quorate_storage::Metrics> {
         self.storage.metrics()
@@ -269,7 +271,8 @@ impl Replica {
     pub async fn join(&self) -> Result<Coordinator, StartError> {
         let transport = &self.environment.transport;
         check_identity(&self.storage)?;
-        // Never with seeds, on purpose: a founder with an empty log may be an early copy of a disk.
+        // Deliberately never true with seeds: a founder with an empty log may be an early copy of a
+        // disk.
         let is_new = self.storage.identity().is_none();
         let entrance =
             Entrance::new(self.introduction.clone(), transport, self.config.raft.call_max());
@@ -342,7 +345,7 @@ impl Replica {
         }
     }
 
-    /// Lets this coordinator take part: a new one now, another one when it has asked the others.
+    /// Lets this coordinator participate: immediately if it is new, otherwise after readmission.
     async fn admit(&self, parts: &Parts, serving: Serving, is_new: bool) {
         let founders = self.seeded.as_ref().and_then(|seeded| seeded.founders.as_ref());
         let readmission = Readmission {
@@ -370,8 +373,8 @@ impl Replica {
         });
     }
 
-    /// Sees to it that this coordinator becomes a member, where it is none, and stops when it was
-    /// removed.
+    /// Spawns the task that completes a pending join, and fails this coordinator if it was removed
+    /// or replaced, or has lost data.
     fn attend(&self, parts: &Parts, published: Arc<Published>, entrance: Option<Entrance>) {
         let removal = Removal {
             me: parts.me,
@@ -421,7 +424,7 @@ impl Replica {
             let removal = match &error {
                 BootstrapError::Removed { message, .. } => Some(message),
                 BootstrapError::Replaced { message, .. } => Some(message),
-                // The next start then sets the data aside.
+                // The next start then archives the data.
                 BootstrapError::OlderCopy { message, .. } if is_seeded => Some(message),
                 _ => None,
             };
@@ -433,7 +436,8 @@ impl Replica {
         });
     }
 
-    /// Writes the settings that a new cluster begins with, or says which of them are others by now.
+    /// Spawns the task that writes a new cluster's initial settings, and logs those that differ
+    /// from the cluster's.
     fn write_initial_settings(&self, coordinator: &Coordinator, new: bool) {
         let (initial, stop) = (self.config.settings.clone(), self.stop.clone());
         let is_founding = self.seeded.as_ref().map(|seeded| seeded.founders.is_some());
@@ -454,7 +458,7 @@ impl Replica {
         });
     }
 
-    /// Loads log and checkpoint: long for a large state.
+    /// Loads the log and checkpoint, which is slow for a large state.
     async fn start_storage(&self, cluster: quorate_core::Identity) -> Result<Started, StartError> {
         if self.environment.executor == Executor::Tasks {
             return Ok(self.storage.start(cluster)?);
@@ -473,7 +477,7 @@ impl Replica {
         raft.initialize(members).await.map_err(|error| StartError::Consensus(error.to_string()))
     }
 
-    /// Passes on its vote and leadership, before a graceful [`Replica::shutdown`].
+    /// Transfers this member's vote and leadership, before a graceful [`Replica::shutdown`].
     pub(crate) async fn leave(&self) {
         if let Some(lifecycle) = self.lifecycle.get() {
             let has_failed = self.fatal.borrow().is_some();
@@ -491,8 +495,8 @@ impl Replica {
         });
     }
 
-    /// Stops everything in order; what was acknowledged stays. What does not end in time is left, and
-    /// finds its storage closed. Idempotent.
+    /// Stops all components in order; acknowledged writes stay durable. Tasks that do not end in
+    /// time are abandoned, and find the storage closed. Idempotent.
     pub async fn shutdown(&self) {
         self.stop.cancel();
         self.tasks.close();
@@ -516,18 +520,19 @@ impl Replica {
         }
     }
 
-    /// Takes the leader for gone and asks for votes, as after a false alarm: for tests that make faults.
+    /// Treats the leader as failed and campaigns, as after a false alarm. For fault injection in
+    /// tests.
     pub fn doubt_leader(&self) {
         self.heard.doubt();
     }
 
-    /// What a test breaks.
+    /// Returns the Raft handle, for fault injection.
     #[cfg(feature = "mutations")]
     pub(crate) fn raft(&self) -> &Raft {
         self.raft.get().expect("it has joined")
     }
 
-    /// This member.
+    /// Returns this member's id.
     #[must_use]
     pub fn member_id(&self) -> MemberId {
         self.config.node.id

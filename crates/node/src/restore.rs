@@ -7,10 +7,10 @@
 //!   -> staged in each directory -> committed in each
 //! ```
 //!
-//! Invariants: nothing is written before everything was checked; all members are given the same
-//! cluster id, which was never used before, and the same state. Members that are restored apart
-//! from the others must be given the same backup, cluster id and restore epoch, and must all raise
-//! the revision or all keep it; the cluster id is checked against these. Must not know about command lines.
+//! Invariants: nothing is written until everything has been checked. All members get the same state
+//! and the same, previously unused, cluster id. Members that are restored separately must be given
+//! the same backup, cluster id and restore epoch, and must all raise the revision or all keep it;
+//! the cluster id is checked against these. This module must not know about command lines.
 
 #[doc(hidden)]
 pub mod internal;
@@ -42,29 +42,31 @@ use crate::{
     seeds::FOUNDING_FILE,
 };
 
-/// What the restored cluster is called, beyond what the configurations say.
+/// Optional overrides of the restored cluster's identity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Choice {
-    /// None: drawn at random. The upper part says which backup it was drawn for.
+    /// The new cluster id. `None`: generated at random. Its upper bits are a fingerprint of the
+    /// backup.
     pub cluster_id: Option<ClusterId>,
-    /// None: the larger one of the backup's + 1 and the seconds since 1970.
+    /// The new restore epoch. `None`: the larger of the backup's plus 1 and the current Unix time
+    /// in seconds.
     pub restore_epoch: Option<RestoreEpoch>,
 }
 
-/// What was restored.
+/// The summary of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
-    /// The new cluster.
+    /// The identity of the new cluster.
     pub identity: Identity,
-    /// The revision at which it goes on.
+    /// The revision at which the cluster continues.
     pub revision: Revision,
-    /// How many records it has.
+    /// Number of records restored.
     pub records: usize,
-    /// How many accounts go on, with their roles and tokens.
+    /// Number of accounts restored, with their roles and tokens.
     pub accounts: usize,
     /// The members that were restored, in the order in which they were given.
     pub members: Vec<MemberId>,
-    /// Initial members that were not given: they must be restored apart.
+    /// Initial members that were not given, and must be restored separately.
     pub missing: Vec<MemberId>,
 }
 
@@ -72,7 +74,7 @@ pub struct Restored {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreFailure {
-    /// The backup.
+    /// The backup is unreadable or invalid.
     #[error("{}: {source}", path.display())]
     Backup {
         /// The file.
@@ -80,10 +82,10 @@ pub enum RestoreFailure {
         /// What is wrong with it.
         source: BackupError,
     },
-    /// The configurations, or what was chosen, make no cluster.
+    /// The configurations or the `Choice` do not describe a valid cluster.
     #[error("{0}")]
     Configuration(String),
-    /// There is something where data would be written. Nothing was.
+    /// A data directory is not empty. Nothing was written.
     #[error("{} is not empty: a backup can be restored only into an empty data directory", .0.display())]
     NotEmpty(PathBuf),
     /// A directory cannot be read. Nothing was written.
@@ -91,7 +93,7 @@ pub enum RestoreFailure {
     Unreadable {
         /// The directory.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
     /// A directory cannot be locked or written.
@@ -101,14 +103,14 @@ pub enum RestoreFailure {
         member: MemberId,
         /// Its directory.
         dir: PathBuf,
-        /// What happened.
+        /// The underlying error.
         source: RestoreError,
-        /// The directories that hold something now and must be deleted before another try.
+        /// The directories that now hold data, and must be deleted before a retry.
         written: Vec<PathBuf>,
     },
 }
 
-/// Reads a backup and checks all of it.
+/// Reads a backup and verifies all of it.
 ///
 /// # Errors
 /// [`RestoreFailure::Backup`].
@@ -118,8 +120,8 @@ pub fn read_backup(path: &Path) -> Result<Backup, RestoreFailure> {
     read.map_err(|source| RestoreFailure::Backup { path: path.to_owned(), source })
 }
 
-/// Restores the members with these configurations, all or nothing as far as the disks allow.
-/// Within a tokio runtime; blocks now and then.
+/// Restores the members with these configurations, atomically as far as the disks allow. Must run
+/// within a tokio runtime, and blocks at times.
 ///
 /// # Errors
 /// [`RestoreFailure`].
@@ -131,8 +133,8 @@ pub async fn restore(
     internal::restore_members(|| read_backup(path), configs, choice, Numbering::Kept).await
 }
 
-/// Like [`restore`], for a cluster that serves etcd's API: it continues a billion revisions after the
-/// backup, so that no client resumes in a different past. Keys keep their revisions.
+/// Like [`restore`], for a cluster that serves etcd's API: it continues a billion revisions after
+/// the backup, so that no client resumes in a diverged history. Keys keep their revisions.
 ///
 /// # Errors
 /// [`RestoreFailure`].
@@ -229,7 +231,7 @@ impl NewCluster {
     }
 }
 
-/// All must be members of one cluster, each with an id and a directory of its own.
+/// Checks that all configurations are members of one cluster, with distinct ids and directories.
 fn check_configs(configs: &[Config]) -> Result<(), RestoreFailure> {
     let wrong = |message: String| Err(RestoreFailure::Configuration(message));
     let Some(first) = configs.first() else {
@@ -308,8 +310,8 @@ fn identity(
     Ok(Identity { cluster_id, restore_epoch })
 }
 
-/// The upper part of a new cluster's id, which says of what it was restored: members that are restored
-/// apart from each other must begin with the same state, or they would never agree again.
+/// Returns the upper bits of a new cluster id, which identify the restored state. Members that are
+/// restored separately must begin with the same state, or they would diverge permanently.
 fn fingerprint(state: &State, restore_epoch: RestoreEpoch, numbering: Numbering) -> u64 {
     // 2^64 / the golden ratio: every bit of both numbers reaches the upper half.
     let mixed = state.hash().0 ^ restore_epoch.get().rotate_left(32);
@@ -317,19 +319,20 @@ fn fingerprint(state: &State, restore_epoch: RestoreEpoch, numbering: Numbering)
         ^ u64::from(numbering == Numbering::Raised)
 }
 
-/// What of a fingerprint is in an id that is drawn now.
+/// The bits of a fingerprint that go into a newly generated id.
 const FINGERPRINT_BITS: u64 = (1 << 21) - 1;
 
 fn fingerprint_of(id: ClusterId) -> u64 {
     id.get() >> 32
 }
 
-/// The first release drew ids of 64 bits, with the whole fingerprint.
+/// Whether `id` carries `fingerprint`. The first release generated 64-bit ids with the whole
+/// fingerprint.
 fn is_drawn_for(id: ClusterId, fingerprint: u64) -> bool {
     [fingerprint, fingerprint & FINGERPRINT_BITS].contains(&fingerprint_of(id))
 }
 
-/// An id of 53 bits: JavaScript has no larger whole numbers.
+/// Generates an id of 53 bits, the limit of JavaScript's integers.
 fn draw(fingerprint: u64, other_than: ClusterId) -> ClusterId {
     loop {
         let random = u64::from(rand::random::<u32>());

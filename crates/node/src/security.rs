@@ -1,6 +1,7 @@
-//! How a coordinator's connections are secured: one set of credentials for all of them, reloaded when it changes.
+//! TLS for a coordinator's connections: one set of credentials for all of them, reloaded when it
+//! changes.
 //!
-//! Owns who may connect as which account, and when the certificate chain expires.
+//! Owns the mapping from certificates to accounts, and the expiry times of the certificate chain.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -18,14 +19,16 @@ use tokio::time::sleep;
 
 use crate::config::ServerConfig;
 
-/// How often the files are read without a TLS connection, which would read them every second.
+/// How often the files are reloaded in the background. New TLS connections reload them as often as
+/// every second.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// See the module. A clone is a handle to the same.
+/// A cloneable handle to a coordinator's TLS credentials and authentication policy.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Security {
     secured: Option<Arc<Secured>>,
-    /// Whether others than this machine can connect, and nobody chose that they may do so without security.
+    /// Whether other machines can connect without TLS, although plain mode was not chosen
+    /// explicitly.
     is_exposed: bool,
 }
 
@@ -36,16 +39,17 @@ struct Secured {
     gate: Gate,
 }
 
-/// Who may do what on a connection, as the configuration says.
+/// The configured authentication policy for client connections.
 #[derive(Debug, Clone)]
 pub(crate) struct Gate {
-    /// Whether who has no account may do everything, until an administrator says what.
+    /// Whether callers without an account have every permission, until an administrator restricts
+    /// them.
     pub(crate) is_open: bool,
-    /// The account that may do everything.
+    /// The account that has every permission.
     pub(crate) admin: Option<AccountName>,
     /// How a certificate names its account.
     pub(crate) naming: Naming,
-    /// Where the accounts are, once this coordinator has a cluster.
+    /// The published state, which holds the accounts. Set once this coordinator has a cluster.
     pub(crate) published: Arc<OnceLock<Arc<Published>>>,
 }
 
@@ -53,14 +57,15 @@ pub(crate) struct Gate {
 #[derive(Debug)]
 pub(crate) struct Expiry {
     pub(crate) at: SystemTime,
-    /// Its lifetime, or the coordinator's certificate's if that is longer: a renewal on schedule would come too late.
+    /// The longer of this certificate's lifetime and that of the coordinator's own: a renewal on
+    /// schedule would come too late.
     pub(crate) lifetime: Duration,
     /// The CA's name. None: it is the coordinator's own certificate.
     pub(crate) ca: Option<String>,
 }
 
 impl Gate {
-    /// Everybody may do everything.
+    /// Returns a policy that allows everything.
     pub(crate) fn open() -> Self {
         Self { is_open: true, admin: None, naming: Naming::Auto, published: Arc::default() }
     }
@@ -82,7 +87,7 @@ impl Security {
     /// Reads the credentials. Blocks.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// Fails if the credentials are unreadable or invalid.
     pub(crate) fn open(server: &ServerConfig) -> Result<Self, TlsError> {
         let (config, listen) = (&server.security, &server.config.listen);
         let Some((members, warnings)) = server.open_certificates()? else {
@@ -104,7 +109,7 @@ impl Security {
         }
     }
 
-    /// What is wrong when anybody who reaches this coordinator may do everything. None: nothing is.
+    /// Returns a warning if other machines have unauthenticated full access by default.
     pub(crate) fn exposure(&self) -> Option<&'static str> {
         self.is_exposed.then_some(
             "anyone who can reach this coordinator can read and change everything without \
@@ -113,20 +118,21 @@ impl Security {
         )
     }
 
-    /// Lets clients and probes in: who shows no certificate may have a token.
+    /// Returns the acceptor and policy for clients and probes. A client certificate is optional,
+    /// since a token can replace it.
     ///
     /// # Errors
-    /// None for credentials that were read.
+    /// Does not fail for credentials that were loaded successfully.
     pub(crate) fn of_clients(&self) -> Result<(Acceptor, Gate), TlsError> {
         let Some(it) = &self.secured else { return Ok((Acceptor::plain(), Gate::open())) };
         let acceptor = Acceptor::of_anybody(it.mode, it.members.certificates().clone())?;
         Ok((acceptor.monitored(), it.gate.clone()))
     }
 
-    /// Lets other coordinators in.
+    /// Returns the acceptor for other coordinators.
     ///
     /// # Errors
-    /// None for credentials that were read.
+    /// Does not fail for credentials that were loaded successfully.
     pub(crate) fn of_peers(&self) -> Result<Acceptor, TlsError> {
         match &self.secured {
             None => Ok(Acceptor::plain()),
@@ -134,7 +140,7 @@ impl Security {
         }
     }
 
-    /// Connects to other coordinators. A handshake may take this long.
+    /// Returns the connector to other coordinators. `handshake_max` is the TLS handshake timeout.
     pub(crate) fn to_peers(&self, tcp: HttpConnector, handshake_max: Duration) -> Connector {
         let Some(it) = &self.secured else { return Connector::plain(tcp) };
         let connector = it.members.connector(tcp, handshake_max);
@@ -161,7 +167,7 @@ impl Security {
         chain.iter().enumerate().map(expiry).collect()
     }
 
-    /// Why the current files are ignored.
+    /// Returns why the current files were rejected at the last reload, if they were.
     pub(crate) fn refused(&self) -> Option<TlsError> {
         self.secured.as_ref()?.members.certificates().rejection()
     }

@@ -41,38 +41,38 @@ use crate::{
     vitals::Vitals,
 };
 
-/// How many calls of one connection may be cancelled before they are looked at; one more ends the
-/// connection with all its calls. A client may cancel all that it has at once, again and again, while
-/// this coordinator is busy; each costs less than a kibibyte until then.
+/// Maximum number of cancelled calls per connection that have not been accepted yet; one more
+/// closes the connection with all its calls. A client may repeatedly cancel all its calls while
+/// this coordinator is busy, and each costs less than 1 KiB until it is processed.
 const CANCELLED_MAX: usize = 100_000;
 
-/// How often a silent client is asked whether it is still there.
+/// Interval of HTTP/2 pings to an idle client.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// Calls of one connection at a time while there is nothing to serve.
+/// Maximum concurrent calls per connection while the cluster is forming.
 const FORMING_STREAMS_MAX: u32 = 100;
 
-/// Two metrics of one name: a mistake of the build, not of the configuration.
+/// Converts a duplicate metric name into a start error. It is a bug, not a configuration mistake.
 pub(crate) fn metrics_error(error: prometheus::Error) -> StartError {
     StartError::Config(error.to_string())
 }
 
-/// Certificates that cannot be used.
+/// Converts an error about unusable certificates into a start error.
 pub(crate) fn security_error(error: TlsError) -> StartError {
     StartError::Config(format!("security: {error}"))
 }
 
-/// Another handle to a socket, for a server that ends before the socket does.
+/// Duplicates a listener, for a temporary server that ends before the socket is closed.
 pub(crate) fn duplicate(listener: &TcpListener) -> io::Result<TcpListener> {
     TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
 }
 
-/// What is served, and what is counted meanwhile.
+/// The state shared by a node's servers, including the metrics registry.
 pub(crate) struct Servers {
     config: Arc<Config>,
     security: Security,
     metrics: Metrics,
     site: Site,
-    /// Where the page is. Empty: only this machine can reach it.
+    /// The URL of the web UI. Empty: only this machine can reach it.
     page: String,
     /// None: etcd's API is not served.
     etcd: Option<EtcdLimits>,
@@ -81,8 +81,8 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// Serves nothing yet. `http`: where metrics, the page and calls without gRPC are going to be served.
-    /// `memory_bytes`: `node.memory_bytes`.
+    /// Prepares the servers without starting them. `http` is the address of the metrics, the web UI
+    /// and the HTTP API. `memory_bytes` is `node.memory_bytes`.
     pub(crate) fn new(
         (config, memory_bytes): (&Config, Option<u64>),
         security: Security,
@@ -135,8 +135,8 @@ impl Servers {
         Ok(tokio::spawn(self.tasks.lasting("metrics server", until, serving)))
     }
 
-    /// Tells clients until `stop` what a coordinator waits for that is not part of a cluster yet. What
-    /// connects afterwards waits on the same socket for the next server.
+    /// Until `stop`, responds to clients with what this coordinator waits for before it is part of
+    /// a cluster. Later connections queue on the same socket for the next server.
     pub(crate) fn serve_forming(
         &self,
         waits_for: WaitsFor,
@@ -235,7 +235,7 @@ impl Servers {
     fn warn_of_few_descriptors(&self) {
         let (descriptors, configured) =
             (&self.budgets.descriptors, self.config.limits.connections_max);
-        // A little less than the default is still more than most need.
+        // A limit slightly below the default is still enough for most deployments.
         if descriptors.clients_max() < configured / 2 {
             tracing::warn!(
                 descriptors = descriptors.limit,
@@ -248,7 +248,7 @@ impl Servers {
     }
 }
 
-/// Who may use more than metrics and probes at this address.
+/// Builds the rules for access to everything but metrics and probes at the HTTP address.
 fn rules_of(config: &Config, http: SocketAddr, rules: &config::Http) -> Rules {
     let members = config.cluster.initial_members.iter().flat_map(|it| [&it.client, &it.peer]);
     let own = [config.client_address(), config.peer_address()];
@@ -260,7 +260,8 @@ fn rules_of(config: &Config, http: SocketAddr, rules: &config::Http) -> Rules {
     }
 }
 
-/// Where others find the page: at the host where clients find this coordinator. Empty: nowhere.
+/// Returns the URL of the web UI, on the host of the client address. Empty if others cannot reach
+/// it.
 fn page(config: &Config, http: SocketAddr, is_secured: bool) -> String {
     let Some(host) = http::name_of(&config.client_address()) else { return String::new() };
     let is_here = host == "localhost"

@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Observes and closes a connection from outside its task.
 #[derive(Debug, Default)]
 pub(crate) struct Control {
-    /// The address of the other side, for the log.
+    /// The remote address, for the log.
     pub(crate) from: Option<SocketAddr>,
     written_bytes: AtomicU64,
     is_closed: AtomicBool,
@@ -70,7 +70,7 @@ impl Control {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// The total that the socket has accepted.
+    /// Returns the total bytes that the socket has accepted.
     pub(crate) fn written_bytes(&self) -> u64 {
         self.written_bytes.load(Ordering::Relaxed)
     }

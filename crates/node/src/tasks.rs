@@ -1,7 +1,7 @@
 //! The tasks of one coordinator.
 //!
-//! Some last as long as the coordinator. When one of those ends by itself or panics, the coordinator could look well
-//! and do nothing, so it fails, and says which task it was.
+//! Critical tasks must run as long as the coordinator. If one exits or panics, the coordinator
+//! could appear healthy while doing nothing, so it fails and names the task.
 
 use std::{panic::AssertUnwindSafe, time::Duration};
 
@@ -13,10 +13,11 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerWaitFuture},
 };
 
-/// How long a better reason is waited for: what a task worked with may have failed before it.
+/// How long to wait for a root cause before blaming the task: one of its dependencies may have
+/// failed first.
 const REASON_MAX: Duration = Duration::from_secs(1);
 
-/// Starts tasks, and waits for their end. A clone is another handle.
+/// A cloneable handle that spawns tasks and waits for them to end.
 #[derive(Clone)]
 pub(crate) struct Tasks {
     tracker: TaskTracker,
@@ -25,7 +26,8 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// None yet. They last until `stop`; `failed` learns of one that does not.
+    /// Creates an empty set. Critical tasks must run until `stop`; an early exit is reported on
+    /// `failed`.
     pub(crate) fn new(stop: CancellationToken, failed: watch::Sender<Option<Fatal>>) -> Self {
         Self { tracker: TaskTracker::new(), stop, failed }
     }
@@ -38,7 +40,7 @@ impl Tasks {
         self.tracker.spawn(work)
     }
 
-    /// Starts a task that lasts as long as the coordinator.
+    /// Starts a critical task, which must run as long as the coordinator.
     pub(crate) fn spawn_lasting(
         &self,
         name: &'static str,
@@ -47,7 +49,8 @@ impl Tasks {
         self.tracker.spawn(self.lasting(name, self.stop.clone(), work));
     }
 
-    /// Work that lasts until `stop`, or as long as the coordinator.
+    /// Wraps a critical task. If it exits before `stop` or the coordinator's shutdown, the
+    /// coordinator fails with `name` as the cause.
     pub(crate) fn lasting(
         &self,
         name: &'static str,
@@ -76,17 +79,17 @@ impl Tasks {
         }
     }
 
-    /// No more are waited for than those that were started.
+    /// Closes the set, so that `wait` returns once all tasks have ended.
     pub(crate) fn close(&self) {
         self.tracker.close();
     }
 
-    /// Waits until all have ended, once it is closed.
+    /// Waits until the set is closed and all tasks have ended.
     pub(crate) fn wait(&self) -> TaskTrackerWaitFuture<'_> {
         self.tracker.wait()
     }
 
-    /// How many have not ended.
+    /// Returns the number of running tasks.
     pub(crate) fn len(&self) -> usize {
         self.tracker.len()
     }

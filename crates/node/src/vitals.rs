@@ -1,6 +1,7 @@
-//! How the members are doing, for those who watch.
+//! Health data of the members, for monitoring.
 //!
-//! Each member tells its own, and the one that is asked asks the others. Must not know who watches.
+//! Each member reports its own, and the member that receives a request queries the others. This
+//! module must not know who consumes the data.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -15,15 +16,15 @@ use crate::{
     other_members::{OtherMembers, takes_part},
 };
 
-/// How long a member may take to answer.
+/// Timeout for each member's response.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// See the module. A clone is a handle to the same.
+/// A cloneable handle that collects the health data of this member and the others.
 #[derive(Debug, Clone)]
 pub(crate) struct Vitals {
     others: OtherMembers,
     data_dir: PathBuf,
-    /// Where this coordinator's page is. Empty: only this machine can reach it.
+    /// The URL of this coordinator's web UI. Empty: only this machine can reach it.
     page: String,
 }
 
@@ -32,7 +33,7 @@ impl Vitals {
         Self { others: OtherMembers::new(coordinator), data_dir, page }
     }
 
-    /// Those of all members that take part, by id.
+    /// Returns the health data of all voters and learners, ordered by id.
     pub(crate) async fn of_all(&self) -> Vec<v1::MemberVitals> {
         let coordinator = &self.others.coordinator;
         let members = members::list(&coordinator.view());
@@ -62,7 +63,7 @@ impl Introspection for Vitals {
         let coordinator = &self.others.coordinator;
         let (status, view) = (coordinator.status(), coordinator.view());
         let data_dir = self.data_dir.clone();
-        // A disk that hangs holds up a thread for blocking work, and not this one.
+        // A hung disk must block a thread of the blocking pool, not the runtime.
         let space =
             tokio::task::spawn_blocking(move || quorate_platform::disk_space(&data_dir)).await;
         let space = space.ok().and_then(Result::ok).unwrap_or_default();
@@ -81,7 +82,7 @@ impl Introspection for Vitals {
     }
 }
 
-/// A role on the wire.
+/// Converts a role to its wire form.
 pub(crate) fn role(role: Role) -> v1::MemberRole {
     match role {
         Role::Leader => v1::MemberRole::Leader,
@@ -91,7 +92,7 @@ pub(crate) fn role(role: Role) -> v1::MemberRole {
     }
 }
 
-/// The leader's id on the wire.
+/// Converts the leader's id to its wire form, in which 0 means no leader.
 pub(crate) fn leader_id(leader: Option<MemberId>) -> u64 {
     leader.map_or(0, MemberId::get)
 }

@@ -1,4 +1,4 @@
-//! The calls of a [`Coordinator`] that change who leads and who the members are.
+//! The methods of [`Coordinator`] that transfer leadership and change the membership.
 
 use std::time::Duration;
 
@@ -12,14 +12,15 @@ use crate::{
     members::{MemberChange, MemberInfo},
 };
 
-/// How often a leadership transfer is repeated after its target has lost the election.
+/// How many times a leadership transfer is retried after its target has lost the election.
 const TRANSFER_RETRIES: usize = 2;
 
 impl Coordinator {
-    /// Hands leadership to `target` (None: the most up-to-date voter) and waits until it leads.
+    /// Transfers leadership to `target` (`None`: the most up-to-date voter), and waits until it
+    /// leads.
     ///
     /// # Errors
-    /// [`Unanswered`] when it does not lead by the deadline.
+    /// Fails with [`Unanswered`] if the target does not lead by the deadline.
     pub async fn transfer_leader(
         &self,
         target: Option<MemberId>,
@@ -52,7 +53,7 @@ impl Coordinator {
                 Err(error) if error.is_worth_another_try() => error,
                 answer => return answer,
             };
-            // Leadership was just changing, perhaps as asked.
+            // Leadership was changing, perhaps to the requested target.
             if target.is_some_and(|target| !self.is_voter(target)) || Instant::now() >= patience {
                 return Err(refused);
             }
@@ -60,12 +61,12 @@ impl Coordinator {
         }
     }
 
-    /// Changes who the members are, and waits until it is done. The same change twice is the same
-    /// as once. `origin` is kept with the revisions that it makes.
+    /// Changes the membership, and waits until the change is complete. Idempotent. `origin` is
+    /// stored with the resulting revisions.
     ///
     /// # Errors
-    /// [`Unanswered`] when it was not done by the deadline, or nobody leads; a change that must not
-    /// be made is a [`Rejection`] and changes nothing.
+    /// Fails with [`Unanswered`] if the change is not complete by the deadline, or there is no
+    /// leader. A change that is not allowed returns a `Rejection` and changes nothing.
     pub async fn change_members(
         &self,
         change: &MemberChange,
@@ -87,7 +88,7 @@ impl Coordinator {
                 answer => return answer,
             };
             begun |= fate == Fate::Unknown;
-            // Leadership was just changing, perhaps so that the member that led can be removed.
+            // Leadership was changing, perhaps so that the former leader can be removed.
             if given_up {
                 let fate = if begun { Fate::Unknown } else { Fate::NotApplied };
                 return Err(Unanswered::Unavailable { fate, leader, message });

@@ -1,20 +1,20 @@
-//! Faults that tests plant in a running coordinator. No release build has them.
+//! Faults that tests inject into a running coordinator. Release builds do not include them.
 
 use super::Node;
 
-/// What goes wrong.
+/// A fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// Consensus panics.
     ConsensusPanics,
-    /// Consensus ends by itself.
+    /// Consensus stops unexpectedly.
     ConsensusEnds,
-    /// A task does not end when it is asked to.
+    /// A task ignores the shutdown signal.
     TaskHangs,
 }
 
 impl Node {
-    /// Makes this happen.
+    /// Injects `fault` into this coordinator.
     pub async fn plant(&self, fault: Fault) {
         let ended = match fault {
             Fault::ConsensusPanics => {

@@ -25,7 +25,7 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// See the fields.
+    /// Bundles the peer socket with the optional client and HTTP sockets.
     #[must_use]
     pub fn new(peer: TcpListener, client: Option<TcpListener>, http: Option<TcpListener>) -> Self {
         Self { peer, client, http }
@@ -58,7 +58,7 @@ pub async fn serve(
 /// Checks the certificate files as a starting coordinator does. Also returns warnings. None: there is no TLS. Blocks.
 ///
 /// # Errors
-/// Why no cluster can form with them.
+/// Fails if no cluster could form with these certificates.
 pub fn open_certificates(
     server: &ServerConfig,
 ) -> Result<Option<(Members, Vec<String>)>, TlsError> {
@@ -72,13 +72,14 @@ pub fn routes(node: &Node) -> Routes {
     node.routes.clone()
 }
 
-/// What the node waits for before it is ready: text that completes "waiting for". None: it is ready.
+/// Returns a receiver of what the node waits for before it is ready, as text that completes
+/// "waiting for". `None`: it is ready.
 #[must_use]
 pub fn pending(node: &Node) -> watch::Receiver<Option<&'static str>> {
     node.coordinator.pending().subscribe()
 }
 
-/// The first part of a graceful stop: passes on the member's vote and leadership.
+/// Performs the first part of a graceful stop: transfers the member's vote and leadership.
 pub async fn leave(replica: &Replica) {
     replica.leave().await;
 }

@@ -21,7 +21,7 @@ use crate::{
     transport::{seed, server},
 };
 
-/// What a node starts with.
+/// The inputs for starting a node with seeds.
 pub(super) struct Start<'a> {
     pub(super) server: &'a ServerConfig,
     pub(super) security: &'a Security,
@@ -30,7 +30,7 @@ pub(super) struct Start<'a> {
 }
 
 impl Start<'_> {
-    /// Founds, joins or rejoins. The data of a member that was removed is set aside first.
+    /// Founds, joins or rejoins a cluster. The data of a removed member is archived first.
     pub(super) async fn discover(
         &self,
         seeds: &Seeds,

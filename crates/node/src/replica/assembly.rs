@@ -1,4 +1,4 @@
-//! What stands between callers, peers and openraft, put together.
+//! Wires up the components and background tasks around openraft.
 
 use std::{
     sync::{Arc, atomic::AtomicU64},
@@ -35,11 +35,12 @@ use crate::{
     session::{self, Sessions},
 };
 
-/// More entries in flight than this gain nothing: what waits is batched.
+/// Maximum log entries in flight per lane. More would gain nothing, since queued commands are
+/// batched.
 const ENTRIES_IN_FLIGHT: usize = 4;
 
 impl Replica {
-    /// Starts everything that stands between callers, peers and openraft.
+    /// Starts all components between callers, peers and openraft.
     pub(super) fn start_parts(
         &self,
         raft: Raft,
@@ -137,7 +138,8 @@ impl Replica {
         }
     }
 
-    /// Replaces a leader that is gone or cannot serve, whether it is this member or another.
+    /// Starts the tasks that replace a failed or unfit leader, whether it is this member or
+    /// another.
     fn supervise_leaders(&self, members: &Members) -> Arc<Leaderless> {
         let (tasks, stop, heard) = (&self.tasks, &self.stop, self.heard.clone());
         let succession = Succession {
@@ -176,7 +178,7 @@ impl Replica {
         })
     }
 
-    /// Follows members to other addresses.
+    /// Starts the task that tracks address changes of members.
     fn keep_addresses(&self, members: &Members) {
         let own = match &self.seeded {
             Some(seeded) => seeded.context.own.subscribe(),

@@ -37,7 +37,7 @@ impl Applicant {
     /// Opens the storage. Blocks. `peer` and `client` are the addresses of the bound sockets.
     ///
     /// # Errors
-    /// [`StartError`].
+    /// Fails with [`StartError`] if the storage cannot be opened or belongs to another cluster.
     pub fn open(
         config: Config,
         seeds: Seeds,
@@ -56,14 +56,16 @@ impl Applicant {
         Ok(Self { config, environment, storage, discovery })
     }
 
-    /// With the memory that it may use, so that a leader can refuse it if the data does not fit.
+    /// Sets the memory that this coordinator may use, so that a leader can reject it if the data
+    /// does not fit.
     #[must_use]
     pub fn with_memory(self, bytes: u64) -> Self {
         self.discovery.set_memory(bytes);
         self
     }
 
-    /// What other coordinators with seeds call, before and after it is a member.
+    /// Returns the service that other coordinators with seeds call, both before and after this one
+    /// is a member.
     #[must_use]
     pub fn service(&self) -> Arc<dyn Seed> {
         self.discovery.context.state.clone()
@@ -72,7 +74,8 @@ impl Applicant {
     /// Founds, joins or rejoins the cluster. `waits_for` receives the reason of each delay.
     ///
     /// # Errors
-    /// The storage is closed. After [`BootstrapError::Removed`], start again with an empty disk.
+    /// Fails if this coordinator cannot become a member; the storage is then closed. After
+    /// [`BootstrapError::Removed`], start again with an empty disk.
     pub async fn discover(self, waits_for: &watch::Sender<String>) -> Result<Replica, StartError> {
         let Self { mut config, environment, storage, discovery } = self;
         let member = match discovery.run(waits_for).await {
@@ -85,7 +88,7 @@ impl Applicant {
         let own = member.context.own.borrow().clone();
         config.node.id = member.identity.member_id;
         (config.advertise.peer, config.advertise.client) = (own.peer, own.client);
-        // Members that moved are looked for at these addresses.
+        // These addresses are searched for members that have moved.
         config.cluster.join = member.context.seeds.distinct();
         let mut replica = Replica::over(storage, config, environment);
         replica.seeded = Some(member);
@@ -98,8 +101,8 @@ impl Applicant {
 }
 
 impl Replica {
-    /// Starts enrollment and the autopilot. A founder writes the first membership: each one does, and
-    /// before it votes, so that founding does not depend on any one of them.
+    /// Starts enrollment and the autopilot. Every founder writes the initial membership before it
+    /// votes, so that founding does not depend on any single one of them.
     pub(super) async fn start_seeded(
         &self,
         seeded: &SeededMember,

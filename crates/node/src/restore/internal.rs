@@ -13,12 +13,12 @@ use super::{
 };
 use crate::{bootstrap::members_hash, config::Config};
 
-/// At which revision the new cluster continues.
+/// The revision at which the new cluster continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Numbering {
-    /// At the one that was saved.
+    /// The saved revision.
     Kept,
-    /// A billion later, for etcd's clients.
+    /// The saved revision plus one billion, for etcd's clients.
     Raised,
 }
 

@@ -1,6 +1,7 @@
 //! The data of a stopped member, as the source of a backup or of a new cluster after quorum loss.
 //!
-//! Invariant: the directory stays locked from the moment it was read, so no coordinator changes it meanwhile.
+//! Invariant: the directory stays locked from the moment it was read, so no coordinator can change
+//! it in the meantime.
 
 use std::{
     io,
@@ -63,7 +64,7 @@ pub struct RunningMember {
     pub revision: Revision,
 }
 
-/// The locked data directory of a stopped member, and all that it holds.
+/// The locked data directory of a stopped member, and its contents.
 #[derive(Debug)]
 pub struct Survivor {
     dir: DataDir,
@@ -85,25 +86,25 @@ impl Survivor {
         Ok(Self { dir: DataDir::lock(path)?, contents })
     }
 
-    /// Who it is.
+    /// Returns the member's stored identity.
     #[must_use]
     pub fn identity(&self) -> &NodeIdentity {
         &self.contents.identity
     }
 
-    /// The revision after its last log entry.
+    /// Returns the revision after the member's last log entry.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.contents.state.revision()
     }
 
-    /// Why it may not start as it is, if it was removed.
+    /// Returns the recorded reason why the member may not restart, if it was removed.
     #[must_use]
     pub fn removal(&self) -> Option<&str> {
         self.contents.removal.as_deref()
     }
 
-    /// A backup of its state.
+    /// Converts the member's state into a backup.
     #[must_use]
     pub fn into_backup(self) -> BackupPieces {
         let origin = Origin {
@@ -114,7 +115,8 @@ impl Survivor {
         BackupPieces::new(self.contents.state, origin)
     }
 
-    /// Asks its peers whether they run. Peers with TLS respond only to the certificate in `server`.
+    /// Probes the member's peers, and returns those that are running. Peers with TLS respond only
+    /// to the certificate in `server`.
     ///
     /// # Errors
     /// [`SurvivorError::Security`].
@@ -142,7 +144,8 @@ impl Survivor {
         Ok(futures::future::join_all(asked).await.into_iter().flatten().collect())
     }
 
-    /// Whether its cluster has a quorum once this member starts again next to the `running` ones.
+    /// Whether the cluster would have a quorum if this member restarted and joined the `running`
+    /// ones.
     #[must_use]
     pub fn has_quorum_with(&self, running: &[RunningMember]) -> bool {
         let me = self.removal().is_none().then_some(self.identity().member_id);
@@ -153,7 +156,8 @@ impl Survivor {
         configs.all(|voters| 2 * voters.iter().filter(is_up).count() > voters.len())
     }
 
-    /// Makes it the only member of a new cluster, under its id. Also returns the archive of the old data.
+    /// Makes this member the only one of a new cluster, under the same member id. Also returns the
+    /// archive of the old data.
     ///
     /// # Errors
     /// [`SurvivorError`].

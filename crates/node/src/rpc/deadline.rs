@@ -1,4 +1,4 @@
-//! When a request must be answered.
+//! Derives a request's deadline from the caller's timeout.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use crate::config::Limits;
 
-/// A coordinator answers a little before the caller gives up, so that the caller learns what
-/// became of its request: this share of the time it gave, but at most [`MARGIN_MAX`].
+/// A coordinator responds slightly before the caller times out, so that the caller learns the
+/// outcome. The margin is the timeout divided by this, but at most [`MARGIN_MAX`].
 const MARGIN_SHARE: u32 = 10;
 const MARGIN_MAX: Duration = Duration::from_millis(50);
 
@@ -17,7 +17,7 @@ pub(crate) fn of(headers: &HeaderMap, limits: &Limits) -> Instant {
     Instant::now() + allowed(timeout(headers), limits)
 }
 
-/// How long a request may take whose caller has this timeout, or none.
+/// Returns how long a request may take, given the caller's timeout, if any.
 pub(crate) fn allowed(timeout: Option<Duration>, limits: &Limits) -> Duration {
     let most = Duration::from_millis(limits.deadline_ms_max);
     match timeout {

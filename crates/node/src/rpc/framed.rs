@@ -26,7 +26,8 @@ const PREFIX_BYTES: usize = 5;
 #[derive(Clone)]
 struct Framed(Arc<Mutex<Option<Body>>>);
 
-/// A handler's response with these messages. It is empty until [`unwrap`] is applied to it.
+/// Returns a handler's response that streams `messages`. It is empty until [`unwrap`] is applied to
+/// it.
 pub(crate) fn respond<M: Message + 'static>(
     messages: impl Stream<Item = Result<M, Status>> + Send + 'static,
     share: &Share,
@@ -39,7 +40,7 @@ pub(crate) fn respond<M: Message + 'static>(
     response
 }
 
-/// Gives a response of [`respond`] its body.
+/// Installs the real body in a response built by [`respond`].
 pub(crate) fn unwrap(response: &mut http::Response<Body>) {
     if let Some(body) = response.extensions_mut().remove().and_then(|Framed(it)| it.lock().take()) {
         *response.body_mut() = body;

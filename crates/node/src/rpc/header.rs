@@ -1,4 +1,5 @@
-//! Response headers: who answered, and from which point of the one order of changes.
+//! Response headers: the responding member, and the response's position in the total order of
+//! changes.
 
 use quorate_core::MemberId;
 use quorate_proto::convert::Header;
@@ -6,7 +7,7 @@ use quorate_storage::View;
 
 use crate::coordinator::{Committed, Coordinator};
 
-/// Of an answer that was read from a view.
+/// Returns the header of a response that was read from `view`.
 pub(crate) fn of_view(member_id: MemberId, view: &View) -> Header {
     let identity = view.state.identity();
     Header {
@@ -19,7 +20,7 @@ pub(crate) fn of_view(member_id: MemberId, view: &View) -> Header {
     }
 }
 
-/// Of the answer to a write: as of its log entry.
+/// Returns the header of a write's response, as of its log entry.
 pub(crate) fn of_write(coordinator: &Coordinator, committed: &Committed) -> Header {
     Header {
         revision: committed.outcome.revision,

@@ -1,7 +1,6 @@
-//! What all gRPC calls have in common: the deadline, the header and the memory of the response, and
-//! the status when there is no response.
+//! Code shared by all gRPC calls: deadlines, response headers, response memory and error statuses.
 //!
-//! Used by the services and by change streams. Must not know any service.
+//! Used by the services and by change streams. This module must not depend on any service.
 
 pub(crate) mod deadline;
 pub(crate) mod framed;

@@ -1,4 +1,4 @@
-//! What a caller is told when a read or write has no answer, or was rejected.
+//! The gRPC statuses of failed or rejected reads and writes.
 
 use std::time::Duration;
 
@@ -11,20 +11,20 @@ use crate::{
     planner::NoPlan,
 };
 
-/// When to ask again who found no place to have something planned.
+/// The retry delay when the planner is at capacity.
 const PLAN_AGAIN: Duration = Duration::from_secs(1);
 
-/// The status of a read without an answer. It applied nothing, whatever happened.
+/// Returns the status of a failed read. Its outcome is always "not applied".
 pub(crate) fn read(unanswered: &Unanswered) -> Status {
     details(unanswered).with_outcome(WriteOutcome::NotApplied).into()
 }
 
-/// The status of a write without an outcome: says whether it was applied.
+/// Returns the status of a failed write, which says whether it may have been applied.
 pub(crate) fn write(unanswered: &Unanswered) -> Status {
     details(unanswered).into()
 }
 
-/// The status when nothing was planned. Nothing was applied.
+/// Returns the status for a failure to plan. Nothing was applied.
 pub(crate) fn plan(no_plan: NoPlan) -> Status {
     let details = |reason| ErrorDetails::new(reason, no_plan.to_string());
     match no_plan {

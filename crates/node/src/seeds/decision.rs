@@ -17,7 +17,7 @@ const RECOVERY: &str = "If a majority of its voters has lost its data, stop a su
 /// What to do next.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Step {
-    /// The text completes "waiting for".
+    /// Wait for the given reason, a text that completes "waiting for".
     Wait(String),
     /// All seeds are empty: accept this plan if a later round proposes it again.
     Propose(FoundingPlan),
@@ -68,7 +68,8 @@ impl Round<'_> {
         }
     }
 
-    /// The seeds, if each is a different coordinator and responds at the address that it states.
+    /// Returns the seeds' responses, if each is a distinct coordinator and responds at its
+    /// advertised address. Otherwise returns the reason to wait.
     pub(super) fn verified_seeds(&self) -> Result<Vec<&ProbeResponse>, String> {
         let missing = self.unreachable(self.seeds.iter());
         if !missing.is_empty() {
@@ -140,7 +141,8 @@ impl Round<'_> {
 
     fn join(&self, cluster: ClusterId) -> Step {
         let members = || self.reached().filter(|(_, state)| state.cluster_id == cluster.get());
-        // A leader that has lost its quorum still sends heartbeats, so its own view counts.
+        // A leader that has lost its quorum still sends heartbeats, so trust its own report over
+        // those of its followers.
         let leads = |at: &str| self.at(at).is_none_or(|leader| !leader.leader_address.is_empty());
         let mut leaders = members().map(|(_, state)| &state.leader_address);
         match leaders.find(|leader| !leader.is_empty() && leads(leader)) {
@@ -208,7 +210,7 @@ impl Round<'_> {
         self.responses.get(address)?.as_ref().ok()
     }
 
-    /// Those of the addresses that failed, with the reasons.
+    /// Lists the given addresses whose probe failed, with the errors.
     fn unreachable<'a>(&self, addresses: impl Iterator<Item = &'a String>) -> String {
         join(addresses.filter_map(|address| {
             Some(format!("{address} ({})", self.responses.get(address)?.as_ref().err()?))

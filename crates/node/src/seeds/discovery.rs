@@ -31,7 +31,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const LOG_AFTER: Duration = Duration::from_secs(3);
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// The startup phase in which a coordinator with seeds founds, joins or rejoins its cluster.
 pub(crate) struct Discovery {
     pub(crate) context: Arc<Context>,
     storage: Storage,
@@ -85,12 +85,12 @@ impl Discovery {
         Ok(discovery)
     }
 
-    /// Sets the memory that this coordinator tells others.
+    /// Sets the memory limit that this coordinator reports to others.
     pub(crate) fn set_memory(&self, bytes: u64) {
         self.context.state.update(|state| state.memory_bytes = bytes);
     }
 
-    /// Returns when this coordinator is a member. `waits_for` receives the reason of each delay.
+    /// Waits until this coordinator is a member. `waits_for` receives the reason for each delay.
     pub(crate) async fn run(
         &self,
         waits_for: &watch::Sender<String>,
@@ -156,7 +156,8 @@ impl Discovery {
         Ok(SeededMember { identity, founders: None, context: self.context.clone() })
     }
 
-    /// Starts the founding record anew. It outlasts the data, so a leader can tell who asks to join again.
+    /// Resets the founding record and returns the removal error. The record outlives the archived
+    /// data, so that a leader can recognize a former member that asks to join again.
     fn removed(&self, identity: &NodeIdentity, message: String) -> BootstrapError {
         let stored = self.update_record(|record| {
             (record.token, record.plan) = ((self.draw)(), None);
@@ -192,7 +193,7 @@ impl Discovery {
         round.decide()
     }
 
-    /// Also finds out which seed this coordinator is.
+    /// Probes all seeds, and detects which of them is this coordinator.
     async fn probe_seeds(&self) -> Responses {
         let responses = self.probe(self.context.seeds.distinct()).await;
         let process = self.context.state.get().process;

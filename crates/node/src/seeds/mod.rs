@@ -19,7 +19,7 @@
 //! - A member id belongs to one data directory: a founder's through its token, a learner's through
 //!   the leader's enrollment. A wiped coordinator is always a new member.
 //!
-//! The leader's part is in `consensus::membership`. Must not know about sockets.
+//! The leader's side is in `consensus::membership`. This module must not know about sockets.
 
 mod announcer;
 mod decision;
@@ -51,12 +51,12 @@ use crate::{
 /// A coordinator with seeds that has become a member.
 pub(crate) struct SeededMember {
     pub(crate) identity: NodeIdentity,
-    /// The first voters, if it is one of them and its log is still empty.
+    /// The initial voters, if this member is one of them and its log is still empty.
     pub(crate) founders: Option<Vec<Member>>,
     pub(crate) context: Arc<Context>,
 }
 
-/// What discovery and the running member share.
+/// State shared by discovery and the running member.
 pub(crate) struct Context {
     pub(crate) seeds: Seeds,
     pub(crate) state: Arc<SeedState>,
@@ -76,7 +76,8 @@ impl Context {
         self.is_seed.load(Ordering::Relaxed)
     }
 
-    /// Updates this coordinator's addresses. `seed`: the one at which it found itself.
+    /// Updates this coordinator's addresses. `seed` is the seed address at which it reached itself,
+    /// if any.
     fn locate(&self, seed: Option<&str>) {
         self.is_seed.store(seed.is_some(), Ordering::Relaxed);
         let own = self.endpoints.addresses(seed, self.seeds.addresses.is_empty());
@@ -88,7 +89,7 @@ impl Context {
     }
 }
 
-/// What a coordinator knows of its own addresses without asking.
+/// The addresses that a coordinator knows without probing: configured and bound.
 #[derive(Debug, Clone)]
 pub(crate) struct Endpoints {
     pub(crate) advertise: Advertise,

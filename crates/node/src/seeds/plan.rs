@@ -6,7 +6,8 @@ use quorate_proto::v1::{self, FoundingPlan, ProbeResponse};
 
 use crate::{bootstrap::fnv1a, config::Member};
 
-/// The plan for these seeds, whatever their order. Ids follow the order of the peer addresses.
+/// Returns the plan for these seeds, independent of their order. Ids follow the order of the peer
+/// addresses.
 pub(super) fn of(mut seeds: Vec<&ProbeResponse>) -> FoundingPlan {
     seeds.sort_by_key(|seed| &seed.peer_address);
     let mut plan = FoundingPlan::default();

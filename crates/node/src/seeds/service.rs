@@ -25,12 +25,13 @@ use crate::{
 /// Maximum number of known members. One is enough to prevent founding.
 const KNOWN_MEMBERS_MAX: usize = 16;
 
-/// What this coordinator reports to others.
+/// The state that this coordinator reports in response to probes.
 pub(crate) struct SeedState {
     state: Mutex<ProbeResponse>,
     /// Peer addresses of members that probed this coordinator before it was a member.
     known_members: Mutex<BTreeSet<String>>,
-    /// Passed on to every new member, so that it outlasts the disk that was recovered.
+    /// The clusters that this one has replaced. Passed to every new member, so that the list
+    /// outlives the recovered disk.
     pub(super) former_clusters: Mutex<Vec<ClusterId>>,
     members: OnceLock<Members>,
     client: Arc<SeedClient>,
@@ -48,7 +49,8 @@ impl SeedState {
         }
     }
 
-    /// From now on it reports the leader and removals, and enrolls others while it leads.
+    /// Attaches the running member. From now on, probes report the leader and removals, and
+    /// enrollments are served while it leads.
     pub(crate) fn attach(&self, members: Members) {
         self.members.get_or_init(|| members);
     }
@@ -61,7 +63,7 @@ impl SeedState {
         change(&mut self.state.lock());
     }
 
-    /// A probe from this coordinator.
+    /// Builds a probe request from this coordinator.
     pub(super) fn request(&self) -> v1::ProbeRequest {
         let (state, mut request) = (self.state.lock(), v1::ProbeRequest::default());
         request.cluster_name.clone_from(&state.cluster_name);

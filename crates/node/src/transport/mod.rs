@@ -1,8 +1,8 @@
 //! The transport between coordinators.
 //!
-//! Owns the [`Transport`] and [`Peer`] traits and the gRPC implementation behind them. A
-//! coordinator serves its peers through the same [`Peer`] trait that it calls them by, so that a
-//! simulated network can stand between two of them without a socket.
+//! Owns the [`Transport`] and `Peer` traits and their gRPC implementation. `Peer` is both the
+//! client and the server interface, so a simulated network can connect two coordinators without
+//! sockets.
 //!
 //! Invariants: messages on one append or forward stream arrive in order, or the stream ends with an
 //! error; every unary call has a deadline. This module must not interpret the messages.

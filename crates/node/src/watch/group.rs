@@ -1,10 +1,10 @@
 //! Shares encoded messages among subscribers with the same `Lens` (filter and options).
 //!
-//! Caught-up subscribers all stand at the same revision, so one slice serves all of them: the
-//! first one takes it, the others are handed the same bytes. Invariants: slices are kept only
-//! while there is somebody to share them with, at most [`SLICES_MAX`] per group and
-//! [`KEPT_BYTES_MAX`] over all groups; a slice is a function of lens and history (and of the roles of
-//! the lens's viewer), so it does not matter who took it.
+//! Caught-up subscribers are all at the same revision, so one slice serves them all: the first
+//! encodes it, and the others reuse its bytes. Invariants: slices are cached only while a group has
+//! several subscribers, at most `SLICES_MAX` per group and `KEPT_BYTES_MAX` over all groups. A
+//! slice depends only on the lens, the history and the roles of the lens's viewer, so it does not
+//! matter which subscriber encoded it.
 
 use std::{
     collections::{HashMap, VecDeque},

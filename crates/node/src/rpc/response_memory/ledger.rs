@@ -1,4 +1,4 @@
-//! Who holds memory for responses, who waits for it, and which readers are too slow. It has no clock and no IO.
+//! Accounts for response memory: claims, waiters and slow readers. It has no clock and no IO.
 //!
 //! Invariant: waiters of a pool are served in the order of its fair queue, so smaller responses cannot starve a large one.
 
@@ -10,14 +10,15 @@ use crate::{
 };
 
 const POOL_BYTES_MIN: usize = 8 << 20;
-/// Responses that may wait for one pool.
+/// Maximum number of responses that wait for one pool.
 const WAITING_MAX: usize = 1 << 16;
 
-/// What a reader must accept per tick while its pool is short: 256 KiB/s.
+/// Minimum bytes that a reader must accept per tick while its pool is short: 256 KiB/s.
 const TICK_BYTES_MIN: u64 = 64 << 10;
-/// How far it may fall behind that rate: 3 s.
+/// How far a reader may fall behind that rate: 3 s.
 const GRACE_TICKS: u64 = 12;
-/// The same while responses without a reservation fill the pool on their own, since those cannot be held back: 1 s.
+/// The shorter grace while unreserved responses alone fill the pool, since backpressure cannot hold
+/// those back: 1 s.
 const URGENT_GRACE_TICKS: u64 = 4;
 /// While its pool is short, a message must also be sent within 20 s plus 1 s per MiB. Otherwise other traffic on the
 /// connection could hide a stream that is not read.
@@ -46,23 +47,23 @@ pub(super) struct Claim {
     pub(super) stage: Stage,
 }
 
-/// How far a response is.
+/// The stage of a response that holds a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// It is being built, which is not up to its reader.
+    /// Being built, so a delay is not the reader's fault.
     Reserved,
-    /// It waits for its reader.
+    /// Waiting for the client to read it.
     Sending,
-    /// The same, and it never had a reservation.
+    /// Like `Sending`, but the response never had a reservation.
     SendingUnreserved,
 }
 
-/// See the module. A `W` notifies a waiter.
+/// The accounts of all pools, with their claims and readers. A `W` notifies a waiter.
 #[derive(Debug)]
 pub(super) struct Ledger<W> {
     /// Indexed by [`Pool`].
     pools: [Account<W>; 3],
-    /// Each with the tick at which it was added.
+    /// The claims by id, each with the tick at which it was added.
     claims: BTreeMap<u64, (Claim, u64)>,
     added: u64,
     now: u64,
@@ -74,7 +75,7 @@ pub(super) struct Ledger<W> {
 struct Account<W> {
     bytes_max: usize,
     used: usize,
-    /// The waiter whose turn it is.
+    /// The waiter at the head of the queue.
     first: Option<(Claim, W)>,
     queue: FairQueue<(Claim, W)>,
 }
@@ -83,7 +84,7 @@ struct Account<W> {
 struct Reader {
     connection: Arc<Control>,
     written_bytes: u64,
-    /// How far it is behind the minimum rate.
+    /// How far the reader is behind the minimum rate.
     lag_bytes: u64,
     idle_ticks: u64,
     /// The age of its oldest unsent message.
@@ -94,7 +95,7 @@ struct Reader {
 }
 
 impl<W> Ledger<W> {
-    /// For a coordinator with this much memory.
+    /// Sizes the pools for a coordinator with `memory_bytes` of memory.
     pub(super) fn new(memory_bytes: usize) -> Self {
         let pools = [32, 16, 8].map(|divisor| Account {
             bytes_max: (memory_bytes / divisor).max(POOL_BYTES_MIN),
@@ -115,7 +116,7 @@ impl<W> Ledger<W> {
         !pool.has_waiters() && pool.fits(claim.bytes)
     }
 
-    /// Returns the id of the claim.
+    /// Charges a claim to its pool, and returns its id.
     pub(super) fn add(&mut self, claim: Claim) -> u64 {
         self.pools[claim.pool as usize].used += claim.bytes;
         self.added += 1;
@@ -123,7 +124,7 @@ impl<W> Ledger<W> {
         self.added
     }
 
-    /// Returns whether anybody waits for the memory.
+    /// Releases a claim. Returns whether its pool has waiters.
     pub(super) fn remove(&mut self, id: u64) -> bool {
         let Some((claim, _)) = self.claims.remove(&id) else { return false };
         let pool = &mut self.pools[claim.pool as usize];
@@ -137,7 +138,7 @@ impl<W> Ledger<W> {
         drop(queue.push(flow, claim.bytes as u64, (claim, waiter)));
     }
 
-    /// Takes a waiter whose turn it is and whose claim fits.
+    /// Removes a waiter that is at the head of its queue and whose claim fits.
     pub(super) fn dequeue(&mut self, has_left: impl Fn(&W) -> bool) -> Option<(Claim, W)> {
         self.pools.iter_mut().find_map(|pool| {
             while pool.first.as_ref().is_none_or(|(_, waiter)| has_left(waiter)) {
@@ -155,8 +156,8 @@ impl<W> Ledger<W> {
         }
     }
 
-    /// Advances time. Returns the connections to close: those that have stalled, and of the slow ones as few as free the
-    /// memory that is needed.
+    /// Advances time by one tick. Returns the connections to close: all stalled ones, and the
+    /// fewest slow ones that free the needed memory.
     pub(super) fn tick(&mut self) -> Vec<Arc<Control>> {
         self.now += 1;
         let unreserved = self.observe();
@@ -221,7 +222,7 @@ impl<W> Account<W> {
         self.used + bytes.min(self.bytes_max / 4 * 3) <= self.bytes_max
     }
 
-    /// What must be freed for all waiters to fit.
+    /// Returns the bytes that must be freed for all waiters to fit.
     fn shortfall(&self) -> usize {
         let first = self.first.as_ref().map_or(0, |(claim, _)| claim.bytes);
         let queued = usize::try_from(self.queue.cost()).unwrap_or(usize::MAX);

@@ -6,10 +6,11 @@
 //!   '-- drop it, and wait in a fair queue
 //! ```
 //!
-//! A response that waits is dropped and built again, so waiting takes no memory. Small responses never wait. Whatever is
-//! sent without a reservation is charged all the same. When a pool runs short, its slow readers are disconnected.
+//! A response that must wait is dropped and rebuilt later, so waiting takes no memory. Small
+//! responses never wait. Bytes sent without a reservation are still charged. When a pool runs
+//! short, its slow readers are disconnected.
 //!
-//! `ledger` keeps the accounts and picks those readers; `share` is what one response sees.
+//! `ledger` keeps the accounts and picks those readers; `share` is the interface for one response.
 
 mod ledger;
 mod share;
@@ -33,9 +34,11 @@ use crate::{
 const TICK: Duration = Duration::from_millis(250);
 /// The minimum number of ticks between two log lines.
 const LOG_TICKS: u64 = 40;
-/// One response may have the memory divided by this. That is more than the default quota of the whole store.
+/// One response may use at most the coordinator's memory divided by this. That exceeds the default
+/// quota of the whole store.
 const MEMORY_PER_RESPONSE_BYTE: usize = 6;
-/// Converting many small records to JSON takes far more memory than the result. One conversion runs per this much.
+/// Memory per concurrent JSON conversion. Converting many small records takes far more memory than
+/// the result.
 const MEMORY_PER_CONVERSION: usize = 512 << 20;
 
 /// The memory for all responses of a coordinator.
@@ -44,14 +47,15 @@ pub(crate) struct ResponseMemory {
     ledger: Mutex<Ledger<oneshot::Sender<Reservation>>>,
     /// The largest response to a read.
     response_bytes_max: usize,
-    /// Turns for conversions to JSON: of messages up to a few values, and of larger ones.
+    /// Permits for JSON conversions: one semaphore for messages of up to a few values, one for
+    /// larger ones.
     conversions: [Arc<Semaphore>; 2],
     shedding: Shedding,
     used: IntGauge,
     disconnected: IntCounter,
 }
 
-/// Bytes of a pool, until it is dropped.
+/// Bytes reserved in a pool. Released on drop.
 #[derive(Debug)]
 struct Reservation {
     memory: Arc<ResponseMemory>,
@@ -61,7 +65,7 @@ struct Reservation {
 }
 
 impl ResponseMemory {
-    /// For a coordinator that may use `memory_bytes` in all.
+    /// Creates the budget of a coordinator that may use `memory_bytes` in total.
     pub(crate) fn new(
         memory_bytes: u64,
         limits: &Limits,
@@ -90,11 +94,11 @@ impl ResponseMemory {
         }))
     }
 
-    /// Disconnects slow readers until `stop`. Then nobody is left waiting.
+    /// Disconnects slow readers until `stop`, then releases all waiters.
     pub(crate) async fn supervise(self: Arc<Self>, stop: CancellationToken) {
         let mut quiet_ticks = LOG_TICKS;
         while stop.run_until_cancelled(tokio::time::sleep(TICK)).await.is_some() {
-            // Waiters that have left the head of a queue must not count as demand.
+            // Cancelled waiters at the head of a queue must not count as demand.
             self.grant();
             let slow = self.ledger.lock().tick();
             self.used.set(self.ledger.lock().used_bytes().try_into().unwrap_or(i64::MAX));
@@ -113,7 +117,7 @@ impl ResponseMemory {
         self.ledger.lock().clear_queues();
     }
 
-    /// Reserves memory if it is free and nobody waits for it.
+    /// Reserves memory if it is free and there are no waiters.
     fn try_reserve(self: &Arc<Self>, claim: Claim) -> Option<Reservation> {
         let mut ledger = self.ledger.lock();
         ledger.is_free(&claim).then(|| self.book(&mut ledger, claim))

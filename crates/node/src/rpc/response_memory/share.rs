@@ -34,17 +34,18 @@ const MEDIUM_BYTES_MAX: usize = 1_280 << 10;
 const OVERHEAD_BYTES: usize = 256;
 /// A response of a JSON gateway is in memory as a message, and as a longer text in a buffer that grows.
 const JSON_COPIES: usize = 3;
-/// The pause after a response was shed.
+/// The retry delay after a response was shed.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Where the responses of one connection go.
+/// Ties the responses of one connection to the coordinator's response memory.
 #[derive(Debug)]
 pub(crate) struct Outlet {
     memory: Arc<ResponseMemory>,
     connection: Arc<Control>,
 }
 
-/// See the module. A clone is another handle. The default is for calls within this process, which have no limit.
+/// A cloneable handle to one response's memory reservation. The default is for calls within this
+/// process, which have no limit.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Share(Option<Arc<Response>>);
 
@@ -52,7 +53,7 @@ pub(crate) struct Share(Option<Arc<Response>>);
 struct Response {
     outlet: Arc<Outlet>,
     copies: usize,
-    /// For its next message.
+    /// The reservation for the response's next message.
     reserved: Mutex<Option<Reservation>>,
     has_sent: AtomicBool,
 }
@@ -68,7 +69,7 @@ impl Outlet {
         Arc::new(Self { memory: memory.clone(), connection: connection.clone() })
     }
 
-    /// The share of a response that is sent as it is.
+    /// Returns the share of a response that is sent without conversion.
     pub(crate) fn share(self: &Arc<Self>) -> Share {
         self.share_of(1)
     }
@@ -94,7 +95,7 @@ impl Share {
     /// Reserves memory for a response of this size.
     ///
     /// # Errors
-    /// `OVERLOADED`, when there is none by the deadline.
+    /// Fails with `OVERLOADED` if no memory is available by the deadline.
     pub(crate) async fn reserve(
         &self,
         bytes: usize,
@@ -110,7 +111,8 @@ impl Share {
         }
     }
 
-    /// Builds a response that has memory. One that must wait is dropped and built again, so `build` must only read.
+    /// Builds a response and reserves its memory. A response that must wait is dropped and rebuilt,
+    /// so `build` must only read.
     ///
     /// # Errors
     /// Those of `build` and [`Self::reserve`], and `LIMIT_EXCEEDED` when the response can never fit.
@@ -154,7 +156,8 @@ impl Share {
         self.0.as_ref().is_none_or(|it| it.try_reserve(Pool::Streams, bytes))
     }
 
-    /// Waits for memory for the next message. It may return without, so [`Self::try_reserve_next`] must follow.
+    /// Waits for memory for the next message. It may return without a reservation, so
+    /// [`Self::try_reserve_next`] must follow.
     pub(crate) async fn wait_for_next(&self, bytes: usize, caller: &Identity) {
         if let Some(it) = &self.0
             && !Box::pin(it.wait(Pool::Streams, bytes, caller)).await
@@ -163,7 +166,8 @@ impl Share {
         }
     }
 
-    /// Reserves memory for a message that is kept meanwhile, because it shares its values with the store.
+    /// Reserves memory for a message that the caller keeps while waiting, because it shares its
+    /// values with the store.
     #[cfg(feature = "etcd")]
     pub(crate) async fn reserve_next(&self, bytes: usize, caller: &Identity) {
         while !self.try_reserve_next(bytes) {
@@ -214,7 +218,7 @@ impl Share {
         self.0.as_ref().is_some_and(|it| it.copies > 1)
     }
 
-    /// Waits for a turn to convert a message of this size to JSON.
+    /// Acquires a permit to convert a message of this size to JSON.
     pub(crate) async fn conversion_turn(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let conversions = &self.0.as_ref()?.outlet.memory.conversions;
         conversions[usize::from(bytes > MEDIUM_BYTES_MAX)].clone().acquire_owned().await.ok()
@@ -233,7 +237,8 @@ impl Response {
         }
         let (memory, claim) = (&self.outlet.memory, self.claim(pool, bytes));
         let mut reserved = self.reserved.lock();
-        // A response that has grown while it waited keeps its turn. Otherwise a growing store could starve it.
+        // A response that has grown while it waited keeps its grant. Otherwise a growing store
+        // could starve it.
         *reserved = match reserved.take().filter(|it| claim.bytes <= 2 * it.bytes) {
             Some(_replaced) => Some(memory.force(claim)),
             None => memory.try_reserve(claim),
