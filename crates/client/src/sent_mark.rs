@@ -1,8 +1,8 @@
-//! Whether a request was handed to its connection.
+//! Tracks whether a request was handed to its connection.
 //!
-//! A request waits in a queue while its connection is made, and is thrown away when that fails,
-//! takes too long or the connection closes first. A request whose body was never asked for was
-//! not sent, so nothing can have come of it.
+//! A request is queued while its connection is being established, and is discarded if that fails or
+//! times out, or if the connection closes first. If its body was never polled, the request was not
+//! sent and cannot have had any effect.
 
 use std::{
     pin::Pin,
@@ -23,12 +23,12 @@ use crate::{
     pipeline::{Pipeline, Pipelined},
 };
 
-/// Tells whether a request was sent. A clone is the same mark.
+/// A flag that records whether a request was sent. Clones share the flag.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SentMark(Arc<AtomicBool>);
 
 impl SentMark {
-    /// Whether any of the request's message may have left.
+    /// Returns whether any part of the request message may have been sent.
     pub(crate) fn is_set(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
@@ -38,12 +38,12 @@ impl SentMark {
     }
 }
 
-/// A connection that marks the requests that it sends.
+/// A channel that records whether its request was sent.
 #[derive(Debug, Clone)]
 pub struct MarkingChannel {
     channel: AuthorizedChannel,
     mark: SentMark,
-    /// The stream for small calls, and how long this one may take.
+    /// The pipelining stream, and the timeout of this call.
     pipeline: Option<(Arc<Pipeline>, Duration)>,
 }
 
@@ -52,15 +52,16 @@ impl MarkingChannel {
         Self { channel, mark, pipeline: None }
     }
 
-    /// Lets a small call go with others. The coordinator is told the timeout either way.
+    /// Allows the call to be pipelined. The timeout is sent to the coordinator whether or not it
+    /// is.
     pub(crate) fn with_pipeline(self, pipeline: Arc<Pipeline>, timeout: Duration) -> Self {
         Self { pipeline: Some((pipeline, timeout)), ..self }
     }
 
-    /// What [`Self::pipelined`] is for a request that never goes with others.
+    /// The counterpart of [`Self::pipelined`] for requests that are never pipelined.
     ///
     /// # Errors
-    /// The request.
+    /// Always returns the request, to be sent as a unary RPC.
     pub(crate) async fn alone<M, A>(
         &self,
         request: tonic::Request<M>,
@@ -68,10 +69,10 @@ impl MarkingChannel {
         Err(request)
     }
 
-    /// Sends a request with others.
+    /// Sends a request on the pipelining stream.
     ///
     /// # Errors
-    /// The request, when it has to go alone.
+    /// Returns the request if it must be sent as a unary RPC.
     pub(crate) async fn pipelined<M: Pipelined>(
         &self,
         request: tonic::Request<M>,
@@ -105,7 +106,7 @@ impl Service<http::Request<Body>> for MarkingChannel {
     }
 }
 
-/// A body that sets its mark when it is first asked for.
+/// A body that sets its mark when it is first polled.
 struct MarkedBody {
     body: Body,
     mark: SentMark,

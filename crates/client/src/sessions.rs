@@ -1,5 +1,4 @@
-//! All sessions of the cluster, whoever holds them. What a holder does with its own is in
-//! [`crate::session`].
+//! Listing and ending the cluster's sessions. For a client's own sessions, see [`crate::session`].
 
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use crate::{
 };
 
 impl Client {
-    /// The sessions that are alive, in the order in which they were opened.
+    /// Lists the live sessions, in the order in which they were opened.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -41,17 +40,17 @@ impl Client {
 #[derive(Debug, Clone)]
 pub struct ListSessions;
 
-/// A session that is alive.
+/// A live session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundSession {
-    /// Its id.
+    /// The session's id.
     pub id: SessionId,
-    /// How long it lives after its last keep-alive.
+    /// The time to live after the last keep-alive.
     pub ttl: Duration,
-    /// What its holder calls itself. Its account stands in front, if it is known: see
+    /// The holder's label, prefixed with its account if that is known: see
     /// [`account_and_label`](quorate_core::access::account_and_label).
     pub label: String,
-    /// How many entries, workers and partitions it holds.
+    /// The number of entries, workers and partitions that the session holds.
     pub held: u32,
 }
 

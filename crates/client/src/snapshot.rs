@@ -1,7 +1,7 @@
 //! Backups: the whole state at one revision, as the bytes of a file.
 //!
-//! Opening a backup moves on to other coordinators as every call does. One that breaks off later is
-//! lost: another coordinator would give another revision.
+//! Opening a backup fails over like any call. An interrupted download cannot be resumed, because
+//! another coordinator would serve a different revision.
 
 use std::time::Duration;
 
@@ -20,12 +20,12 @@ use crate::{
     sent_mark::MarkingChannel,
 };
 
-/// How long the next part of a backup may take.
+/// The timeout for receiving the next chunk of a backup.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 impl Client {
-    /// Begins a backup of everything. The answer's header says at which revision; awaiting it gives
-    /// no bytes yet.
+    /// Starts a full backup. Awaiting the call returns a download handle, not the bytes. The
+    /// response header has the backup's revision.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -45,7 +45,7 @@ impl Client {
     }
 }
 
-/// Makes a backup.
+/// Starts a backup.
 #[derive(Debug, Clone)]
 pub struct SaveSnapshot;
 
@@ -57,26 +57,26 @@ pub struct SnapshotDownload {
     complete: bool,
 }
 
-/// The next part of a backup.
+/// One chunk of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotPart {
     /// The next bytes of the file.
     pub bytes: Bytes,
-    /// How many records came so far.
+    /// The number of records received so far.
     pub records: u64,
 }
 
 impl SnapshotDownload {
-    /// How many records the whole backup has.
+    /// Returns the total number of records in the backup.
     #[must_use]
     pub fn records(&self) -> u64 {
         self.records
     }
 
-    /// The next part; None: that was all, and it is complete.
+    /// Returns the next chunk, or `None` once the backup is complete.
     ///
     /// # Errors
-    /// When the stream breaks off or stands still: what came so far is worth nothing.
+    /// Fails if the stream breaks or stalls. The data received so far is then unusable.
     pub async fn next(&mut self) -> Result<Option<SnapshotPart>, Error> {
         if self.complete {
             return Ok(None);
@@ -92,7 +92,7 @@ impl SnapshotDownload {
     }
 }
 
-/// A stream with its first message.
+/// A backup stream with its first message.
 #[derive(Debug)]
 pub struct OpenedSnapshot {
     first: v1::SaveSnapshotResponse,
@@ -116,7 +116,7 @@ impl Operation for SaveSnapshot {
         message_bytes_max: usize,
         mut request: tonic::Request<v1::SaveSnapshotRequest>,
     ) -> Result<tonic::Response<OpenedSnapshot>, Status> {
-        // The deadline is that of the first message, not of the whole stream.
+        // The deadline applies to the first message, not to the whole stream.
         request.metadata_mut().remove("grpc-timeout");
         let mut client =
             SnapshotServiceClient::new(channel).max_decoding_message_size(message_bytes_max);

@@ -1,4 +1,4 @@
-//! The token that a client shows with each request, read again when its file changes.
+//! The bearer token that a client sends with each request, reloaded when its file changes.
 
 use std::{
     fs,
@@ -11,28 +11,29 @@ use http::HeaderValue;
 use parking_lot::Mutex;
 use quorate_tls::{Secret, TlsError};
 
-/// How old what was read may be.
+/// How long a token is cached before the file is read again.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// A token file with its cached `Authorization` header.
 #[derive(Debug)]
 pub(crate) struct TokenFile {
     path: PathBuf,
-    /// When the file was read last, and the header that shows its token.
+    /// The time of the last read, and the header value with the token.
     read: Mutex<(Instant, Arc<HeaderValue>)>,
 }
 
 impl TokenFile {
-    /// Reads a token.
+    /// Loads the token from `path`.
     ///
     /// # Errors
-    /// When the file has none.
+    /// Fails if the file is unreadable or has no valid token.
     pub(crate) fn open(path: PathBuf) -> Result<Self, TlsError> {
         let read = Mutex::new((Instant::now(), Arc::new(header(&path)?)));
         Ok(Self { path, read })
     }
 
-    /// The header that shows the token. What the file has meanwhile counts only if it is a token.
+    /// Returns the `Authorization` header value, reloading a stale one. Keeps the previous token if
+    /// the file has become invalid.
     pub(crate) fn header(&self) -> Arc<HeaderValue> {
         let mut read = self.read.lock();
         if read.0.elapsed() > FRESH {

@@ -1,4 +1,4 @@
-//! Transactions: preconditions, and what to do when they hold and when they do not.
+//! Transactions: preconditions, with a success branch and a failure branch.
 
 use bytes::Bytes;
 use quorate_core::{
@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Client {
-    /// Starts a transaction: all of it happens at one revision, or nothing does.
+    /// Starts building a transaction, which is applied atomically at one revision.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -34,13 +34,13 @@ impl Client {
         self.transaction_of(Transaction::default())
     }
 
-    /// Continues a transaction that was put together elsewhere.
+    /// Starts a builder from an existing transaction.
     pub fn transaction_of(&self, transaction: Transaction) -> TransactionBuilder {
         TransactionBuilder { client: self.clone(), transaction, branch: Branch::Success }
     }
 }
 
-/// Puts a transaction together.
+/// A builder for a transaction.
 #[derive(Debug, Clone)]
 #[must_use = "a transaction does nothing unless it is committed"]
 pub struct TransactionBuilder {
@@ -55,57 +55,58 @@ enum Branch {
     Failure,
 }
 
-/// Whether an operation returns what was there before.
+/// Whether an operation returns the previous records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Previous {
-    /// It does not.
+    /// Do not return them.
     #[default]
     Omit,
-    /// It does.
+    /// Return them.
     Return,
 }
 
 impl TransactionBuilder {
-    /// Requires that this holds.
+    /// Adds the precondition that `test` holds for `target`.
     pub fn when(mut self, target: impl IntoRange, test: Test) -> Self {
         self.transaction.preconditions.push(Precondition { target: target.into_range(), test });
         self
     }
 
-    /// Requires that at least one such record exists.
+    /// Requires that at least one record exists in `target`.
     pub fn when_exists(self, target: impl IntoRange) -> Self {
         self.when(target, Test::Exists)
     }
 
-    /// Requires that no such record exists.
+    /// Requires that no record exists in `target`.
     pub fn when_absent(self, target: impl IntoRange) -> Self {
         self.when(target, Test::Absent)
     }
 
-    /// Requires that it exists and was changed last at this revision.
+    /// Requires that `target` exists and was last modified at `revision`.
     pub fn when_modified_at(self, target: impl IntoRange, revision: Revision) -> Self {
         self.when(target, Test::ModifiedAt(revision))
     }
 
-    /// Requires that it exists and has this value.
+    /// Requires that `target` exists and has this value.
     pub fn when_value(self, target: impl IntoRange, value: impl Into<Bytes>) -> Self {
         self.when(target, Test::Value(value.into()))
     }
 
-    /// Requires that a session is alive; else nothing is done and the error is `SESSION_EXPIRED`.
+    /// Requires that a session is alive. Otherwise neither branch runs, and the call fails with
+    /// `SESSION_EXPIRED`.
     pub fn guard_session(mut self, session: impl Into<SessionId>) -> Self {
         self.transaction.guards.push(Guard::Session(session.into()));
         self
     }
 
-    /// Requires that a partition is owned in this epoch; else nothing is done and the error is
-    /// `STALE_EPOCH`.
+    /// Fences the transaction: the partition must be owned in `epoch`. Otherwise neither branch
+    /// runs, and the call fails with `STALE_EPOCH`.
     pub fn guard_partition(mut self, id: PartitionId, epoch: Epoch) -> Self {
         self.transaction.guards.push(Guard::Partition { id, epoch });
         self
     }
 
-    /// Reads records, as they are after the operations before this one.
+    /// Reads records, including the effects of the transaction's earlier operations.
     pub fn get(self, range: impl IntoRange) -> Self {
         self.step(Step::Get { range: range.into_range(), limit: 0 })
     }
@@ -115,7 +116,7 @@ impl TransactionBuilder {
         self.put_with(key, value, Previous::Omit)
     }
 
-    /// Writes an entry, or a setting, and says whether to return what was there.
+    /// Writes an entry or a setting. `previous` selects whether the previous record is returned.
     pub fn put_with(self, key: impl IntoKey, value: impl Into<Bytes>, previous: Previous) -> Self {
         let (key, value) = (key.into_key(), value.into());
         let record = put_record(&key, value);
@@ -139,19 +140,20 @@ impl TransactionBuilder {
         self.delete_with(range, Previous::Omit)
     }
 
-    /// Deletes entries, or settings, and says whether to return what was there.
+    /// Deletes entries or settings. `previous` selects whether the deleted records are returned.
     pub fn delete_with(self, range: impl IntoRange, previous: Previous) -> Self {
         let return_previous = previous == Previous::Return;
         self.step(Step::Delete { range: range.into_range(), return_previous })
     }
 
-    /// What follows is done when the preconditions do not hold.
+    /// Starts the failure branch: the following operations run if the preconditions do not hold.
     pub fn or_else(mut self) -> Self {
         self.branch = Branch::Failure;
         self
     }
 
-    /// Commits it. The answer says which branch ran and has a result for each of its operations.
+    /// Commits the transaction. The response reports which branch ran, with a result for each of
+    /// its operations.
     pub fn commit(self) -> Call<Commit> {
         Call::new(&self.client, Commit { transaction: self.transaction })
     }
@@ -165,8 +167,8 @@ impl TransactionBuilder {
     }
 }
 
-/// A setting's value that is no text is sent as it is: the coordinator refuses it, and says which
-/// field it was.
+/// Builds the record for a put. A setting value that is not UTF-8 is sent unchanged, so that the
+/// coordinator rejects it and names the field.
 fn put_record(key: &Key, value: Bytes) -> Record {
     match (key.kind, std::str::from_utf8(&value)) {
         (Kind::Setting, Ok(text)) => Record::Setting(text.into()),
@@ -200,7 +202,7 @@ impl Operation for Commit {
     }
 }
 
-/// Every entry whose key begins with these bytes.
+/// Returns the range of all entries whose keys start with `prefix`.
 #[must_use]
 pub fn entries(prefix: impl Into<Bytes>) -> KeyRange {
     KeyRange::Prefix(Kind::Entry, prefix.into())

@@ -1,4 +1,4 @@
-//! How all members are doing, as one coordinator reports it. Not part of the released API.
+//! The health of all members, as reported by one coordinator. Not part of the released API.
 //!
 //! It is the only way to see a member that has no client address.
 
@@ -15,12 +15,12 @@ use crate::{
     sent_mark::MarkingChannel,
 };
 
-/// Asks one coordinator, which asks the others. Needs no quorum.
+/// Queries one coordinator, which queries the others. Needs no quorum.
 pub fn vitals(client: &Client, endpoint: &Endpoint) -> Call<GetVitals> {
     Call::new(client, GetVitals).via(endpoint)
 }
 
-/// Takes the first report of the stream.
+/// Reads the first report of the vitals stream.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct GetVitals;

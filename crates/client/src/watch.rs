@@ -1,4 +1,4 @@
-//! Change streams that go on: over lost connections and to other coordinators.
+//! Change streams that resume after lost connections and fail over between coordinators.
 //!
 //! ```text
 //!   start --> connected --messages--> events, token --> the caller
@@ -7,8 +7,9 @@
 //!               +------ resumes after the last token (mid-snapshot: Resync, and a new snapshot)
 //! ```
 //!
-//! Invariants: no change is skipped or repeated. At most one message is kept here; the rest waits
-//! on the connection, whose window bounds it. Nothing runs while nobody calls [`Watch::next`].
+//! Invariants: no change is skipped or duplicated. At most one message is buffered here; the rest
+//! waits on the connection, bounded by its flow-control window. Nothing runs outside calls of
+//! [`Watch::next`].
 
 mod cursor;
 
@@ -39,35 +40,37 @@ use crate::{
     watermark::Identity,
 };
 
-/// The server's progress interval when the options do not say one.
+/// The server's default progress interval.
 const PROGRESS_INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
-/// The shortest silence after which a coordinator is given up.
+/// The minimum time without a message before a coordinator is abandoned.
 const SILENCE_MIN: Duration = Duration::from_secs(5);
-/// So many progress intervals of silence are too many.
+/// The number of missed progress notices after which a coordinator is abandoned.
 const SILENCE_INTERVALS: u32 = 4;
 
-/// What to watch, and how. The default: everything, from now on.
+/// Options for a watch. The default watches everything from now on.
 #[derive(Debug, Clone, Default)]
 pub struct WatchOptions {
     /// Where to start.
     pub start: Start,
-    /// What to see.
+    /// Which records to watch.
     pub filter: Filter,
-    /// Whether changes come with the record before them. Those of a revision that would not fit into
-    /// [`ClientConfig::message_bytes_max`](crate::ClientConfig::message_bytes_max) come without, and
-    /// say so.
+    /// Whether changes include the previous record. If a revision would then exceed
+    /// [`ClientConfig::message_bytes_max`](crate::ClientConfig::message_bytes_max), its previous
+    /// records are omitted, and that is flagged.
     pub with_previous: bool,
-    /// Whether lost history is answered by [`WatchEvent::Resync`] and a new snapshot instead of
-    /// the error `COMPACTED`.
+    /// Whether compacted history leads to [`WatchEvent::Resync`] and a new snapshot instead of the
+    /// error `COMPACTED`.
     pub resync: bool,
-    /// How often a quiet stream says how far it is. Zero: the server's default, a second.
+    /// The interval between progress notices on an idle stream. Zero uses the server's default of
+    /// one second.
     pub progress_interval: Duration,
-    /// How long no coordinator may answer before [`Watch::next`] gives up. None: for ever.
+    /// How long all coordinators may be unreachable before [`Watch::next`] fails. `None` retries
+    /// forever.
     pub give_up_after: Option<Duration>,
 }
 
 impl Client {
-    /// Follows committed changes. Connects when first asked for an event.
+    /// Watches committed changes. Connects when the first event is requested.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -111,7 +114,7 @@ struct Connection {
     messages: Streaming<decoded::Response>,
 }
 
-/// What was tried since the last message.
+/// The reconnect state since the last message.
 #[derive(Debug)]
 struct Attempts {
     tried: TriedEndpoints,
@@ -141,13 +144,13 @@ impl Watch {
         }
     }
 
-    /// The next event. Cancelling it loses nothing.
+    /// Waits for the next event. Cancel safe.
     ///
     /// # Errors
-    /// When the stream cannot go on: reason `COMPACTED`, `FUTURE_REVISION`, `INVALID_FIELD`,
-    /// `WRONG_CLUSTER` or another rejection; every later call says the same. Of kind
-    /// `Unavailable` when no coordinator answered for [`WatchOptions::give_up_after`]; the next
-    /// call tries again.
+    /// Fails permanently if the stream is rejected, for example with reason `COMPACTED`,
+    /// `FUTURE_REVISION`, `INVALID_FIELD` or `WRONG_CLUSTER`; every later call returns the same
+    /// error. Fails with kind `Unavailable` if no coordinator responded for
+    /// [`WatchOptions::give_up_after`]; the next call then retries.
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
         loop {
             if let Some(Step { event, token }) = self.ready.pop_front() {
@@ -163,20 +166,21 @@ impl Watch {
         }
     }
 
-    /// Where the stream stands: after the event that was returned last. A later watch resumes
-    /// there with [`Start::Resume`]. None in the middle of a snapshot, and before the first event.
+    /// Returns the resume token for the position after the last returned event. Pass it to
+    /// [`Start::Resume`] to continue in a new watch. `None` during a snapshot and before the first
+    /// event.
     #[must_use]
     pub fn token(&self) -> Option<ResumeToken> {
         self.delivered
     }
 
-    /// A handle that tells how far the stream is, for those who wait for it elsewhere.
+    /// Returns a handle with which other tasks can read or await the stream's progress.
     #[must_use]
     pub fn position(&self) -> Position {
         Position(self.position.subscribe())
     }
 
-    /// As a stream of events that ends after an error.
+    /// Converts the watch into a stream of events that ends after the first error.
     pub fn into_stream(self) -> impl Stream<Item = Result<WatchEvent, Error>> + Send {
         futures::stream::unfold(Some(self), |watch| async {
             let mut watch = watch?;
@@ -186,7 +190,7 @@ impl Watch {
         })
     }
 
-    /// Waits for a message and takes it in, on a new connection when there is none.
+    /// Receives and buffers one message, connecting first if necessary.
     async fn fill(&mut self) -> Result<(), Error> {
         if let Some(until) = self.attempts.retry_at {
             sleep_until(until).await;
@@ -213,8 +217,8 @@ impl Watch {
         Ok(())
     }
 
-    /// Turns "from now" into a revision, so that a connection lost before its first message loses
-    /// no change.
+    /// Resolves `Start::Now` to a revision, so that no change is missed if the connection is lost
+    /// before its first message.
     async fn find_now(&mut self) -> Result<(), Error> {
         let header = Call::new(&self.client, Count::nothing()).await?.header;
         let Header { cluster_id, restore_epoch, revision, .. } = header;
@@ -279,11 +283,11 @@ impl Watch {
         Ok(())
     }
 
-    /// The caller has everything up to here.
+    /// Records that the caller has received everything up to `token`.
     fn stand_at(&mut self, token: Option<ResumeToken>) {
         self.delivered = token;
         if let Some(token) = token {
-            // A notification costs as much as decoding an event, also when nobody waits for it.
+            // A notification costs as much as decoding an event, even if nobody is waiting.
             let is_awaited = self.position.receiver_count() > 0;
             self.position.send_if_modified(|position| {
                 *position = token.revision;
@@ -292,10 +296,11 @@ impl Watch {
         }
     }
 
-    /// Decides how to go on after an error; an error when it cannot.
+    /// Schedules a reconnect after an error, or returns the error if it is permanent or
+    /// `give_up_after` has passed.
     fn failed(&mut self, error: Error) -> Result<(), Error> {
         let pool = self.client.pool();
-        // The token with which the stream was opened has ended: there may be a new one.
+        // The stream's authentication token is no longer valid, but a new one may be available.
         let may_go_on = error.is_retryable()
             || self.connection.is_some() && error.code() == Code::Unauthenticated;
         let error = match self.connection.take() {
@@ -329,7 +334,7 @@ impl Watch {
         Ok(())
     }
 
-    /// How long a coordinator may be silent, although it sends progress notices.
+    /// Returns how long to wait for a message, including progress notices, before failing over.
     fn silence_max(&self) -> Duration {
         let interval = match self.options.progress_interval {
             Duration::ZERO => PROGRESS_INTERVAL_DEFAULT,
@@ -351,23 +356,23 @@ async fn open(
     grpc.server_streaming(request, path, decoded::Codec::default()).await
 }
 
-/// How far a watch is: a revision up to which its caller has every matching change.
+/// The progress of a watch: the revision up to which its caller has received every matching change.
 #[derive(Debug, Clone)]
 pub struct Position(watch::Receiver<Revision>);
 
 impl Position {
-    /// How far the watch is.
+    /// Returns the revision that the watch has reached.
     #[must_use]
     pub fn revision(&self) -> Revision {
         *self.0.borrow()
     }
 
-    /// Waits until the watch has passed a revision, such as that of one's own write. Somebody
-    /// must be calling [`Watch::next`] meanwhile. Quiet streams pass revisions by their progress
-    /// notices.
+    /// Waits until the watch has reached `revision`, such as that of the caller's own write.
+    /// Another task must be calling [`Watch::next`] in the meantime. Idle streams advance through
+    /// progress notices.
     ///
     /// # Errors
-    /// When the watch was dropped before.
+    /// Fails if the watch is dropped first.
     pub async fn wait_for(&mut self, revision: Revision) -> Result<Revision, Error> {
         let passed = self.0.wait_for(|position| *position >= revision).await;
         passed.map(|position| *position).map_err(|_| Error::no_time("the watch has ended"))

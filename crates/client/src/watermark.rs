@@ -1,7 +1,7 @@
-//! What a client has seen of its cluster, so that it never sees an older state again.
+//! The highest revision that a client has seen, which keeps its reads monotonic.
 //!
-//! Invariant: the revision only grows, and belongs to the one cluster and restore epoch that
-//! answered first.
+//! Invariant: the revision only increases, and belongs to the cluster and restore epoch of the
+//! first response.
 
 use std::sync::{
     OnceLock,
@@ -12,14 +12,14 @@ use parking_lot::Mutex;
 use quorate_core::{ClusterId, RestoreEpoch, Revision};
 use quorate_proto::convert::Header;
 
-/// Which cluster, between which restores.
+/// A cluster's id and restore epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) cluster_id: ClusterId,
     pub(crate) restore_epoch: RestoreEpoch,
 }
 
-/// See the module.
+/// The cluster that a client is bound to, and the highest revision seen from it.
 #[derive(Debug, Default)]
 pub(crate) struct Watermark {
     identity: OnceLock<Identity>,
@@ -29,22 +29,23 @@ pub(crate) struct Watermark {
 }
 
 impl Watermark {
-    /// One that accepts only this cluster.
+    /// Creates a watermark that accepts only this cluster.
     pub(crate) fn of(identity: Identity) -> Self {
         Self { identity: identity.into(), ..Self::default() }
     }
 
-    /// The restored cluster that has responded in place of this client's.
+    /// Returns the restored cluster that has responded in place of this client's, if any.
     pub(crate) fn successor(&self) -> Option<Identity> {
         *self.successor.lock()
     }
 
-    /// The highest revision seen.
+    /// Returns the highest revision seen.
     pub(crate) fn revision(&self) -> Revision {
         Revision(self.revision.load(Ordering::Acquire))
     }
 
-    /// Takes note of an answer. The error says how it is of another cluster.
+    /// Records the revision of a response. Fails with a description if the response is from another
+    /// cluster.
     pub(crate) fn observe(&self, header: &Header) -> Result<(), String> {
         let Header { cluster_id, restore_epoch, .. } = *header;
         self.check(Identity { cluster_id, restore_epoch })?;
@@ -52,7 +53,8 @@ impl Watermark {
         Ok(())
     }
 
-    /// Checks, or learns, which cluster this is.
+    /// Checks that a response is from the expected cluster. The first response sets the
+    /// expectation.
     pub(crate) fn check(&self, answered: Identity) -> Result<(), String> {
         let known = *self.identity.get_or_init(|| answered);
         if known == answered {

@@ -1,4 +1,5 @@
-//! Workers: registering, reporting, draining, leaving; moving and releasing what they own.
+//! Worker operations: registering, reporting load, draining and leaving, and moving and releasing
+//! partitions.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,8 +22,8 @@ use crate::{
 pub use crate::compat::{Register, Release};
 
 impl Client {
-    /// Registers a worker under a session that the caller holds, or changes what it says of
-    /// itself. An error with reason `ALREADY_EXISTS` while another session that lives has the name.
+    /// Registers a worker under one of the caller's sessions, or updates its profile. Fails with
+    /// reason `ALREADY_EXISTS` while another live session holds the name.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -48,9 +49,9 @@ impl Client {
         Call::new(self, WorkerRegistration(Arc::new(worker)))
     }
 
-    /// Reports the observed loads of what a session holds, in parts per million of what each could
-    /// take. They are written in batches, when they changed enough. Gives how many were taken: what
-    /// the session does not own any more is left out.
+    /// Reports the observed loads of what `session` owns, in parts per million of each one's
+    /// capacity. Loads are written in batches, and only if they changed enough. Returns the number
+    /// accepted, which excludes those that the session no longer owns.
     pub fn report_loads(
         &self,
         session: impl Into<SessionId>,
@@ -59,7 +60,8 @@ impl Client {
         Call::new(self, ReportLoads { session: session.into(), loads: loads.into() })
     }
 
-    /// Reports what went through the processes of partitions that a session owns. It is written when it changed enough.
+    /// Reports the process throughput of partitions that `session` owns. It is written only if it
+    /// changed enough.
     pub fn report_throughput(
         &self,
         session: impl Into<SessionId>,
@@ -68,30 +70,30 @@ impl Client {
         Call::new(self, ReportThroughput { session: session.into(), seen: seen.into() })
     }
 
-    /// Asks a worker to give its partitions away, and grants it no more. Gives how many it is asked
-    /// to release.
+    /// Drains a worker: asks it to release its partitions, and grants it no new ones. Returns the
+    /// number of partitions that it is asked to release.
     pub fn drain_worker(&self, name: &Name) -> Call<DrainWorker> {
         Call::new(self, DrainWorker { name: name.clone(), undrain: false })
     }
 
-    /// Lets a worker take partitions again.
+    /// Ends a drain, so that the worker can be granted partitions again.
     pub fn undrain_worker(&self, name: &Name) -> Call<DrainWorker> {
         Call::new(self, DrainWorker { name: name.clone(), undrain: true })
     }
 
-    /// Removes a worker; what it owns is nobody's at once. Without a session, only a worker that is
-    /// down.
+    /// Removes a worker. Its partitions become unowned immediately. Without `session`, only a
+    /// worker that is down can be removed.
     pub fn leave_worker(&self, name: &Name, session: Option<SessionId>) -> Call<LeaveWorker> {
         Call::new(self, LeaveWorker { name: name.clone(), session })
     }
 
-    /// All workers, by name.
+    /// Lists all workers, sorted by name.
     pub fn list_workers(&self) -> Call<ListWorkers> {
         Call::new(self, ListWorkers)
     }
 
-    /// Asks the owners of partitions to release them, for a worker or (None) for any other. All or
-    /// none. Gives how many that changed.
+    /// Atomically asks the owners of `partitions` to release them to `target`, or to any other
+    /// worker if it is `None`. Returns the number of partitions changed.
     pub fn move_partitions(
         &self,
         partitions: Vec<PartitionId>,
@@ -101,9 +103,10 @@ impl Client {
         Call::new(self, MovePartitions { partitions: partitions.into(), target })
     }
 
-    /// Gives a partition back, by its owner, which has stopped it. An error with reason
-    /// `STALE_EPOCH` when the ownership of that epoch has ended: either it is over, or the partition got or
-    /// lost processes and is owned in a later epoch, which the record has and which is released in turn.
+    /// Releases a partition that its owner has stopped. Fails with reason `STALE_EPOCH` if the
+    /// ownership of `epoch` has ended: either the worker no longer owns the partition, or its
+    /// processes changed and it is owned in a later epoch. In that case, read the epoch from the
+    /// record and release it in turn.
     pub fn release_partition(
         &self,
         partition: &PartitionId,
@@ -113,14 +116,14 @@ impl Client {
     }
 }
 
-/// What a worker says of itself.
+/// The details that a worker registers with.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WorkerProfile {
-    /// Where its peers reach it, host:port.
+    /// The address at which peers reach the worker, as `host:port`.
     pub address: String,
-    /// What it can give.
+    /// The resources that the worker offers.
     pub capacity: quorate_core::Resources,
-    /// What placement may ask for, such as zone=a.
+    /// Labels for placement constraints, such as `zone=a`.
     pub labels: BTreeMap<String, String>,
 }
 
@@ -155,7 +158,7 @@ impl Operation for WorkerRegistration {
     }
 }
 
-/// Reports loads. Twice is as good as once.
+/// Reports loads. Idempotent.
 #[derive(Debug, Clone)]
 pub struct ReportLoads {
     session: SessionId,
@@ -187,7 +190,7 @@ impl Operation for ReportLoads {
     }
 }
 
-/// Reports what went through processes. Twice is as good as once.
+/// Reports process throughput. Idempotent.
 #[derive(Debug, Clone)]
 pub struct ReportThroughput {
     session: SessionId,
@@ -215,7 +218,7 @@ impl Operation for ReportThroughput {
     }
 }
 
-/// Drains a worker, or ends that.
+/// Starts or ends the drain of a worker.
 #[derive(Debug, Clone)]
 pub struct DrainWorker {
     name: Name,
@@ -276,16 +279,16 @@ impl Operation for LeaveWorker {
 #[derive(Debug, Clone)]
 pub struct ListWorkers;
 
-/// A worker as it is stored, and what there is to know beside.
+/// A stored worker with its partition count and load.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundWorker {
-    /// Its name.
+    /// The worker's name.
     pub name: Name,
-    /// As it is stored.
+    /// The stored record.
     pub worker: Versioned<Arc<Worker>>,
-    /// How many partitions it owns.
+    /// The number of partitions that the worker owns.
     pub partitions: u32,
-    /// The load that it reported last, parts per million; 0: none.
+    /// The last reported load, in parts per million, or 0 if there is none.
     pub load_ppm: u64,
 }
 
@@ -320,7 +323,8 @@ fn found(summary: v1::WorkerSummary) -> Result<FoundWorker, ConvertError> {
     Ok(FoundWorker { name, worker, partitions, load_ppm })
 }
 
-/// A worker of a range's or a watch's records; None when the record is of another kind.
+/// Extracts the worker from a record returned by a range read or a watch. Returns `None` for other
+/// record kinds.
 #[must_use]
 pub fn worker_of(key: &Key, record: &Versioned<Record>) -> Option<(Name, Versioned<Arc<Worker>>)> {
     let name = key.id::<Worker>()?;
@@ -364,7 +368,7 @@ impl Operation for MovePartitions {
     }
 }
 
-/// Gives a partition back.
+/// Releases a partition.
 #[derive(Debug, Clone)]
 pub struct ReleasePartition {
     partition: PartitionId,

@@ -1,11 +1,12 @@
-//! Answers for code that runs in an event loop of asyncio.
+//! Delivers the results of Rust futures to an asyncio event loop.
 //!
 //! ```text
 //!   tokio task --result--> Mailbox --eventfd--> the loop --> Drain: sets the results of futures
 //! ```
 //!
-//! A loop has one mailbox, and is woken once for all answers that are there: a wake-up takes longer than most answers, and needs
-//! neither Python's lock nor a thread of its own. Whoever stops waiting for an answer drops it, which ends the task.
+//! Each loop has one mailbox and is woken once for all pending results, because a wake-up costs
+//! more than most results. Waking needs neither the GIL nor a dedicated thread. Dropping an
+//! awaitable aborts its task.
 
 use std::{
     future::Future,
@@ -27,23 +28,24 @@ use crate::{
     runtime::{InRuntime, runtime},
 };
 
-/// Makes what a future gives into a Python object, once there is time for it.
+/// A deferred conversion of a future's result into a Python object.
 type Making = Box<dyn for<'py> FnOnce(Python<'py>) -> PyResult<Py<PyAny>> + Send>;
 
-/// What was answered and is not known in Python yet.
+/// Completed results that have not yet been delivered to their event loop.
 struct Mailbox {
     wakes: OwnedFd,
     /// Notified whenever the loop has woken up.
     has_run: Arc<Notify>,
-    /// The loop's futures: nobody else keeps those for which nobody waits.
+    /// Results with their asyncio futures. The references are weak, so that an abandoned future can
+    /// be collected.
     answered: Mutex<Vec<(Py<PyWeakrefReference>, Making)>>,
 }
 
-/// The loops that are alive. Usually one.
+/// The mailboxes of the live event loops, usually one.
 static MAILBOXES: Mutex<Vec<(Py<PyWeakrefReference>, Arc<Mailbox>)>> = Mutex::new(Vec::new());
 
 impl Mailbox {
-    /// That of a loop.
+    /// Returns the mailbox of `event_loop`, creating it on first use.
     fn of(event_loop: &Bound<'_, PyAny>) -> PyResult<Arc<Self>> {
         let py = event_loop.py();
         if let Some(known) = Self::known(event_loop) {
@@ -55,7 +57,8 @@ impl Mailbox {
         let drain = Drain(mailbox.clone());
         event_loop.call_method1(intern!(py, "add_reader"), (mailbox.wakes.as_raw_fd(), drain))?;
         let of = PyWeakrefReference::new(event_loop)?.unbind();
-        // Only now: whoever waits for this lock has Python's, which the calls above may give away.
+        // Lock only now: a thread that waits for this lock holds the GIL, which the calls above may
+        // release.
         MAILBOXES.lock().push((of, mailbox.clone()));
         Ok(mailbox)
     }
@@ -81,26 +84,26 @@ impl Mailbox {
     }
 
     fn wake(&self) {
-        // It fails only when so many wake-ups wait that the loop wakes in any case.
+        // The write fails only if the eventfd counter is full, in which case the loop wakes anyway.
         let _ = rustix::io::write(&self.wakes, &1_u64.to_ne_bytes());
     }
 }
 
-/// What the loop calls when it is woken.
+/// The callback that the loop runs when the mailbox's eventfd is readable.
 #[pyclass(frozen)]
 struct Drain(Arc<Mailbox>);
 
 #[pymethods]
 impl Drain {
     fn __call__(&self, py: Python<'_>) -> PyResult<()> {
-        // First: what is put in from now on wakes it again.
+        // Reset the eventfd first, so that any result added from now on wakes the loop again.
         let _ = rustix::io::read(&self.0.wakes, &mut [0; 8]);
         self.0.has_run.notify_waiters();
         let answered = std::mem::take(&mut *self.0.answered.lock());
-        // For what is dropped because nobody waits for it.
+        // Undelivered results need the runtime when they are dropped.
         let _context = runtime()?.enter();
         for (future, making) in answered {
-            // Nobody may wait any more.
+            // The future may have been abandoned.
             let Some(future) = future.bind(py).upgrade() else { continue };
             if future.call_method0(intern!(py, "done"))?.is_truthy()? {
                 continue;
@@ -114,10 +117,10 @@ impl Drain {
     }
 }
 
-/// Something to await. The work ends when this is dropped.
+/// A Python awaitable. Dropping it aborts its task.
 #[pyclass(frozen)]
 struct Answer {
-    /// Of the future of the loop.
+    /// The `__await__` iterator of the asyncio future.
     steps: Py<PyAny>,
     _task: InRuntime<AbortOnDropHandle<()>>,
 }
@@ -133,7 +136,7 @@ impl Answer {
     }
 }
 
-/// Works on a future, and gives something to await in the running loop.
+/// Spawns `work` and returns an awaitable for it on the running loop.
 pub(crate) fn awaitable<T>(
     py: Python<'_>,
     work: impl Future<Output = Result<T, Trouble>> + Send + 'static,
@@ -154,7 +157,8 @@ where
     Ok(answer.into_pyobject(py)?.into_any().unbind())
 }
 
-/// Checks that the running loop responds. It needs no GIL, which a blocked loop may hold.
+/// Returns a probe that checks that the running loop responds. It does not need the GIL, which a
+/// blocked loop may hold.
 pub(crate) fn probe(py: Python<'_>) -> PyResult<Probe> {
     let mailbox = Mailbox::of(&running_loop(py)?)?;
     Ok(Arc::new(move || {
@@ -169,7 +173,7 @@ fn running_loop(py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
     RUNNING_LOOP.import(py, "asyncio", "get_running_loop")?.call0()
 }
 
-/// The result of a future as Python sees it.
+/// Converts a result into a Python object or exception.
 pub(crate) fn into_python<T>(py: Python<'_>, result: Result<T, Trouble>) -> PyResult<Py<PyAny>>
 where
     T: for<'py> IntoPyObject<'py>,

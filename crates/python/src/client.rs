@@ -1,4 +1,4 @@
-//! The client: reading and writing of entries, and the way to everything else.
+//! The native client: key-value calls, and the entry point to all other features.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -26,7 +26,7 @@ use crate::{
     watch::{self, Watch},
 };
 
-/// A client of a cluster. Its calls give what is to be awaited, or wait themselves.
+/// A client of a cluster. Its calls return awaitables, or block in blocking mode.
 #[pyclass(frozen, subclass, module = "quorate")]
 pub(crate) struct Client {
     pub(crate) client: InRuntime<quorate_client::Client>,
@@ -80,7 +80,7 @@ impl Client {
         self.client.endpoints().iter().map(ToString::to_string).collect()
     }
 
-    /// The newest revision that it has seen, or made.
+    /// The highest revision that this client has read or written.
     #[getter]
     fn revision(&self) -> u64 {
         self.client.seen_revision().get()
@@ -118,7 +118,7 @@ impl Client {
         self.face.run(py, async move { Ok(call.await?.revision().get()) })
     }
 
-    /// Deletes an entry, or all whose keys begin so. Gives how many.
+    /// Deletes an entry, or all entries with the prefix `key`. Returns the number deleted.
     fn delete(&self, py: Python<'_>, key: Text, is_prefix: bool) -> PyResult<Py<PyAny>> {
         let call = match is_prefix {
             true => self.client.checked()?.delete(entries(key.0)),
@@ -141,7 +141,7 @@ impl Client {
         transaction.commit(py, self.client.checked()?.transaction(), self.face)
     }
 
-    /// Follows entries: their changes, or with a snapshot what there is first.
+    /// Watches entries for changes, optionally starting with a snapshot.
     fn watch(
         &self,
         prefix: Text,
@@ -164,7 +164,7 @@ impl Client {
         })
     }
 
-    /// Waits for the turn in a queue: with a value as a candidate, else for a lock.
+    /// Campaigns in an election if `value` is given, and otherwise acquires a lock.
     fn take(
         &self,
         py: Python<'_>,
@@ -212,7 +212,7 @@ impl Client {
         face.run(py, async move { Ok(Router::new(set.router().await?, face)) })
     }
 
-    /// Applies a network: the text of a network file, or one that is at a path.
+    /// Applies a network. `text` is a network file's content, or its path if `is_path` is set.
     fn apply_network(
         &self,
         py: Python<'_>,
@@ -226,7 +226,7 @@ impl Client {
         self.face.run(py, deploy::apply(self.client.clone(), name(of)?, read, force))
     }
 
-    /// For `quorate.run`.
+    /// Applies a network unless this version was applied before. Used by `quorate.run`.
     fn apply_once(
         &self,
         py: Python<'_>,
@@ -256,14 +256,16 @@ impl Client {
         Ok(from_raw(self.client.checked()?.clone(), runtime()?.handle().clone()))
     }
 
-    /// A client that gives up what it owns when the caller's event loop stays blocked for `ttl` seconds.
+    /// Returns a client that gives up what it owns if the caller's event loop stays blocked for
+    /// `ttl` seconds.
     fn hosted(&self, py: Python<'_>, ttl: f64) -> PyResult<quorate::Client> {
         let client = self.embedded()?.with_session_ttl(seconds(ttl)?);
         Ok(with_probe(&client, self.face.probe(py)?))
     }
 }
 
-/// A time that Python gives in seconds.
+/// Converts seconds from Python into a duration. Raises `ValueError` if they are negative or out of
+/// range.
 pub(crate) fn seconds(time: f64) -> PyResult<Duration> {
     Duration::try_from_secs_f64(time).map_err(|_| {
         PyValueError::new_err(format!("{time} is not a non-negative number of seconds"))

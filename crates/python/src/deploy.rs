@@ -1,4 +1,4 @@
-//! Applies networks, and logs what their users should know about it.
+//! Applies networks, and logs their progress and warnings.
 
 use quorate_client::{
     Client, Response,
@@ -9,7 +9,7 @@ use quorate_core::Name;
 
 use crate::{error::Trouble, network::AppliedNetwork};
 
-/// Waits for as long as the drain makes progress.
+/// Applies a definition, and waits for its drain as long as that makes progress.
 pub(crate) async fn apply(
     client: Client,
     name: Name,
@@ -22,7 +22,8 @@ pub(crate) async fn apply(
     Ok(AppliedNetwork::new(&applied))
 }
 
-/// Waits for no drain: the worker that starts next may be needed for it.
+/// Applies a definition unless it was applied before. Does not wait for a drain, which may need the
+/// worker that starts next.
 pub(crate) async fn apply_once(
     client: Client,
     name: Name,
@@ -46,7 +47,8 @@ pub(crate) async fn apply_once(
     Ok(())
 }
 
-/// Only for warnings: there may be none yet, and the apply reports any other error.
+/// Reads the current definition, only for warnings. Errors are ignored: the network may not exist
+/// yet, and the apply reports any other error.
 async fn current(client: &Client, name: &Name) -> Option<NetworkDefinition> {
     Some(client.get_definition(name).or_in_steps().await.ok()?.value)
 }

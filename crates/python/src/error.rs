@@ -1,16 +1,16 @@
-//! What a call fails with, as the exceptions of `quorate/errors.py`.
+//! Maps Rust errors to the exceptions of `quorate/errors.py`.
 
 use pyo3::{intern, prelude::*, sync::PyOnceLock};
 use quorate_client::{Error, ErrorKind, LockError, WriteOutcome, flow_options::NotApplied};
 use quorate_worker::{CallerError, RequestError, WorkerError};
 
-/// What went wrong. Made without Python, and told to it later.
+/// An error that is built without the GIL and converted into a Python exception later.
 #[derive(Debug, Clone)]
 pub(crate) struct Trouble {
-    /// The name of the exception.
+    /// The name of the exception class.
     kind: &'static str,
     pub(crate) message: String,
-    /// None: unknown.
+    /// Whether the write was applied. `None` if unknown.
     applied: Option<bool>,
     reason: &'static str,
     field: String,
@@ -18,7 +18,7 @@ pub(crate) struct Trouble {
 }
 
 impl Trouble {
-    /// One that no coordinator told, of something that changed nothing.
+    /// Creates a client-side error for an operation that was not applied.
     pub(crate) fn new(kind: &'static str, message: impl ToString) -> Self {
         let (field, rule) = (String::new(), String::new());
         Self { kind, message: message.to_string(), applied: Some(false), reason: "", field, rule }
@@ -30,7 +30,7 @@ impl Trouble {
         self
     }
 
-    /// As an exception.
+    /// Converts the error into a Python exception.
     pub(crate) fn into_exception(self, py: Python<'_>) -> PyErr {
         static ERRORS: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
         let Self { kind, message, applied, reason, field, rule } = self;

@@ -1,4 +1,4 @@
-//! How Python gets what a call gives.
+//! Runs calls for Python, either blocking or as awaitables.
 
 use std::{
     future::Future,
@@ -22,13 +22,14 @@ use crate::{
     runtime::{InRuntime, runtime},
 };
 
-/// How often whoever waits looks whether it was interrupted, such as by Ctrl-C.
+/// How often a blocking call checks for signals, such as Ctrl-C.
 const LOOKS_EVERY: Duration = Duration::from_millis(50);
 
-/// See the module. It serves only the process that made it.
+/// The call adapter, which selects blocking or async calls. Usable only in the OS process that
+/// created it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Face {
-    /// Whether the caller waits for the result. Else it gets something to await.
+    /// Whether calls block. Otherwise they return awaitables.
     is_blocking: bool,
     pub(crate) owner: Owner,
 }
@@ -41,7 +42,7 @@ impl Face {
         Self { is_blocking, owner: Owner::current() }
     }
 
-    /// Works on a future.
+    /// Runs `work`. Returns its result in blocking mode, and otherwise an awaitable.
     pub(crate) fn run<T>(
         self,
         py: Python<'_>,
@@ -54,12 +55,14 @@ impl Face {
         if self.is_blocking { into_python(py, wait(py, work)?) } else { awaitable(py, work) }
     }
 
-    /// What detects that the caller's event loop is blocked. Threads have none, and always respond.
+    /// Returns a probe that detects a blocked event loop. Blocking callers have no loop, so their
+    /// probe always succeeds.
     pub(crate) fn probe(self, py: Python<'_>) -> PyResult<Probe> {
         if self.is_blocking { Ok(Arc::new(|| async {}.boxed())) } else { probe(py) }
     }
 
-    /// Gives something up. In a forked child that does nothing: the parent still has it.
+    /// Runs a call that releases a resource. A no-op in a forked child, since the parent still
+    /// holds the resource.
     pub(crate) fn close<F>(self, py: Python<'_>, close: impl FnOnce() -> F) -> PyResult<Py<PyAny>>
     where
         F: Future<Output = Result<(), Trouble>> + Send + 'static,
@@ -71,7 +74,8 @@ impl Face {
     }
 }
 
-/// Waits for a future, or for a signal whose handler raises something. Other threads and greenlets run meanwhile.
+/// Blocks until `work` completes or a signal handler raises an exception. Other threads and
+/// greenlets keep running.
 pub(crate) fn wait<T: Send + 'static>(
     py: Python<'_>,
     work: impl Future<Output = T> + Send + 'static,

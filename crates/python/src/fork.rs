@@ -1,8 +1,9 @@
 //! State that belongs to one OS process.
 //!
-//! A forked child has its parent's memory and none of its threads, so any inherited lock may be held forever. The child
-//! therefore never uses or drops the parent's state, and makes its own. Forks are detected by process id, which also covers
-//! servers that fork in C without running Python's hooks.
+//! A forked child has its parent's memory and none of its threads, so any inherited lock may be
+//! held forever. The child therefore never uses or drops the parent's state, and creates its own.
+//! Forks are detected by process id, which also covers servers that fork in C without running
+//! Python's hooks.
 
 use std::{cell::Cell, process, sync::OnceLock};
 
@@ -11,15 +12,17 @@ use pyo3::{
     exceptions::{PyOSError, PyRuntimeError},
 };
 
-/// The process that made something.
+/// The id of the OS process that created an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Owner(u32);
 
-/// A static with a separate value in each process. Use it first while holding the GIL, which excludes a fork meanwhile.
+/// A static with a separate value in each process. The first use must hold the GIL, which excludes
+/// a concurrent fork.
 pub(crate) struct PerProcess<T>(OnceLock<Box<(Owner, T, PerProcess<T>)>>);
 
-/// Call it before Rust code draws random numbers on a Python thread. The thread that forked has its parent's generator, so
-/// siblings would use equal message ids, and their messages would be taken for duplicates.
+/// Reseeds this thread's random generator after a fork. Call it before Rust code draws random
+/// numbers on a Python thread. The forking thread inherits its parent's generator, so siblings
+/// would generate equal message ids, and their messages would be treated as duplicates.
 pub(crate) fn reseed_after_fork() -> PyResult<()> {
     thread_local!(static SEEDED_BY: Cell<Option<Owner>> = const { Cell::new(None) });
     let current = Some(Owner::current());

@@ -1,7 +1,8 @@
-//! Threads of the native part that run Python code, and the end of the program.
+//! Coordinates native threads that run Python code with interpreter shutdown.
 //!
-//! The interpreter ends while they run, and whoever comes back to it then takes the whole program down. So they go in through
-//! here, and the program's end (`quorate/_ending.py`) first closes this and waits until all have left.
+//! The interpreter can finalize while such threads run, and a thread that attaches to it afterwards
+//! crashes the program. So they attach only through this gate, and the exit hook
+//! (`quorate/_ending.py`) first closes it and waits until all have left.
 
 use std::{thread, time::Duration};
 
@@ -11,39 +12,40 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{client::seconds, fork::PerProcess};
 
-/// See the module.
+/// Counts the native threads that run Python code, and admits none after shutdown begins.
 #[derive(Default)]
 pub(crate) struct Gate {
-    /// How many are inside, and whether it is closed.
+    /// The number of threads inside, and whether the gate is closed.
     inside: Mutex<(usize, bool)>,
     left: Condvar,
-    /// Cancelled when the program ends.
+    /// Cancelled when the program exits.
     pub(crate) ending: CancellationToken,
 }
 
-/// Does something when it is dropped, also in a panic.
+/// A scope guard that runs its closure on drop, including during a panic.
 struct Finally<F: Fn()>(F);
 
-/// The gate of this process.
+/// Returns this process's gate.
 pub(crate) fn gate() -> &'static Gate {
     static GATE: PerProcess<Gate> = PerProcess::new();
     GATE.get_or_init(Gate::default)
 }
 
 impl Gate {
-    /// Runs Python code. None: the program ends.
+    /// Runs Python code. Returns `None` if the program is exiting.
     pub(crate) fn enter<R>(&self, work: impl FnOnce(Python<'_>) -> R) -> Option<R> {
         let _leave = self.admit().then(|| Finally(|| self.leave()))?;
         Some(Python::attach(work))
     }
 
-    /// Runs Rust code that enters many times. Python sees one thread throughout, so `threading.local` keeps its values.
+    /// Runs Rust code that enters the gate repeatedly. Python sees one thread throughout, so
+    /// `threading.local` keeps its values.
     pub(crate) fn as_one_thread(&self, work: impl FnOnce() + Send) {
         let outside = || {
             self.leave();
             let _return = Finally(|| {
                 while !self.admit() {
-                    // The interpreter is going, and this thread must not touch it again.
+                    // The interpreter is finalizing, and this thread must not touch it again.
                     thread::park();
                 }
             });
@@ -70,7 +72,8 @@ impl<F: Fn()> Drop for Finally<F> {
     }
 }
 
-/// Lets nobody in any more, ends all workers, and waits until everybody has left. Gives whether they have.
+/// Closes the gate, stops all workers, and waits up to `within` seconds for all threads to leave.
+/// Returns whether they have.
 #[pyfunction]
 pub(crate) fn close(py: Python<'_>, within: f64) -> PyResult<bool> {
     let (gate, within): (_, Duration) = (gate(), seconds(within)?);

@@ -1,12 +1,13 @@
-//! The native half of the Python package `quorate`: the Rust client and worker, as Python sees them.
+//! The native half of the Python package `quorate`: bindings for the Rust client and worker.
 //!
 //! ```text
 //!   quorate/*.py  -->  _native classes  -->  Face  --> asyncio: Answer, Mailbox
 //!   (what users see)   (thin)                     \--> the calling thread waits
 //! ```
 //!
-//! Every call is a future of the Rust client. A [`face::Face`] hands it to Python: as something to await, or by waiting for it.
-//! Must not decide anything that the Rust client decides.
+//! Every call is a future of the Rust client. A [`face::Face`] (the call adapter) exposes it to
+//! Python as an awaitable or as a blocking call. This crate must not duplicate decisions of the
+//! Rust client.
 
 mod asyncio;
 mod client;
@@ -30,7 +31,7 @@ mod worker;
 
 use pyo3::prelude::*;
 
-/// See the crate.
+/// The native extension module of the `quorate` package.
 #[pymodule]
 mod _native {
     #[pymodule_export]

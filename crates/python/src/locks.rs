@@ -1,4 +1,4 @@
-//! Locks and elections: turns in a queue.
+//! Locks and elections.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -17,10 +17,10 @@ use crate::{
     text::{Text, to_str},
 };
 
-/// A candidate waits for at least so long: to become one takes some calls.
+/// The minimum timeout of a campaign, since becoming a candidate takes several calls.
 const CANDIDACY: Duration = Duration::from_secs(1);
 
-/// What is held.
+/// A held lock or leadership.
 #[derive(Debug)]
 pub(crate) enum Turn {
     Lock(Lock),
@@ -28,7 +28,8 @@ pub(crate) enum Turn {
 }
 
 impl Turn {
-    /// Waits for the turn. With a value it leads an election.
+    /// Campaigns in an election if `value` is given, and otherwise acquires a lock. `within` limits
+    /// the wait.
     pub(crate) async fn take(
         client: &Client,
         session: &Session,
@@ -90,12 +91,12 @@ impl Turn {
     }
 }
 
-/// A lock or a leadership that is held, until it is released.
+/// A lock or a leadership, held until it is released.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct HeldLock {
     face: Face,
     turn: Mutex<Option<Arc<InRuntime<Turn>>>>,
-    /// What looks at it from elsewhere, and ends when it is released.
+    /// The in-flight operations that use the lock. They end when it is released.
     lookers: TaskTracker,
     released: CancellationToken,
     epoch: Epoch,
@@ -114,7 +115,7 @@ impl HeldLock {
         }
     }
 
-    /// Does something with it, as long as it is not released.
+    /// Runs `work` on the held lock. The future yields `None` if the lock is released first.
     fn look<F, T>(
         &self,
         work: impl FnOnce(Arc<InRuntime<Turn>>) -> F,
@@ -152,7 +153,7 @@ impl HeldLock {
         self.face.owner.is_current() && self.turn.lock().as_ref().is_some_and(|turn| turn.is_held())
     }
 
-    /// Waits until it is lost or released.
+    /// Waits until the lock or leadership is lost or released.
     fn lost(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         self.face.owner.check()?;
         let lost = self.look(|turn| async move { turn.lost().await });
@@ -162,7 +163,7 @@ impl HeldLock {
         })
     }
 
-    /// Says something else of a leader.
+    /// Publishes a new value for a leadership.
     fn proclaim(&self, py: Python<'_>, value: Text) -> PyResult<Py<PyAny>> {
         self.face.owner.check()?;
         let said = self.look(|turn| async move {
@@ -195,12 +196,12 @@ impl HeldLock {
     }
 }
 
-/// Who leads an election.
+/// The current leader of an election.
 #[pyclass(frozen, get_all, module = "quorate")]
 pub(crate) struct Leader {
-    /// Grows with every leader.
+    /// The fencing token, which increases with every new leader.
     epoch: (u64, u64),
-    /// What it says of itself, as bytes.
+    /// The value that the leader published, as bytes.
     value: Bytes,
 }
 
@@ -213,7 +214,7 @@ impl Leader {
 
 #[pymethods]
 impl Leader {
-    /// What it says of itself, as text.
+    /// The value that the leader published, as text.
     #[getter]
     fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyString>> {
         to_str(py, &self.value)

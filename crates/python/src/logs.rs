@@ -1,7 +1,8 @@
 //! Carries the log events of the Rust code to Python's `logging` (`quorate/_logs.py`).
 //!
-//! Whoever logs only appends to a bounded queue, and never needs the GIL: it may hold a lock that a Python thread waits for,
-//! or be sending a keep-alive. One thread delivers the queue through the gate. Events beyond the bound are dropped and counted.
+//! A logging thread only appends to a bounded queue and never needs the GIL, since it may hold a
+//! lock that a Python thread waits for, or be sending a keep-alive. One thread delivers the queue
+//! through the gate. Events beyond the bound are dropped and counted.
 
 use std::{
     collections::VecDeque,
@@ -28,23 +29,24 @@ use crate::{fork::PerProcess, gate};
 const EVENTS_MAX: usize = 1_024;
 /// How soon a changed level of a Python logger takes effect.
 const LEVEL_EVERY: Duration = Duration::from_secs(1);
-/// Logs right before it aborts the program, when no queue is delivered any more.
+/// The target that logs just before aborting the program, too late for the queue to be delivered.
 const WATCHDOG: &str = "quorate_worker::process::watchdog";
-/// Traces the NATS protocol, credentials included.
+/// A target that traces the NATS protocol, credentials included. Never enabled.
 const NATS_PROTOCOL: &str = "async_nats::connection";
 const WARNING: u32 = 30;
 
-/// The lowest Python level that is wanted, of our crates and of libraries.
+/// The lowest enabled Python log levels, for Quorate's crates and for other libraries.
 static OWN_LEVEL: AtomicU32 = AtomicU32::new(WARNING);
 static LIBRARY_LEVEL: AtomicU32 = AtomicU32::new(WARNING);
 
 /// Target, level, text, file, line, and seconds since 1970.
 type Entry = (&'static str, u32, String, &'static str, u32, f64);
 
-/// With the locks of `std`: a thread that waits for one of `parking_lot` is in a global table, which a fork inherits.
+/// The event queue. Uses `std` locks, because `parking_lot` keeps waiting threads in a global table
+/// that a fork inherits.
 #[derive(Default)]
 struct Queue {
-    /// With the number of dropped events.
+    /// The queued events, and the number of dropped ones.
     entries: Mutex<(VecDeque<Entry>, u64)>,
     is_filled: Condvar,
 }
@@ -53,7 +55,7 @@ struct Bridge;
 
 /// Starts delivery in this process.
 pub(crate) fn start() -> io::Result<()> {
-    // A forked child has it already.
+    // A forked child inherits the subscriber, so this may fail.
     let _ = tracing::subscriber::set_global_default(Bridge);
     let (queue, gate) = (queue(), gate::gate());
     let deliver = |py: Python<'_>| {
@@ -152,7 +154,7 @@ impl Subscriber for Bridge {
     fn exit(&self, _: &Id) {}
 }
 
-/// As `logging` numbers it.
+/// Returns the event's level as a number of Python's `logging`.
 fn level(metadata: &Metadata<'_>) -> u32 {
     match *metadata.level() {
         Level::ERROR => 40,

@@ -1,4 +1,4 @@
-//! Networks: applying them, and handing messages to them.
+//! Applying networks and submitting messages to them.
 
 use std::path::Path;
 
@@ -20,23 +20,23 @@ use crate::{
     text::{Data, Text},
 };
 
-/// What applying a network did.
+/// The result of applying a network.
 #[pyclass(frozen, get_all, module = "quorate")]
 pub(crate) struct AppliedNetwork {
-    /// Its name.
+    /// The network's name.
     name: String,
     /// `created`, `updated` or `unchanged`.
     outcome: &'static str,
-    /// The revision that it made.
+    /// The revision of the apply.
     revision: u64,
-    /// How many partitions it has.
+    /// The number of partitions.
     partitions: u32,
     /// Whether the change still waits for messages in flight.
     is_pending: bool,
 }
 
 impl AppliedNetwork {
-    /// Reads the text of a network file, or the file at a path.
+    /// Parses `text` as a network file, or reads the file at that path if `is_path` is set.
     pub(crate) fn read(text: &str, is_path: bool) -> Result<NetworkDefinition, Trouble> {
         let read = match is_path {
             true => read_definition(Path::new(text)),
@@ -57,7 +57,7 @@ impl AppliedNetwork {
     }
 }
 
-/// Hands messages to a process.
+/// Submits messages to a process of a network.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Caller {
     caller: InRuntime<quorate_worker::Caller>,
@@ -79,7 +79,8 @@ impl Caller {
 
 #[pymethods]
 impl Caller {
-    /// Hands in a message, and waits until all that came of it is finished. Gives its answer, if there is one.
+    /// Submits a message, and waits until it and its downstream messages are fully processed.
+    /// Returns the response, if there is one.
     fn send(&self, py: Python<'_>, data: Data, key: Text, within: f64) -> PyResult<Py<PyAny>> {
         let (caller, within) = (self.caller.clone(), seconds(within)?);
         self.face.run(py, async move {

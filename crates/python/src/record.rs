@@ -11,34 +11,34 @@ use tokio::sync::Mutex;
 
 use crate::{error::Trouble, face::Face, runtime::InRuntime, text::to_str};
 
-/// An entry that was found.
+/// A key-value entry that was read from the store.
 #[derive(Clone, PartialEq)]
 #[pyclass(frozen, eq, module = "quorate")]
 pub(crate) struct Record {
     key: Bytes,
-    /// Its value, as bytes.
+    /// The value, as bytes.
     #[pyo3(get)]
     value: Bytes,
-    /// The revision that created it.
+    /// The revision that created the entry.
     #[pyo3(get)]
     created: u64,
-    /// The revision that changed it last.
+    /// The revision that last modified the entry.
     #[pyo3(get)]
     modified: u64,
-    /// How often it was written since it was created.
+    /// The number of writes since the entry was created.
     #[pyo3(get)]
     version: u64,
 }
 
 impl Record {
-    /// None: it is no entry.
+    /// Converts a record. Returns `None` if it is not an entry.
     pub(crate) fn new(key: &Key, record: &Versioned<quorate_core::Record>) -> Option<Self> {
         let value = value(&record.value)?;
         let (created, modified) = (record.created.get(), record.modified.get());
         Some(Self { key: key.bytes.clone(), value, created, modified, version: record.version })
     }
 
-    /// All of these that are entries.
+    /// Converts the records that are entries, and skips the others.
     pub(crate) fn all(records: &[KeyedRecord]) -> Vec<Self> {
         records.iter().filter_map(|(key, record)| Self::new(key, record)).collect()
     }
@@ -53,13 +53,13 @@ fn value(record: &quorate_core::Record) -> Option<Bytes> {
 
 #[pymethods]
 impl Record {
-    /// Its key. Bytes that are no text are written as in file names.
+    /// The key. Bytes that are not UTF-8 are escaped as in file names (`surrogateescape`).
     #[getter]
     fn key<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyString>> {
         to_str(py, &self.key)
     }
 
-    /// Its value, as text.
+    /// The value, as text.
     #[getter]
     fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyString>> {
         to_str(py, &self.value)
@@ -73,7 +73,7 @@ impl Record {
 
 type Pages = BoxStream<'static, Result<Response<Page>, Error>>;
 
-/// Entries of a range, page by page.
+/// A paginated read of the entries in a range.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Scan {
     face: Face,
@@ -88,7 +88,7 @@ impl Scan {
 
 #[pymethods]
 impl Scan {
-    /// The next page. Empty: there are no more.
+    /// Returns the next page, or an empty list at the end.
     fn next(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let pages = self.pages.clone();
         self.face.run(py, async move {
@@ -102,19 +102,20 @@ impl Scan {
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Change {
     key: Bytes,
-    /// Its new value, as bytes. None: it was deleted.
+    /// The new value, as bytes. `None` if the entry was deleted.
     #[pyo3(get)]
     value: Option<Bytes>,
-    /// Its value before, if that was asked for.
+    /// The previous value, if requested.
     #[pyo3(get)]
     previous: Option<Bytes>,
-    /// Whether it was not there before.
+    /// Whether the change created the entry.
     #[pyo3(get)]
     created: bool,
     /// The revision of the change.
     #[pyo3(get)]
     revision: u64,
-    /// After it, or before its revision if more of that follows. None: it is in a snapshot.
+    /// The resume position: after this change, or before its revision if that has more changes.
+    /// `None` in a snapshot.
     token: Option<ResumeToken>,
 }
 
@@ -133,7 +134,7 @@ impl Change {
         }
     }
 
-    /// An entry of a snapshot. None: it is something else.
+    /// Converts a record of a snapshot. Returns `None` if it is not an entry.
     pub(crate) fn found(revision: Revision, (key, record): &KeyedRecord) -> Option<Self> {
         Some(Self {
             key: key.bytes.clone(),
@@ -154,19 +155,19 @@ impl Change {
         to_str(py, &self.key)
     }
 
-    /// Its new value, as text.
+    /// The new value, as text.
     #[getter]
     fn text<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyString>>> {
         self.value.as_ref().map(|value| to_str(py, value)).transpose()
     }
 
-    /// Whether it was deleted.
+    /// Whether the entry was deleted.
     #[getter]
     fn deleted(&self) -> bool {
         self.value.is_none()
     }
 
-    /// What a later watch goes on after (`since`).
+    /// The resume token. Pass it as `since` to continue in a later watch.
     #[getter]
     fn token(&self) -> Option<String> {
         self.token.map(write_token)
@@ -183,13 +184,13 @@ impl Change {
     }
 }
 
-/// A token as text.
+/// Encodes a resume token as text.
 fn write_token(token: ResumeToken) -> String {
     let ResumeToken { cluster_id, restore_epoch, revision } = token;
     format!("{:x}-{}-{}", cluster_id.get(), restore_epoch.get(), revision.get())
 }
 
-/// Reads what [`write_token`] wrote.
+/// Parses the output of [`write_token`].
 pub(crate) fn read_token(text: &str) -> Result<ResumeToken, Trouble> {
     let mut parts = text.split('-');
     let mut part = |radix| u64::from_str_radix(parts.next()?, radix).ok();

@@ -1,4 +1,4 @@
-//! The runtime on which everything runs that Python calls.
+//! The tokio runtime that runs all calls from Python.
 
 use std::ops::Deref;
 
@@ -12,7 +12,7 @@ use crate::{
 
 static RUNTIME: PerProcess<std::io::Result<Runtime>> = PerProcess::new();
 
-/// See the module. A forked child gets a new one.
+/// Returns this process's runtime, starting it on first use. A forked child gets a new one.
 pub(crate) fn runtime() -> PyResult<&'static Runtime> {
     let started = RUNTIME.get_or_init(|| {
         logs::start()?;
@@ -22,8 +22,8 @@ pub(crate) fn runtime() -> PyResult<&'static Runtime> {
     started.as_ref().map_err(failed)
 }
 
-/// Something that tells the cluster when it is dropped, for which it needs the runtime. Python drops it anywhere. A forked
-/// child leaks it: it is the parent's.
+/// Wraps a value that needs the runtime when dropped, to notify the cluster, since Python may drop
+/// it on any thread. A forked child leaks the value, which belongs to the parent.
 pub(crate) struct InRuntime<T>(Option<T>, Owner);
 
 impl<T> InRuntime<T> {
@@ -31,7 +31,7 @@ impl<T> InRuntime<T> {
         Self(Some(value), Owner::current())
     }
 
-    /// Fails in a forked child.
+    /// Returns the value. Fails in a forked child.
     pub(crate) fn checked(&self) -> PyResult<&T> {
         self.1.check().map(|()| &**self)
     }

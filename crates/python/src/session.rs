@@ -4,7 +4,7 @@ use pyo3::prelude::*;
 
 use crate::{face::Face, runtime::InRuntime};
 
-/// A session that is kept alive.
+/// A session (a lease) that is renewed automatically.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Session {
     pub(crate) session: InRuntime<quorate_client::Session>,
@@ -28,7 +28,7 @@ impl Session {
         self.session.checked().map_or(0.0, |session| session.remaining().as_secs_f64())
     }
 
-    /// Waits until it is lost.
+    /// Waits until the session is lost.
     fn lost(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let session = self.session.clone();
         self.face.run(py, async move {

@@ -28,19 +28,20 @@ pub(crate) struct Router {
     router: InRuntime<quorate::Router>,
 }
 
-/// This copy's share of a shard set. A task owns it, so that it can be stopped while somebody waits for an event.
+/// This copy's share of a shard set. A task owns it, so that it can be stopped while a caller waits
+/// for an event.
 ///
 /// Python waits until an event is ready and takes it afterwards, so a cancelled wait loses none.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Shards {
     face: Face,
     router: InRuntime<quorate::Router>,
-    /// Each caller has at most one request in it.
+    /// The task's request queue. Each caller has at most one request in it.
     requests: InRuntime<mpsc::UnboundedSender<Request>>,
     ready: InRuntime<Ready>,
 }
 
-/// Events that Python has not taken. None: there are no more.
+/// Events that Python has not taken yet. `None` marks the end.
 type Ready = Arc<Mutex<VecDeque<Option<ShardEvent>>>>;
 /// A local shard, or the address of its owner.
 type Routed = (Option<Shard>, Option<String>);
@@ -135,7 +136,8 @@ impl Shards {
         Self { face, router, requests: InRuntime::new(requests), ready: InRuntime::new(ready) }
     }
 
-    /// None: it is done without a reply, or this copy has left.
+    /// Sends a request to the task. Yields `None` if the request finished without a reply, or this
+    /// copy has left.
     fn ask<T, F>(&self, request: F) -> impl Future<Output = Option<T>> + use<T, F>
     where
         F: FnOnce(oneshot::Sender<T>) -> Request,
@@ -154,20 +156,21 @@ impl Shards {
         Ok(Router::new(self.router.checked()?.clone(), self.face))
     }
 
-    /// Waits for the task only, never for the cluster.
+    /// Returns the owned shards. Waits only for the task, never for the cluster.
     fn owned(&self, py: Python<'_>) -> PyResult<Vec<Shard>> {
         self.face.owner.check()?;
         let owned = wait(py, self.ask(Request::Owned))?.unwrap_or_default();
         Ok(owned.into_iter().map(|shard| Shard::new(shard, self.face)).collect())
     }
 
-    /// Waits until there is something to take.
+    /// Waits until `take` has an event to return.
     fn fill(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let filled = self.ask(Request::Fill);
         self.face.run(py, async move { Ok(filled.await) })
     }
 
-    /// The kind of the next event, and its shard, which is None at the end. None: nothing is ready.
+    /// Returns the next event's kind and shard, or `None` if no event is ready. The shard is `None`
+    /// at the end.
     fn take(&self) -> PyResult<Option<(&'static str, Option<Shard>)>> {
         let event = self.ready.checked()?.lock().pop_front();
         Ok(event.map(|event| match event {
@@ -182,7 +185,7 @@ impl Shards {
     }
 
     fn stop(&self) {
-        // It fails when this copy has left already.
+        // The send fails if this copy has already left.
         let _ = self.requests.checked().map(|requests| requests.send(Request::Stop));
     }
 
@@ -195,7 +198,8 @@ impl Shards {
     }
 }
 
-/// Reads an event only when Python waits for one: a handoff waits for whoever has read its shard's `Gained`.
+/// Serves requests. Reads an event only while Python waits for one, because once a shard's `Gained`
+/// is read, its handoff waits for the reader.
 async fn serve(
     mut shards: quorate::Shards,
     mut requests: mpsc::UnboundedReceiver<Request>,

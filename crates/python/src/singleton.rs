@@ -1,4 +1,5 @@
-//! Singletons: the job of the crate `quorate` stands in for one in Python, and lasts as long as that does.
+//! Singletons. A proxy job in the `quorate` crate represents the Python job, and runs as long as it
+//! does.
 
 use std::sync::Arc;
 
@@ -10,13 +11,13 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{client::seconds, face::Face, runtime::InRuntime, transaction::Transaction};
 
-/// This copy's candidacy.
+/// This copy's candidacy for a singleton.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Singleton {
     face: Face,
     singleton: InRuntime<Mutex<Option<quorate::Singleton>>>,
     runs: InRuntime<Arc<tokio::sync::Mutex<mpsc::Receiver<Run>>>>,
-    /// Cancelled when Python is to end its job and start no other.
+    /// Cancelled when Python must end its job and start no new one.
     interrupted: CancellationToken,
 }
 
@@ -25,7 +26,7 @@ pub(crate) struct Singleton {
 pub(crate) struct Run {
     face: Face,
     context: InRuntime<SingletonContext>,
-    /// Cancelled when the job is to end.
+    /// Cancelled when the job must end.
     ending: CancellationToken,
     running: InRuntime<Mutex<Option<DropGuard>>>,
 }
@@ -40,7 +41,7 @@ impl Singleton {
             async move {
                 let (_end, finished) = (ending.clone().drop_guard(), CancellationToken::new());
                 let running = InRuntime::new(Mutex::new(Some(finished.clone().drop_guard())));
-                // A run that nobody receives is dropped, and so finished.
+                // A run that is never received is dropped, which finishes it.
                 drop(
                     sender
                         .send(Run { face, context: InRuntime::new(context), ending, running })
@@ -57,7 +58,7 @@ impl Singleton {
 
 #[pymethods]
 impl Singleton {
-    /// Waits until this copy leads. None: it was interrupted.
+    /// Waits until this copy is the leader. Returns `None` if interrupted.
     fn next(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let (runs, interrupted) = (self.runs.checked()?.clone(), self.interrupted.clone());
         self.face.run(py, async move {
@@ -73,12 +74,13 @@ impl Singleton {
         })
     }
 
-    /// Asks the job to end, and keeps the leadership meanwhile. False: this is a forked child, which has no job.
+    /// Asks the job to end, keeping the leadership until it does. Returns false in a forked child,
+    /// which has no job.
     fn interrupt(&self) -> bool {
         self.face.owner.check().map(|()| self.interrupted.cancel()).is_ok()
     }
 
-    /// Resigns.
+    /// Stops the singleton and resigns.
     fn stop(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         self.face.close(py, || {
             let singleton = self.singleton.lock().take();
@@ -109,7 +111,7 @@ impl Run {
         transaction.commit(py, self.context.checked()?.transaction(), self.face)
     }
 
-    /// Waits until the job is to end, for at most `within` seconds. Returns whether it is.
+    /// Waits up to `within` seconds until the job must end. Returns whether it must.
     #[pyo3(signature = (within = None))]
     fn lost(&self, py: Python<'_>, within: Option<f64>) -> PyResult<Py<PyAny>> {
         let (context, ending) = (self.context.checked()?.clone(), self.ending.clone());

@@ -1,4 +1,4 @@
-//! Text and bytes, as Python has them.
+//! Conversions between bytes and Python's `str` and `bytes`.
 
 use bytes::Bytes;
 use pyo3::{
@@ -10,11 +10,12 @@ use pyo3::{
 };
 use quorate_core::Name;
 
-/// How bytes that are no UTF-8 are written in a `str`, as in file names: they come back as they were.
+/// The codec for `str`. As in file names, bytes that are not UTF-8 are escaped and round-trip
+/// unchanged.
 const ENCODING: &std::ffi::CStr = c"utf-8";
 const ERRORS: &std::ffi::CStr = c"surrogateescape";
 
-/// What Python gives as `str` or as `bytes`.
+/// An argument passed as `str` or `bytes`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Text(pub(crate) Bytes);
 
@@ -29,7 +30,7 @@ impl<'a, 'py> FromPyObject<'a, 'py> for Text {
             let encoded = text.call_method1("encode", ("utf-8", "surrogateescape"))?;
             return Ok(Self(Bytes::copy_from_slice(encoded.cast::<PyBytes>()?.as_bytes())));
         }
-        // Or a `bytearray`.
+        // Also accepts a `bytearray`.
         if let Ok(bytes) = given.extract::<PyBackedBytes>() {
             return Ok(Self(Bytes::copy_from_slice(&bytes)));
         }
@@ -38,7 +39,7 @@ impl<'a, 'py> FromPyObject<'a, 'py> for Text {
     }
 }
 
-/// What a message carries: text or bytes as they are, anything else as JSON.
+/// A message payload: `str` and `bytes` unchanged, anything else encoded as JSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Data(pub(crate) Bytes);
 
@@ -46,7 +47,8 @@ impl<'a, 'py> FromPyObject<'a, 'py> for Data {
     type Error = PyErr;
 
     fn extract(given: Borrowed<'a, 'py, PyAny>) -> PyResult<Self> {
-        // Counters are the commonest state. Not subclasses: `True` is an `int`.
+        // Fast path for counters, the most common state. Excludes subclasses, since `True` is an
+        // `int`.
         if let Some(Ok(number)) = given.cast_exact::<PyInt>().ok().map(|it| it.extract::<i64>()) {
             return Ok(Self(number.to_string().into()));
         }
@@ -68,7 +70,7 @@ impl<'a, 'py> FromPyObject<'a, 'py> for Data {
     }
 }
 
-/// Bytes as a `str`.
+/// Decodes bytes as a `str`, escaping those that are not UTF-8.
 pub(crate) fn to_str<'py>(py: Python<'py>, bytes: &[u8]) -> PyResult<Bound<'py, PyString>> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Ok(PyString::new(py, text)),
@@ -79,7 +81,7 @@ pub(crate) fn to_str<'py>(py: Python<'py>, bytes: &[u8]) -> PyResult<Bound<'py, 
     }
 }
 
-/// The name of a network, a process or a worker.
+/// Parses the name of a network, a process or a worker.
 pub(crate) fn name(text: &str) -> PyResult<Name> {
     Name::new(text).map_err(|error| PyValueError::new_err(error.to_string()))
 }

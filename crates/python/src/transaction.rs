@@ -1,4 +1,4 @@
-//! Transactions: what must hold, and what is done then.
+//! Transactions: conditions, steps and results.
 
 use pyo3::prelude::*;
 use quorate_client::{Response, TransactionBuilder, entries};
@@ -15,7 +15,7 @@ pub(crate) struct Transaction<'py>(
 );
 
 impl Transaction<'_> {
-    /// Commits it, with whatever fence `builder` has.
+    /// Commits the transaction, keeping any fence that `builder` has.
     pub(crate) fn commit(
         self,
         py: Python<'_>,
@@ -31,7 +31,7 @@ impl Transaction<'_> {
     }
 }
 
-/// Something that must hold for a transaction.
+/// A precondition of a transaction.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Condition {
     target: KeyRange,
@@ -50,32 +50,32 @@ impl Condition {
 
 #[pymethods]
 impl Condition {
-    /// There is such an entry.
+    /// Requires that the entry exists.
     #[staticmethod]
     fn exists(key: Text) -> Self {
         Self::of_key(key, Test::Exists)
     }
 
-    /// There is no such entry.
+    /// Requires that the entry does not exist.
     #[staticmethod]
     fn absent(key: Text) -> Self {
         Self::of_key(key, Test::Absent)
     }
 
-    /// The entry has this value.
+    /// Requires that the entry has this value.
     #[staticmethod]
     fn value(key: Text, value: Text) -> Self {
         Self::of_key(key, Test::Value(value.0))
     }
 
-    /// The entry was changed last at this revision.
+    /// Requires that the entry was last modified at this revision.
     #[staticmethod]
     fn modified(key: Text, revision: u64) -> Self {
         Self::of_key(key, Test::ModifiedAt(Revision(revision)))
     }
 }
 
-/// Something that a transaction does.
+/// An operation in a transaction.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Step(Doing);
 
@@ -119,21 +119,21 @@ impl Step {
         Self(Doing::Delete(KeyRange::Single(Key::entry(key.0))))
     }
 
-    /// Deletes all entries whose keys begin so.
+    /// Deletes all entries whose keys start with `prefix`.
     #[staticmethod]
     fn delete_prefix(prefix: Text) -> Self {
         Self(Doing::Delete(entries(prefix.0)))
     }
 }
 
-/// What a transaction did.
+/// The result of a transaction.
 #[pyclass(frozen, get_all, module = "quorate")]
 pub(crate) struct TransactionResult {
-    /// Whether everything held.
+    /// Whether all conditions held.
     succeeded: bool,
-    /// The revision that it made, or at which it looked.
+    /// The revision that the transaction created, or read at if it wrote nothing.
     revision: u64,
-    /// What was read, in the order in which it was asked for.
+    /// The results of the `get` steps, in order. `None` for a missing entry.
     records: Vec<Option<Record>>,
 }
 

@@ -16,12 +16,12 @@ use crate::{
     runtime::InRuntime,
 };
 
-/// How many changes are handed over at once, about.
+/// The approximate maximum number of changes delivered in one batch.
 const CHANGES_MAX: usize = 512;
 
-/// See the module.
+/// A change stream of entries.
 ///
-/// Python waits until something is here, and takes it afterwards: whoever is called away while waiting loses nothing.
+/// Python waits until an event is ready and takes it afterwards, so a cancelled wait loses nothing.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Watch {
     face: Face,
@@ -32,15 +32,17 @@ pub(crate) struct Watch {
 
 struct Stream {
     watch: quorate_client::Watch,
-    /// What makes it anew from now on, should it not start because its history is gone. None: it has started, or must not.
+    /// The client and options for restarting from now if the start revision is compacted. `None`
+    /// once the stream has started, or if it must not restart.
     anew: Option<(Client, WatchOptions)>,
 }
 
-/// What happened, by name, with the entries that it is about.
+/// An event's kind, with the entries that it affects.
 type News = (&'static str, Vec<Change>);
 
 impl Watch {
-    /// One that starts there. None: after what this client has seen, so that nothing is between what was read and what comes.
+    /// Creates a watch. Without `start`, it begins after the highest revision that the client has
+    /// seen, so there is no gap after an earlier read.
     pub(crate) fn new(
         client: &Client,
         face: Face,
@@ -76,7 +78,7 @@ impl Stream {
     }
 }
 
-/// Where Python wants a stream to start: at a revision, or after the token of a change.
+/// Parses `since`: a revision to start at, or a change token to resume after.
 pub(crate) fn start(since: &Bound<'_, PyAny>) -> PyResult<Start> {
     if let Ok(token) = since.cast::<PyString>() {
         let token = read_token(token.to_str()?);
@@ -90,7 +92,7 @@ pub(crate) fn start(since: &Bound<'_, PyAny>) -> PyResult<Start> {
 
 #[pymethods]
 impl Watch {
-    /// Waits until there is something to take.
+    /// Waits until `take` has an event to return, or the watch is closed.
     fn fill(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let (stream, ready) = (self.stream.checked()?.clone(), self.ready.clone());
         let closed = self.closed.clone();
@@ -104,7 +106,7 @@ impl Watch {
                 };
                 let mut ready = ready.lock();
                 take_in(&mut ready, event, stream.watch.token());
-                // What has come already comes along.
+                // Batch the events that have already arrived.
                 while ready.iter().map(|(_, changes)| changes.len()).sum::<usize>() < CHANGES_MAX
                     && let Some(Ok(event)) = stream.watch.next().now_or_never()
                 {
@@ -115,7 +117,7 @@ impl Watch {
         })
     }
 
-    /// Lets whoever waits go: nothing more comes.
+    /// Closes the watch and wakes any waiting caller.
     fn close(&self) {
         if self.face.owner.is_current() {
             self.closed.cancel();
@@ -127,13 +129,14 @@ impl Watch {
         self.closed.is_cancelled()
     }
 
-    /// What happened next. None: nothing yet.
+    /// Returns the next event, or `None` if none is ready.
     fn take(&self) -> Option<News> {
         self.ready.lock().pop_front()
     }
 }
 
-/// Changes of several revisions become one piece of news.
+/// Queues an event. Consecutive events of one kind, such as the changes of several revisions, are
+/// merged.
 fn take_in(ready: &mut VecDeque<News>, event: WatchEvent, token: Option<ResumeToken>) {
     let (what, changes) = match event {
         WatchEvent::Changes { revision, changes, .. } => {

@@ -1,4 +1,4 @@
-//! The threads and tasks that work for a client, apart from the host's runtime.
+//! A client's background threads and tasks, which are separate from the host's runtime.
 //!
 //! Invariant: no background task waits for a task of the host, except with a timeout.
 
@@ -20,7 +20,7 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// How often a failure that persists is logged.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-/// A runtime that may be dropped anywhere, also in an async context.
+/// A runtime that may be dropped anywhere, even in an async context.
 #[derive(Debug)]
 pub(crate) struct Threads {
     handle: Handle,
@@ -29,7 +29,8 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    /// With `join_max`, dropping it waits that long for its threads, so they must not drop it themselves.
+    /// Starts the runtime. With `join_max`, dropping it waits up to that long for its threads, so
+    /// they must not drop it themselves.
     pub(crate) fn start(workers: usize, join_max: Option<Duration>) -> Result<Self, Error> {
         let mut builder = Builder::new_multi_thread();
         let built = builder.worker_threads(workers).thread_name("quorate").enable_all().build();
@@ -55,17 +56,17 @@ impl Drop for Threads {
     }
 }
 
-/// What the background tasks of one client share.
+/// State shared by the background tasks of one client.
 #[derive(Debug, Clone)]
 pub(crate) struct Background {
     /// A client that the host never uses, so a blocked host task cannot hold one of its locks.
     pub(crate) control: quorate_client::Client,
     pub(crate) runtime: Handle,
-    /// The tasks that own something in the cluster.
+    /// The tasks that own shards or singletons.
     pub(crate) owners: TaskTracker,
-    /// Cancelled when they are to give it up gracefully.
+    /// Cancelled to request a graceful handoff.
     pub(crate) closing: CancellationToken,
-    /// Cancelled when they are to give it up without waiting for the host.
+    /// Cancelled to request a release without waiting for the host.
     pub(crate) aborting: CancellationToken,
 }
 
@@ -82,7 +83,7 @@ impl Background {
         self.runtime.spawn(task.map(drop))
     }
 
-    /// Hands off all shards and singletons, and waits for that.
+    /// Hands off all shards and singletons, and waits for completion.
     pub(crate) async fn close(&self) {
         self.closing.cancel();
         self.owners.close();
@@ -90,12 +91,13 @@ impl Background {
     }
 }
 
-/// The clients of a task that owns something. Unlike the host's client, they follow a restore.
+/// The clients of a task that owns shards or a singleton. Unlike the host's client, they switch to
+/// the restored cluster after a restore.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnerClients {
-    /// For its session.
+    /// The client for the task's session.
     pub(crate) control: quorate_client::Client,
-    /// For the host's fenced writes.
+    /// The client for the host's fenced writes.
     pub(crate) fenced: quorate_client::Client,
 }
 
@@ -104,7 +106,7 @@ impl OwnerClients {
         Self { control: client.background.control.clone(), fenced: client.raw.clone() }
     }
 
-    /// The clients of the restored cluster, if one has responded.
+    /// Returns clients of the restored cluster, if one has responded.
     pub(crate) fn after_restore(&self) -> Option<Self> {
         let successor = Successor::seen_by(&self.control)?;
         let (control, fenced) = (successor.client(&self.control), successor.client(&self.fenced));
@@ -112,12 +114,12 @@ impl OwnerClients {
     }
 }
 
-/// Limits the log lines of a failure that is retried.
+/// Rate-limits the logging of a failure that is retried.
 #[derive(Debug, Default)]
 pub(crate) struct LogLimit(Option<Instant>);
 
 impl LogLimit {
-    /// Whether to log now.
+    /// Returns whether to log now, and if so starts a new interval.
     pub(crate) fn is_due(&mut self) -> bool {
         let is_due = self.0.is_none_or(|last| last.elapsed() >= LOG_EVERY);
         if is_due {

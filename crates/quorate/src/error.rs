@@ -1,4 +1,4 @@
-//! Why something of this crate failed.
+//! The crate's error type.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ pub enum Error {
     /// A call to the cluster failed. The inner error says whether a write was applied.
     #[error(transparent)]
     Call(#[from] quorate_client::Error),
-    /// An argument is invalid, or contradicts what the cluster has.
+    /// An argument is invalid, or conflicts with the cluster's state.
     #[error("{0}")]
     Invalid(String),
     /// The node or the client's threads did not start.

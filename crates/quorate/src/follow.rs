@@ -24,7 +24,7 @@ impl Client {
     /// ignored: the last valid one stays.
     ///
     /// # Errors
-    /// [`Error::Decode`] when the current value cannot be decoded, and [`Error::Call`].
+    /// Fails with [`Error::Decode`] if the current value cannot be decoded, or with `Error::Call`.
     pub async fn follow<T>(&self, key: &str) -> Result<Followed<T>, Error>
     where
         T: DeserializeOwned + Send + Sync + 'static,
@@ -43,24 +43,24 @@ impl Client {
 }
 
 impl<T> Followed<T> {
-    /// The latest valid value, from memory.
+    /// Returns the latest valid value, from memory.
     #[must_use]
     pub fn get(&self) -> Arc<T> {
         self.value.borrow().clone()
     }
 
-    /// Waits for a value that this handle has not returned here before. A slow reader skips values.
-    /// Cancel-safe.
+    /// Waits for a value that this method has not yet returned on this handle. A slow reader skips
+    /// values. Cancel-safe.
     ///
     /// # Errors
-    /// [`Error::Stopped`] after the node was shut down.
+    /// Fails with [`Error::Stopped`] after the node was shut down.
     pub async fn changed(&mut self) -> Result<Arc<T>, Error> {
         self.value.changed().await.map_err(|_| Error::Stopped)?;
         Ok(self.value.borrow_and_update().clone())
     }
 
-    /// Why the value may be outdated: the stored one is invalid, or the cluster is unreachable.
-    /// None: neither is known to be the case.
+    /// Returns why the value may be stale: the stored one is invalid, or the cluster is
+    /// unreachable. `None` if no problem is known.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         match self.problem.has_changed() {
@@ -76,7 +76,7 @@ impl<T> Clone for Followed<T> {
     }
 }
 
-/// Runs until the last handle is dropped.
+/// Keeps the value current until the last handle is dropped.
 async fn update<T: DeserializeOwned>(
     name: String,
     mut mirror: Mirror,

@@ -26,16 +26,17 @@ pub struct Client {
     pub(crate) background: Arc<Background>,
     pub(crate) session_ttl: Duration,
     pub(crate) embedding: Embedding,
-    /// None: the tokio runtime of whoever starts shards or a singleton.
+    /// The host's event loop. `None` means the tokio runtime of the task that starts shards or a
+    /// singleton.
     host: Option<Host>,
 }
 
 impl Client {
-    /// A client of the coordinators at these client addresses, `host:port`. It connects on first use,
-    /// and starts one thread for connections and keep-alives.
+    /// Creates a client of the coordinators at these client addresses (`host:port`). It connects on
+    /// first use, and starts one thread for connections and keep-alives.
     ///
     /// # Errors
-    /// When an address is invalid.
+    /// Fails if an address is invalid.
     pub fn connect(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Result<Self, Error> {
         Self::connect_with(ClientConfig::new(endpoints), Security::default())
     }
@@ -43,7 +44,7 @@ impl Client {
     /// Like [`Client::connect`], with timeouts, TLS or a token.
     ///
     /// # Errors
-    /// When the configuration is invalid.
+    /// Fails if the configuration is invalid.
     pub fn connect_with(config: ClientConfig, security: Security) -> Result<Self, Error> {
         let threads = Threads::start(1, None)?;
         let runtime = threads.handle().clone();
@@ -70,18 +71,19 @@ impl Client {
         Self { raw, background, session_ttl, embedding, host: None }
     }
 
-    /// A handle whose shards and singletons use another session TTL than 10 s. Other copies take
-    /// them over this long after this process dies, is cut off, or blocks its runtime. By default, a
-    /// cluster accepts 1 s to 1 h.
+    /// Returns a handle whose shards and singletons use this session TTL instead of 10 s. Other
+    /// copies of the service take them over this long after this process dies, is cut off, or
+    /// blocks its runtime. By default, a cluster accepts 1 s to 1 h.
     #[must_use]
     pub fn with_session_ttl(&self, ttl: Duration) -> Self {
         Self { session_ttl: ttl, ..self.clone() }
     }
 
-    /// The value of a key, read linearizably. None: it does not exist. `get` also returns its revisions.
+    /// Reads a key's value linearizably. Returns `None` if the key does not exist. `get` also
+    /// returns its revisions.
     ///
     /// # Errors
-    /// When the cluster is unreachable, or refuses.
+    /// Fails if the cluster is unreachable or rejects the read.
     pub async fn value(&self, key: &str) -> Result<Option<Bytes>, quorate_client::Error> {
         Ok(self.get(key).await?.value.and_then(|found| match &found.value {
             Record::Entry(entry) => Some(entry.value.clone()),
@@ -89,15 +91,16 @@ impl Client {
         }))
     }
 
-    /// Hands off all shards and singletons of this client and its clones, and waits for that. Call it
-    /// before the process exits; otherwise they move only after the session TTL. Keys stay usable.
+    /// Hands off all shards and singletons of this client and its clones, and waits for completion.
+    /// Call it before the process exits; otherwise they move only after the session TTL. Key-value
+    /// calls still work afterwards.
     pub async fn close(&self) {
         self.background.close().await;
         self.raw.close().await;
     }
 
-    /// Whether to retry a step of startup. An embedded node waits for a quorum, as in its own start. A
-    /// remote client fails instead, because its addresses may be wrong.
+    /// Returns whether to retry a startup step. An embedded node waits for a quorum, as it does
+    /// while starting. A remote client fails instead, because its addresses may be wrong.
     pub(crate) fn waits_out(&self, error: &Error, log: &mut LogLimit) -> bool {
         let Error::Call(error) = error else { return false };
         let is_outage = matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown);
@@ -108,7 +111,7 @@ impl Client {
         waits
     }
 
-    /// The event loop of the caller.
+    /// Returns the caller's event loop.
     pub(crate) fn host(&self) -> Host {
         self.host.clone().unwrap_or_else(|| Host::of(Handle::current()))
     }
@@ -128,7 +131,7 @@ pub fn from_raw(raw: quorate_client::Client, runtime: Handle) -> Client {
     Client::of(raw.clone(), Background::new(raw, runtime), Embedding::default())
 }
 
-/// A handle whose host is an event loop other than tokio's.
+/// Returns a handle whose host is an event loop other than tokio's.
 #[must_use]
 pub fn with_probe(client: &Client, probe: Probe) -> Client {
     Client { host: Some(Host(probe)), ..client.clone() }

@@ -21,7 +21,7 @@ pub type Probe = Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 pub(crate) struct Host(pub(crate) Probe);
 
 impl Host {
-    /// A tokio runtime. One that was shut down never responds.
+    /// Probes a tokio runtime. A runtime that was shut down never responds.
     pub(crate) fn of(runtime: Handle) -> Self {
         Self(Arc::new(move || {
             let ran = runtime.spawn(async {});

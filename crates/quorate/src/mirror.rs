@@ -13,14 +13,14 @@ use crate::background::RETRY_AFTER;
 /// Keys that changed, each with its previous record.
 pub(crate) type Changed = Vec<(Key, Option<Record>)>;
 
-/// See the module.
+/// An in-memory cache of the records that match a filter.
 #[derive(Debug)]
 pub(crate) struct Mirror {
     client: Client,
     options: WatchOptions,
     watch: Watch,
     records: BTreeMap<Key, Record>,
-    /// The snapshot that is arriving.
+    /// The snapshot being received.
     snapshot: BTreeMap<Key, Record>,
     retry_at: Option<Instant>,
 }
@@ -42,8 +42,8 @@ impl Mirror {
         &self.records
     }
 
-    /// Waits for changes, or for a sign that there are none. Cancel-safe. After an error, the next
-    /// call retries.
+    /// Waits for the next watch event and returns its changes, which may be empty. Cancel-safe.
+    /// After an error, the next call retries.
     pub(crate) async fn next(&mut self) -> Result<Changed, Error> {
         if let Some(at) = self.retry_at {
             sleep_until(at).await;
@@ -63,7 +63,7 @@ impl Mirror {
         stepped.map(Option::unwrap_or_default)
     }
 
-    /// Applies one event. None: it changed nothing yet.
+    /// Applies one event. Returns `None` if the event did not update the copy.
     async fn step(&mut self) -> Result<Option<Changed>, Error> {
         match self.watch.next().await? {
             WatchEvent::Snapshot { records, .. } => {

@@ -23,23 +23,23 @@ pub(crate) fn election_prefix(name: &str) -> String {
 pub struct Session(quorate_client::Session);
 
 impl Client {
-    /// Opens a session, for locks, elections and keys that end with it.
+    /// Opens a session for locks, elections and keys that are deleted when it ends.
     ///
     /// # Errors
-    /// When the cluster is unreachable, or refuses.
+    /// Fails if the cluster is unreachable or rejects the request.
     pub async fn open_session(&self, options: SessionOptions) -> Result<Session, Error> {
         self.raw.open_session(options).await.map(Session)
     }
 
-    /// The leader of an election or singleton. None: there is none.
+    /// Returns the leader of an election or singleton, or `None` if there is none.
     ///
     /// # Errors
-    /// When the cluster is unreachable.
+    /// Fails if the cluster is unreachable.
     pub async fn leader(&self, election: &str) -> Result<Option<Leader>, Error> {
         self.raw.leader(&election_prefix(election)).await
     }
 
-    /// Follows the leader of an election or singleton.
+    /// Watches an election or singleton for leader changes.
     #[must_use]
     pub fn watch_leader(&self, election: &str) -> LeaderWatch {
         self.raw.watch_leader(&election_prefix(election))
@@ -51,7 +51,7 @@ impl Session {
     /// are under `lock/NAME/`. It is not reentrant: a session that asks twice waits for itself.
     ///
     /// # Errors
-    /// When the session is lost, or a call fails.
+    /// Fails if the session is lost or a call fails.
     pub async fn lock(&self, name: &str) -> Result<Lock, LockError> {
         self.0.lock(&lock_prefix(name)).await
     }
@@ -59,15 +59,15 @@ impl Session {
     /// Like [`Session::lock`], with a timeout.
     ///
     /// # Errors
-    /// Also [`LockError::Timeout`].
+    /// Fails like `Session::lock`, or with [`LockError::Timeout`].
     pub async fn lock_within(&self, name: &str, timeout: Duration) -> Result<Lock, LockError> {
         self.0.lock_within(&lock_prefix(name), timeout).await
     }
 
-    /// Takes a lock if it is free.
+    /// Acquires a lock if it is free. Returns `None` if it is held.
     ///
     /// # Errors
-    /// As [`Session::lock`].
+    /// Fails like [`Session::lock`].
     pub async fn try_lock(&self, name: &str) -> Result<Option<Lock>, LockError> {
         self.0.try_lock(&lock_prefix(name)).await
     }
@@ -76,7 +76,7 @@ impl Session {
     /// [`Client::singleton`]: its keys are under `elections/NAME/`.
     ///
     /// # Errors
-    /// As [`Session::lock`].
+    /// Fails like [`Session::lock`].
     pub async fn campaign(
         &self,
         election: &str,

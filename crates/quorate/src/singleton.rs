@@ -57,7 +57,7 @@ impl Client {
     /// stays blocked for the session TTL resigns too.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     pub fn singleton<F, Job>(&self, name: &str, job: F) -> Singleton
     where
         F: Fn(SingletonContext) -> Job + Send + Sync + 'static,
@@ -96,13 +96,14 @@ impl Singleton {
 }
 
 impl SingletonContext {
-    /// The fencing token of this run: every later run, on any copy, has a higher one.
+    /// Returns the fencing token of this run: every later run, on any copy, has a higher one.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.leadership.epoch()
     }
 
-    /// Whether this copy still leads. Check it before an external effect. Once false, always false.
+    /// Returns whether this copy is still the leader. Check it before an external side effect. Once
+    /// false, it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.leadership.is_held()
@@ -186,7 +187,8 @@ impl Candidate {
         led
     }
 
-    /// Returns when the job has ended or must be cancelled. In the second case, `job` holds it.
+    /// Campaigns and starts the job. Returns when the job has ended or must be cancelled; in the
+    /// second case, `job` holds it.
     async fn lead(
         &self,
         session: &Session,

@@ -12,17 +12,17 @@ pub use quorate_worker::{
 use crate::{Client, Error};
 
 impl Client {
-    /// A worker that listens for other workers at `listen`. Start it with [`Worker::run`].
+    /// Creates a worker that listens for other workers at `listen`. Start it with [`Worker::run`].
     ///
     /// `configure` may change its options. Unless it sets `aborts_when_stuck`, a handler that never
     /// yields is logged and the process continues. The worker's keep-alives run on the caller's runtime,
     /// so a host that stays blocked for the session TTL loses its partitions.
     ///
     /// # Errors
-    /// When the name is invalid.
+    /// Fails if the name is invalid.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics outside a tokio runtime.
     pub fn worker(
         &self,
         name: &str,

@@ -1,10 +1,10 @@
-//! What sessions are counted by.
+//! The clock that times session leases.
 
 use std::{fmt, time::Duration};
 
-/// A clock that never goes back and runs while the machine sleeps.
+/// A monotonic clock that keeps running while the machine is suspended.
 pub trait Clock: fmt::Debug + Send + Sync {
-    /// The time since some fixed point.
+    /// Returns the time since an arbitrary fixed point.
     fn now(&self) -> Duration;
 }
 

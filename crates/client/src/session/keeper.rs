@@ -1,12 +1,12 @@
-//! Keeps all sessions of a client alive, over one stream.
+//! Sends keep-alives for all sessions of a client over one stream.
 //!
 //! ```text
 //!   due sessions -> t0 -> send -> answer in time: count from t0; the next in a third of the TTL
 //!                           \-> broken, silent: another coordinator, at once while one is untried
 //! ```
 //!
-//! Invariants: one request is under way at a time, so that an answer belongs to it; a session that
-//! its holder has lost is not kept alive any more. The task ends when there is nothing to keep.
+//! Invariants: only one request is in flight at a time, so each response matches it. A session that
+//! its holder considers lost is no longer renewed. The task ends when no sessions remain.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -35,12 +35,12 @@ use crate::{
     watermark::Identity,
 };
 
-/// A keep-alive is sent after this part of the time to live.
+/// The number of keep-alives per TTL.
 const INTERVALS_PER_TTL: u32 = 3;
-/// The most sessions in one request.
+/// The maximum number of sessions in one request.
 const SESSIONS_MAX: usize = 1_000;
 
-/// See the module.
+/// The sessions that a client renews, and the background task that renews them.
 #[derive(Debug)]
 pub(crate) struct Keeper {
     link: Arc<Link>,
@@ -71,13 +71,13 @@ impl Keeper {
         Self { link, kept: Arc::default() }
     }
 
-    /// Keeps a session alive from now on. Call within a runtime.
+    /// Starts renewing a session. Must be called within a runtime.
     pub(crate) fn keep(&self, lease: Arc<Lease>, ttl: Duration) {
         let interval = ttl / INTERVALS_PER_TTL;
         let mut table = self.kept.table.lock();
         let due = Instant::now() + interval;
         table.sessions.insert(lease.id(), KeptSession { lease, interval, due });
-        // It ends with its runtime, too.
+        // The task also ends when its runtime shuts down.
         if table.task.as_ref().is_none_or(JoinHandle::is_finished) {
             let task = Task {
                 link: self.link.clone(),
@@ -92,7 +92,7 @@ impl Keeper {
         self.kept.added.notify_one();
     }
 
-    /// Keeps it alive no longer.
+    /// Stops renewing a session.
     pub(crate) fn forget(&self, id: SessionId) {
         self.kept.table.lock().sessions.remove(&id);
         self.kept.added.notify_one();
@@ -118,11 +118,11 @@ struct Task {
 struct Stream {
     index: EndpointIndex,
     requests: mpsc::UnboundedSender<v1::KeepAliveRequest>,
-    /// None before the first answer.
+    /// `None` until the stream is open.
     answers: Option<Streaming<v1::KeepAliveResponse>>,
 }
 
-/// What is to be done next.
+/// The task's next action.
 enum Turn {
     Send { sessions: Vec<Arc<Lease>>, patience: Duration },
     Wait(Instant),
@@ -143,7 +143,7 @@ impl Task {
                     }
                 }
                 Turn::Send { sessions, patience } => {
-                    // Before it is sent: what it takes to arrive counts.
+                    // Taken before sending, so that the transit time counts against the lease.
                     let (t0, now) = (sessions[0].now(), Instant::now());
                     match self.exchange(&sessions, patience).await {
                         Ok(ended) => self.answered(&sessions, &ended, t0, now),
@@ -154,8 +154,8 @@ impl Task {
         }
     }
 
-    /// Which sessions are due: those whose time has come, and with them those of whose interval
-    /// half has passed, so that they go together from then on.
+    /// Chooses the next action. When a session is due, sessions that are at least halfway through
+    /// their interval are renewed with it, so that they stay batched.
     fn turn(&self) -> Turn {
         let mut table = self.kept.table.lock();
         table.sessions.retain(|_, kept| kept.lease.remaining().is_ok());
@@ -176,7 +176,7 @@ impl Task {
         Turn::Send { sessions, patience: shortest * 2 / 3 }
     }
 
-    /// Sends one request and waits for its answer: those of the sessions that have ended.
+    /// Sends one keep-alive request, and returns the sessions that the response reports as ended.
     async fn exchange(
         &mut self,
         sessions: &[Arc<Lease>],
@@ -189,7 +189,8 @@ impl Task {
         let unreadable = |error: ConvertError| Error::unreadable(Effect::None, &error);
         let header = Header::of(answer.header).map_err(unreadable)?;
         let Header { cluster_id, restore_epoch, .. } = header;
-        // Its revision is not taken over: no read asked for it.
+        // Check only the cluster identity. This is not a read, so its revision does not raise the
+        // watermark.
         let same = self.link.watermark.check(Identity { cluster_id, restore_epoch });
         same.map_err(|message| Error::wrong_cluster(Effect::None, message))?;
         Ok(answer.ended.into_iter().map(Into::into).collect())
@@ -209,8 +210,8 @@ impl Task {
                 (self.stream.insert(stream), Some(receiver))
             }
         };
-        // At most one waits there: the next is sent after the answer. A stream that has ended
-        // says why when it is read.
+        // The queue holds at most one request, since the next is sent after the response. A send
+        // error can be ignored: reading a closed stream reports the cause.
         let _ = stream.requests.unbounded_send(request);
         if let Some(receiver) = receiver {
             let channel = self.link.pool.channel(stream.index);
@@ -249,7 +250,7 @@ impl Task {
         }
     }
 
-    /// Moves on: at once while there is a coordinator that was not tried.
+    /// Fails over to another coordinator, backing off only once all have been tried.
     async fn failed(&mut self, error: &Error, patience: Duration) {
         let is_denied =
             matches!(error.reason(), Some(Reason::PermissionDenied | Reason::Unauthenticated));

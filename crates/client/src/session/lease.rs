@@ -1,4 +1,4 @@
-//! How long a session is valid, as its holder counts it.
+//! The client-side lease of a session: how long its holder may consider it valid.
 //!
 //! ```text
 //!   t0           sent, the cluster counts anew                     the cluster may end it
@@ -6,8 +6,9 @@
 //!   |<---------- D(1 - rho) - m: valid ------------->|      m, clock rates
 //! ```
 //!
-//! Invariants: t0 is taken before the keep-alive (or the open) is sent; once lost, never valid
-//! again, whatever arrives later. Nobody has to be waiting for that: it is a matter of the clock.
+//! Invariants: t0 is taken before the keep-alive (or the open request) is sent. A lost lease never
+//! becomes valid again, whatever response arrives later. Expiry depends only on the clock, not on a
+//! task waiting for it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,28 +17,31 @@ use tokio::{sync::watch, time::sleep};
 
 use super::clock::Clock;
 
-/// By how much clocks may differ in rate: one in so many.
+/// The tolerated clock drift: one part in this many (1%).
 const RATE_ERROR: u32 = 100;
-/// Timers of the runtime stand still while the machine sleeps, so none is trusted for longer.
+/// The longest single sleep. Runtime timers stop while the machine is suspended, so the clock is
+/// rechecked this often.
 const RECHECK: Duration = Duration::from_millis(250);
 
-/// Why a session is not valid any more.
+/// Why a session is no longer valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum SessionLoss {
-    /// No keep-alive was answered for too long: the cluster may end it soon, or has.
+    /// No keep-alive was acknowledged in time. The cluster may expire the session soon, or already
+    /// has.
     Unheard,
-    /// The cluster says that it has ended.
+    /// The cluster reported that the session has ended.
     Ended,
-    /// It was closed here.
+    /// This client closed the session.
     Closed,
 }
 
-/// See the module.
+/// A session's validity, as tracked by its holder.
 #[derive(Debug)]
 pub(crate) struct Lease {
     id: SessionId,
-    /// None: as long as the cluster says nothing else.
+    /// The lease duration after each keep-alive. `None` means valid until the cluster reports
+    /// otherwise.
     holds: Option<Duration>,
     clock: Arc<dyn Clock>,
     state: watch::Sender<State>,
@@ -45,18 +49,19 @@ pub(crate) struct Lease {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Until this time on the clock.
+    /// Valid until this clock reading.
     Valid(Duration),
     Lost(SessionLoss),
 }
 
-/// For how long a session is valid after a keep-alive was sent.
+/// Returns how long a session is valid after a keep-alive is sent: the TTL minus clock drift and
+/// `margin`.
 pub(crate) fn holds(ttl: Duration, margin: Duration) -> Duration {
     (ttl - ttl / RATE_ERROR).saturating_sub(margin)
 }
 
 impl Lease {
-    /// A session whose opening was sent at `t0`.
+    /// Creates the lease of a session whose open request was sent at `t0`.
     pub(crate) fn new(
         id: SessionId,
         t0: Duration,
@@ -71,14 +76,14 @@ impl Lease {
         self.id
     }
 
-    /// The time on its clock.
+    /// Reads the lease's clock.
     pub(crate) fn now(&self) -> Duration {
         self.clock.now()
     }
 
-    /// How long it is still valid; the error says why it is not.
+    /// Returns the remaining validity, or why the lease was lost.
     pub(crate) fn remaining(&self) -> Result<Duration, SessionLoss> {
-        // Only this look at the state, without a lock for writing, in the common case.
+        // Fast path: needs no write lock.
         match *self.state.borrow() {
             State::Lost(why) => return Err(why),
             State::Valid(until) => {
@@ -95,7 +100,7 @@ impl Lease {
         }
     }
 
-    /// A keep-alive that was sent at `t0` was answered: it is alive.
+    /// Extends the lease after a keep-alive sent at `t0` was acknowledged.
     pub(crate) fn extend(&self, t0: Duration) {
         let Some(holds) = self.holds else { return };
         self.change(|state| match state {
@@ -104,7 +109,7 @@ impl Lease {
         });
     }
 
-    /// It is lost; the first reason stays.
+    /// Marks the lease as lost. The first reason is kept.
     pub(crate) fn end(&self, why: SessionLoss) {
         self.change(|state| match state {
             State::Valid(_) => State::Lost(why),
@@ -112,7 +117,7 @@ impl Lease {
         });
     }
 
-    /// Changes the state, after what the clock says of it.
+    /// Applies `change` to the state, after expiring the lease if its time has passed.
     fn change(&self, change: impl FnOnce(State) -> State) {
         self.state.send_if_modified(|state| {
             let before = *state;
@@ -126,7 +131,8 @@ impl Lease {
         });
     }
 
-    /// Waits until it is valid for at most so much longer. Zero: until it is lost.
+    /// Waits until at most `left` of the validity remains. With zero, waits until the lease is
+    /// lost.
     pub(crate) async fn within(&self, left: Duration) {
         let mut changes = self.state.subscribe();
         loop {
@@ -143,7 +149,7 @@ impl Lease {
         }
     }
 
-    /// Waits until it is lost.
+    /// Waits until the lease is lost.
     pub(crate) async fn lost(&self) -> SessionLoss {
         loop {
             self.within(Duration::ZERO).await;

@@ -1,4 +1,4 @@
-//! Sessions: showing the cluster that one is alive, and knowing for how long that is believed.
+//! Sessions: leases that a client renews with keep-alives, and whose validity it tracks locally.
 //!
 //! ```text
 //!   open -> Session (shared lease) <- extends, ends - keeper: one stream per client
@@ -6,8 +6,8 @@
 //!              +-> is_valid, remaining, lost
 //! ```
 //!
-//! Invariant: a holder that acts only while [`Session::is_valid`] says so has stopped before the
-//! cluster gives to another what the session holds.
+//! Invariant: a holder that acts only while [`Session::is_valid`] is true stops before the cluster
+//! reassigns what the session holds.
 
 mod clock;
 mod keeper;
@@ -46,10 +46,11 @@ use crate::{
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::Lost;
 
-/// The shortest margin that is chosen when none is given.
+/// The lower bound of the default safety margin.
 const MARGIN_MIN: Duration = Duration::from_millis(50);
 
-/// What tasks in the background need of a client, so that they do not keep it alive.
+/// The parts of a client that background tasks need. Separate, so that the tasks do not keep the
+/// client alive.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) config: ClientConfig,
@@ -58,16 +59,16 @@ pub(crate) struct Link {
     pub(crate) embedding: Embedding,
 }
 
-/// How a session is held.
+/// Options for opening a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionOptions {
-    /// How long it lives after its last keep-alive. The cluster has bounds for it (settings
-    /// `session_ttl_ms_min` and `session_ttl_ms_max`).
+    /// The time to live after the last keep-alive. Bounded by the cluster settings
+    /// `session_ttl_ms_min` and `session_ttl_ms_max`.
     pub ttl: Duration,
-    /// What its holder calls itself. None: as the client does.
+    /// A label that identifies the holder. `None` uses the client's label.
     pub label: Option<String>,
-    /// How long before the cluster may end it the holder counts it as lost. None: a tenth of the
-    /// time to live, at least 50 ms.
+    /// The safety margin: the holder considers the session lost this long before the cluster may
+    /// expire it. `None` means 10% of the TTL, and at least 50 ms.
     pub margin: Option<Duration>,
 }
 
@@ -78,7 +79,7 @@ impl Default for SessionOptions {
 }
 
 impl SessionOptions {
-    /// The defaults, with this time to live.
+    /// Returns the default options with the given TTL.
     #[must_use]
     pub fn new(ttl: Duration) -> Self {
         Self { ttl, ..Self::default() }
@@ -104,7 +105,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// When the cluster does not answer in time, or refuses.
+    /// Fails if the cluster does not respond in time or rejects the request.
     pub async fn open_session(&self, options: SessionOptions) -> Result<Session, Error> {
         let SessionOptions { ttl, label, margin } = options;
         let clock = self.config().clock.clone();
@@ -121,8 +122,8 @@ impl Client {
     }
 }
 
-/// A session that is kept alive. Clones are the same session; when the last one is dropped, it is
-/// closed in the background, as far as the runtime lives long enough.
+/// A session that is renewed automatically. Clones share the session. Dropping the last one closes
+/// it in the background, if the runtime lives long enough.
 #[derive(Debug, Clone)]
 pub struct Session(Arc<SessionState>);
 
@@ -131,51 +132,52 @@ struct SessionState {
     client: Client,
     lease: Arc<Lease>,
     ttl: Duration,
-    /// How many places in queues it has taken.
+    /// A counter that makes the keys of lock and election queue entries unique.
     places: AtomicU64,
 }
 
 impl Session {
-    /// Its id.
+    /// Returns the session's id.
     #[must_use]
     pub fn id(&self) -> SessionId {
         self.0.lease.id()
     }
 
-    /// How long it lives after its last keep-alive, as the cluster counts.
+    /// Returns the TTL that the cluster counts from the last keep-alive.
     #[must_use]
     pub fn ttl(&self) -> Duration {
         self.0.ttl
     }
 
-    /// Whether its holder may still act on it. Once false, always false.
+    /// Returns whether the holder may still act on the session. Once false, it stays false.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.0.lease.remaining().is_ok()
     }
 
-    /// For how long it is valid without a further keep-alive. Zero when it is lost.
+    /// Returns how long the session stays valid without another keep-alive. Zero if it is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.0.lease.remaining().unwrap_or_default()
     }
 
-    /// Waits until it is lost: at the latest when its validity passes, before the cluster ends it.
+    /// Waits until the session is lost. Resolves at the latest when the local lease runs out,
+    /// before the cluster expires the session.
     pub async fn lost(&self) -> SessionLoss {
         self.0.lease.lost().await
     }
 
-    /// Waits until it is valid for at most so much longer, or lost: keep-alives are not answered,
-    /// and it is time to get ready.
+    /// Waits until at most `left` of the validity remains, or the session is lost. Use it as an
+    /// early warning that keep-alives are not being acknowledged.
     pub async fn expires_within(&self, left: Duration) {
         self.0.lease.within(left).await;
     }
 
-    /// Ends it, and with it everything that is bound to it.
+    /// Closes the session, which ends everything that is bound to it.
     ///
     /// # Errors
-    /// When the cluster does not answer: it ends after its time to live. For its holder it has
-    /// ended in any case.
+    /// Fails if the cluster is unavailable; the session then expires after its TTL. It is invalid
+    /// for its holder in either case.
     pub async fn close(&self) -> Result<(), Error> {
         let SessionState { client, lease, .. } = &*self.0;
         lease.end(SessionLoss::Closed);
@@ -183,10 +185,9 @@ impl Session {
         close(client, lease.id()).await
     }
 
-    /// Stops keeping it alive, as if its holder had died: nobody tells the cluster, which ends it
-    /// after its time to live, and with it everything that is bound to it. For its holder it has
-    /// ended at once. For tests of what happens then; whoever is done with it calls
-    /// [`Session::close`].
+    /// Stops renewing the session without notifying the cluster, as if the holder had crashed. The
+    /// session is immediately invalid for its holder, and expires after its TTL with everything
+    /// that is bound to it. Meant for tests; otherwise use [`Session::close`].
     pub fn abandon(&self) {
         let SessionState { client, lease, .. } = &*self.0;
         lease.end(SessionLoss::Closed);
@@ -201,7 +202,7 @@ impl Session {
         &self.0.client
     }
 
-    /// A number that it has not given before.
+    /// Returns a number that is unique within this session, for the key of a queue entry.
     pub(crate) fn next_place(&self) -> u64 {
         self.0.places.fetch_add(1, Ordering::Relaxed)
     }
@@ -224,7 +225,7 @@ impl Drop for SessionState {
     }
 }
 
-/// Whether a session that was to be closed has ended before.
+/// Returns whether a close failed because the session had already ended.
 fn has_ended(error: &Error) -> bool {
     error.kind() == ErrorKind::Rejected
         && error.reason() == Some(quorate_proto::Reason::SessionExpired)

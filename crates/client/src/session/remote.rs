@@ -23,7 +23,8 @@ use crate::{
     error::Error,
 };
 
-/// Opens a session. One that is opened twice, because an answer was lost, is never kept alive.
+/// Opens a session. A duplicate opened by a retry after a lost response is never renewed, so it
+/// expires.
 #[derive(Debug, Clone)]
 pub(crate) struct OpenSession {
     ttl: Duration,
@@ -32,7 +33,7 @@ pub(crate) struct OpenSession {
     sent_at: SentAt,
 }
 
-/// When a request was sent last, by the clock of sessions. Clones are the same.
+/// The time on the session clock at which a request was last sent. Clones share the value.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SentAt(Arc<AtomicU64>);
 
@@ -42,12 +43,12 @@ impl SentAt {
     }
 
     fn set(&self, at: Duration) {
-        // 584 years of nanoseconds.
+        // A `u64` holds 584 years of nanoseconds.
         self.0.store(u64::try_from(at.as_nanos()).unwrap_or(u64::MAX), Ordering::Release);
     }
 }
 
-/// A session that was opened.
+/// The id and TTL of a newly opened session.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OpenedSession {
     pub(crate) id: SessionId,
@@ -59,7 +60,7 @@ impl OpenSession {
         Self { ttl, label, clock, sent_at: SentAt::default() }
     }
 
-    /// Knows when the attempt that was answered began.
+    /// Returns a handle that, after the call, holds the start time of the successful attempt.
     pub(crate) fn sent_at(&self) -> SentAt {
         self.sent_at.clone()
     }
@@ -108,7 +109,7 @@ impl Operation for CloseSession {
     }
 }
 
-/// Closes a session; that it has ended before is no error.
+/// Closes a session. Succeeds if it has already ended.
 pub(crate) async fn close(client: &Client, id: SessionId) -> Result<(), Error> {
     match Call::new(client, CloseSession { id }).await {
         Ok(_) => Ok(()),
@@ -117,7 +118,8 @@ pub(crate) async fn close(client: &Client, id: SessionId) -> Result<(), Error> {
     }
 }
 
-/// Tries once to close a session, if there is a runtime to do it in. The cluster ends it anyway.
+/// Makes one best-effort attempt to close a session, if a runtime is available. Otherwise the
+/// session expires.
 pub(crate) fn close_in_background(link: &Arc<Link>, id: SessionId) {
     let Some(runtime) = link.embedding.runtime() else { return };
     let link = link.clone();

@@ -1,8 +1,8 @@
-//! Where a stream stands, over all the connections that it took. Pure.
+//! Tracks the position of a change stream across reconnects. No IO.
 //!
-//! Invariants: what [`Cursor::take_in`] lets through never repeats a revision's changes, and never
-//! mixes records of two snapshots without a [`WatchEvent::Resync`] between them; a connection that
-//! starts at [`Cursor::start`] skips nothing.
+//! Invariants: [`Cursor::take_in`] never delivers a revision's changes twice, and never mixes
+//! records of two snapshots without a `WatchEvent::Resync` between them. A connection that starts
+//! at `Cursor::start` skips nothing.
 
 use quorate_core::Revision;
 use quorate_proto::{
@@ -12,29 +12,30 @@ use quorate_proto::{
 
 use crate::watermark::Identity;
 
-/// See the module.
+/// The position and phase of a change stream.
 #[derive(Debug)]
 pub(crate) struct Cursor {
     start: Start,
     phase: Phase,
     token: Option<ResumeToken>,
-    /// The caller has records of a snapshot that broke off, and must be told to forget them.
+    /// Whether the caller has records of an interrupted snapshot, and needs a `Resync` event to
+    /// discard them.
     stale: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// The snapshot has not ended. `told`: the caller has records of it.
+    /// A snapshot is in progress. `told` is set once the caller has received records of it.
     Snapshot { told: bool },
-    /// Changes follow.
+    /// Changes are being streamed.
     Following,
 }
 
-/// An event for the caller, and where the stream stands once the caller has it.
+/// An event for the caller, with the stream's position after that event.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) event: WatchEvent,
-    /// None: in the middle of a snapshot, or before the first event.
+    /// `None` during a snapshot and before the first event.
     pub(crate) token: Option<ResumeToken>,
 }
 
@@ -51,17 +52,17 @@ impl Cursor {
         Self { start, phase, token, stale: false }
     }
 
-    /// Where the next connection starts.
+    /// Returns where the next connection starts.
     pub(crate) fn start(&self) -> Start {
         self.start
     }
 
-    /// Where the stream stands; None in the middle of a snapshot.
+    /// Returns the current position, or `None` during a snapshot.
     pub(crate) fn token(&self) -> Option<ResumeToken> {
         self.token
     }
 
-    /// The connection was lost.
+    /// Records a lost connection, which invalidates a partly delivered snapshot.
     pub(crate) fn lost(&mut self) {
         if self.phase == (Phase::Snapshot { told: true }) {
             self.stale = true;
@@ -69,7 +70,7 @@ impl Cursor {
         }
     }
 
-    /// Takes in one message. An error means that the coordinator does not follow the rules.
+    /// Processes one message. Fails if the coordinator violates the protocol.
     pub(crate) fn take_in(
         &mut self,
         identity: Identity,
@@ -146,7 +147,8 @@ impl Cursor {
         }
     }
 
-    /// Whether the changes of a revision were delivered, or were never asked for.
+    /// Returns whether the changes of `revision` were already delivered or precede the requested
+    /// start.
     fn has(&self, revision: Revision) -> bool {
         let before_start = matches!(self.start, Start::From(from) if revision < from);
         before_start || self.token.is_some_and(|token| revision <= token.revision)

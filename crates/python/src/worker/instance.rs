@@ -17,7 +17,7 @@ use tokio::{runtime::Handle, sync::oneshot};
 use super::{Maker, process::failure};
 use crate::gate::{Gate, gate};
 
-/// That of a Python thread on Linux.
+/// The stack size of a Python thread on Linux.
 const STACK_BYTES: usize = 8 << 20;
 
 thread_local! {
@@ -25,18 +25,18 @@ thread_local! {
     static CURRENT: RefCell<Weak<Instance>> = const { RefCell::new(Weak::new()) };
 }
 
-/// See the module. Dropping it waits for its cancelled coroutines.
+/// The Python handler of one process instance. Dropping it waits for its cancelled coroutines.
 pub(super) struct Instance {
     gate: &'static Gate,
     make: Arc<Maker>,
     config: String,
-    /// Made when the first message comes: what goes wrong then is that message's failure.
+    /// Created for the first message, so that an error in creating it fails that message.
     handler: OnceLock<Py<PyAny>>,
     /// Each coroutine has a clone of the sender until it ends.
     coroutines: Option<(mpsc::Sender<()>, Mutex<mpsc::Receiver<()>>)>,
 }
 
-/// What the event loop calls when a coroutine has ended: with its exception, or None.
+/// The callback that the event loop calls when a coroutine ends, with its exception or `None`.
 #[pyclass(frozen)]
 struct Done(Mutex<Option<Coroutine>>);
 
@@ -48,7 +48,8 @@ struct Coroutine {
 /// Cancels a coroutine when it is dropped, unless it has ended.
 struct Cancel(&'static Gate, Option<Py<PyAny>>);
 
-/// Runs an instance on a new thread. Not with Tokio's `block_on`, within which a handler could not call a blocking client.
+/// Runs an instance on a new thread. Avoids Tokio's `block_on`, within which a handler could not
+/// call a blocking client.
 pub(super) fn spawn(instance: BoxFuture<'static, ()>) -> io::Result<()> {
     let runtime = Handle::current();
     let run = move || {
@@ -62,16 +63,17 @@ pub(super) fn spawn(instance: BoxFuture<'static, ()>) -> io::Result<()> {
         .map(drop)
 }
 
-/// Holds the GIL for a batch of calls: handing it over costs more than a short call. Python still switches threads in a long one.
+/// Holds the GIL for a batch of calls, since releasing and reacquiring it costs more than a short
+/// call. Python still switches threads during a long one.
 pub(super) fn with_gil(calls: &mut dyn FnMut()) {
     if gate().enter(|_| calls()).is_none() {
-        // The program ends, and each call finds that out.
+        // The program is exiting, which each call then detects.
         calls();
     }
 }
 
 impl Instance {
-    /// The instance of this thread.
+    /// Returns this thread's instance, creating it if necessary.
     pub(super) fn current(make: &Arc<Maker>, config: &Value) -> Arc<Self> {
         CURRENT.with_borrow(Weak::upgrade).unwrap_or_else(|| {
             let (sender, receiver) = mpsc::channel();
@@ -96,7 +98,8 @@ impl Instance {
         done.unwrap_or_else(|| Err(Failure::retry("the program ends")))
     }
 
-    /// What `make_handler` of `quorate/components.py` gave.
+    /// Returns the handler from `make_handler` in `quorate/components.py`, creating it on first
+    /// use.
     pub(super) fn handler<'py>(&self, py: Python<'py>) -> PyResult<&Bound<'py, PyAny>> {
         if let Some(handler) = self.handler.get() {
             return Ok(handler.bind(py));
@@ -127,7 +130,7 @@ impl Drop for Instance {
     fn drop(&mut self) {
         if let Some((sender, receiver)) = self.coroutines.take() {
             drop(sender);
-            // Nothing is sent: it fails when the last sender is gone.
+            // Nothing is ever sent: `recv` fails once the last sender is dropped.
             let _ = receiver.into_inner().recv();
         }
         if let Some(handler) = self.handler.take() {

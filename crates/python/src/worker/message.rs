@@ -1,4 +1,4 @@
-//! A message as its handler in Python sees it, and what comes of it.
+//! The message that a Python handler receives, and the effects that the handler records on it.
 
 use std::{
     collections::BTreeMap,
@@ -17,15 +17,16 @@ use quorate_worker::{Output, message::MessageId};
 
 use crate::text::{Data, Text, to_str};
 
-/// A message that a process handles. Make one to test a handler: `Message("data", key="k", state="1")`.
+/// A message that a process handles. Create one to test a handler:
+/// `Message("data", key="k", state="1")`.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Message {
     id: MessageId,
     key: Bytes,
-    /// What it says, as bytes.
+    /// The payload, as bytes.
     #[pyo3(get)]
     data: Bytes,
-    /// What was saved last for the key.
+    /// The key's state before this call.
     state: Option<Bytes>,
     /// The name of the timer that has fired. None for an ordinary message.
     #[pyo3(get)]
@@ -36,15 +37,15 @@ pub(crate) struct Message {
     outcome: Mutex<Outcome>,
 }
 
-/// What came of it so far. Handlers may add to it from several threads.
+/// The effects recorded so far. Handlers may add to them from several threads.
 #[derive(Default)]
 struct Outcome {
-    /// The new state; `Some(None)` if it is forgotten.
+    /// The new state; `Some(None)` if it is deleted.
     saved: Option<Option<Bytes>>,
     /// When each changed timer is due; None if it is cancelled.
     timers: BTreeMap<String, Option<SystemTime>>,
     answer: Option<Bytes>,
-    /// Port, key and data.
+    /// The downstream messages, as port, key and data.
     sent: Vec<(String, Bytes, Bytes)>,
 }
 
@@ -62,7 +63,7 @@ impl Message {
         }
     }
 
-    /// Hands on what came of it.
+    /// Moves the recorded effects to `output`.
     pub(super) fn leave(&self, output: &mut Output) {
         let Outcome { saved, timers, answer, sent } = std::mem::take(&mut *self.outcome.lock());
         for (port, key, data) in sent {
@@ -107,47 +108,48 @@ impl Message {
         }
     }
 
-    /// Tells it from all others. A message that comes again has the same.
+    /// The unique message id. A redelivered message has the same id.
     #[getter]
     fn id(&self) -> String {
         self.id.to_string()
     }
 
-    /// Messages with equal keys come in order.
+    /// The message's key. Messages with equal keys arrive in order.
     #[getter]
     fn key<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyString>> {
         to_str(py, &self.key)
     }
 
-    /// What it says, as text.
+    /// The payload, as text.
     #[getter]
     fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyString>> {
         to_str(py, &self.data)
     }
 
-    /// What it says, read as JSON.
+    /// Parses the payload as JSON.
     fn json<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         static LOADS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
         LOADS.import(py, "json", "loads")?.call1((PyBytes::new(py, &self.data),))
     }
 
-    /// What was saved last for the message's key. None: nothing yet.
+    /// The last saved state of the message's key, or `None` if there is none.
     #[getter]
     fn state(&self) -> Option<Bytes> {
         self.outcome.lock().saved.clone().unwrap_or_else(|| self.state.clone())
     }
 
-    /// Saves a value for the message's key.
+    /// Saves the state of the message's key.
     fn save(&self, state: Data) {
         self.outcome.lock().saved = Some(Some(state.0));
     }
 
-    /// Deletes the value of the message's key. Its timers stay.
+    /// Deletes the state of the message's key. Its timers are kept.
     fn forget(&self) {
         self.outcome.lock().saved = Some(None);
     }
 
-    /// Sets or resets a timer of its key: `after` seconds or a `timedelta`, or `at` a `time.time()` or a `datetime`.
+    /// Sets or resets a timer of the message's key. Pass either `after`, as seconds or a
+    /// `timedelta`, or `at`, as a `time.time()` value or a `datetime`.
     #[pyo3(signature = (name, after = None, *, at = None))]
     fn set_timer(
         &self,
@@ -166,7 +168,7 @@ impl Message {
             (None, Some(at)) => (UNIX_EPOCH, at.extract()?),
             _ => return Err(PyTypeError::new_err("set_timer needs either `after` or `at`")),
         };
-        // A negative time has passed. `max` would hide a NaN.
+        // A negative time is already due. `max` would hide a NaN.
         let time = Duration::try_from_secs_f64(if seconds < 0.0 { 0.0 } else { seconds });
         let at = time.ok().and_then(|time| from.checked_add(time)).ok_or_else(|| {
             PyValueError::new_err(format!("the time of timer {name:?} is out of range: {seconds}"))
@@ -180,7 +182,8 @@ impl Message {
         self.outcome.lock().timers.insert(name, None);
     }
 
-    /// The timers that this call has set, each with its `time.time()`, or cancelled (None). For tests of handlers.
+    /// The timers that this call has set, each with its due time as a `time.time()` value, or
+    /// `None` if cancelled. For tests of handlers.
     #[getter]
     fn timer_changes(&self) -> BTreeMap<String, Option<f64>> {
         let seconds =
@@ -193,18 +196,18 @@ impl Message {
             .collect()
     }
 
-    /// Answers the request that the message came of. The first answer counts.
+    /// Responds to the request that this message originated from. Only the first response counts.
     fn answer(&self, data: Data) {
         self.outcome.lock().answer.get_or_insert(data.0);
     }
 
-    /// What it was answered with so far, for tests of handlers.
+    /// The response recorded so far. For tests of handlers.
     #[getter]
     fn answered(&self) -> Option<Bytes> {
         self.outcome.lock().answer.clone()
     }
 
-    /// Sends something on, as `yield` does.
+    /// Sends a message downstream, as `yield` does.
     #[pyo3(signature = (data, key = None, port = None))]
     fn send(&self, data: Data, key: Option<Text>, port: Option<String>) {
         let key = key.map(|key| key.0).unwrap_or_default();

@@ -38,16 +38,16 @@ use crate::{
     text::name,
 };
 
-/// What makes the handler of a component: a function of what its network says for it, as JSON.
+/// A factory for a component's handler. It takes the process's configuration as JSON.
 type Maker = Py<PyAny>;
 
-/// A worker. See `quorate/worker.py`, which makes it.
+/// The native part of a worker, created by `quorate/worker.py`.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Worker {
     client: InRuntime<quorate_client::Client>,
     name: Name,
     options: WorkerOptions,
-    /// None: it has run.
+    /// `None` once the worker has been run.
     components: Mutex<Option<Components>>,
     stop: InRuntime<CancellationToken>,
 }
@@ -107,7 +107,7 @@ impl Worker {
         });
     }
 
-    /// Adds a process that handles several messages as one.
+    /// Adds a process that handles messages in batches.
     fn add_batches(
         &self,
         component: &str,
@@ -124,7 +124,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Adds a source. `open` is given the position, too.
+    /// Adds a source. `open` receives the configuration and the saved offset.
     fn add_source(&self, component: String, open: Maker) {
         let open = Arc::new(open);
         let open = move |config: &Value, position: Option<&[u8]>| {
@@ -141,7 +141,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Runs until it is stopped. `tell` is called with what happens.
+    /// Runs the worker until it is stopped. `tell` is called with each worker event.
     fn run(&self, py: Python<'_>, tell: Py<PyAny>) -> PyResult<()> {
         let client = self.client.checked()?.clone();
         let components = self.components.lock().take();
@@ -151,7 +151,7 @@ impl Worker {
         let worker = quorate_worker::Worker::new(client, name, options, components);
         let (events, mut heard) = mpsc::unbounded_channel();
         let stop = self.stop.clone();
-        // Not on this thread: what `tell` does may wait for something, too.
+        // Run the worker on another thread, because `tell` may itself block.
         let running = runtime()?.spawn(async move {
             worker.run(stop.cancelled(), |event| drop(events.send(event))).await
         });
@@ -167,7 +167,7 @@ impl Worker {
         ended.map_err(|error| Trouble::from(error).into_exception(py))
     }
 
-    /// Lets it end: its partitions move to other workers.
+    /// Stops the worker. Its partitions move to other workers.
     fn stop(&self) {
         if let Ok(stop) = self.stop.checked() {
             stop.cancel();
@@ -191,7 +191,7 @@ impl Worker {
     }
 }
 
-/// What happened, and what to.
+/// Converts an event into its name and subject for Python.
 fn told(event: WorkerEvent) -> (&'static str, String) {
     match event {
         WorkerEvent::Registered { address } => ("registered", address),
@@ -208,5 +208,5 @@ fn told(event: WorkerEvent) -> (&'static str, String) {
     }
 }
 
-/// Longer than anybody wants to wait for a batch.
+/// The upper limit on how long a batch may wait to fill.
 const BATCH_WAIT_MAX: Duration = Duration::from_secs(60);

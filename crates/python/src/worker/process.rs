@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use super::{BATCH_WAIT_MAX, Maker, instance::Instance};
 
-/// Handles single messages, and may keep state, or batches.
+/// A process with a Python handler. It handles either single messages, optionally with state, or
+/// batches.
 pub(super) struct PythonProcess<const KEEPS_STATE: bool> {
     instance: Arc<Instance>,
     is_async: bool,
@@ -19,7 +20,8 @@ impl<const KEEPS_STATE: bool> PythonProcess<KEEPS_STATE> {
         Self { instance: Instance::current(make, config), is_async }
     }
 
-    /// Calls the handler: with a list, or with the one message.
+    /// Calls the handler with a list of messages if `is_batch` is set, and otherwise with the
+    /// single message.
     async fn call(
         &self,
         messages: &[&Message],
@@ -62,7 +64,7 @@ impl BatchProcess for PythonProcess<false> {
     }
 }
 
-/// Checks how many messages are to be handled as one.
+/// Validates the batch size and wait time.
 pub(super) fn batch_options(messages_max: usize, wait: Duration) -> PyResult<BatchOptions> {
     if messages_max == 0 || wait > BATCH_WAIT_MAX {
         let rule =
@@ -72,7 +74,7 @@ pub(super) fn batch_options(messages_max: usize, wait: Duration) -> PyResult<Bat
     Ok(BatchOptions { messages_max, wait })
 }
 
-/// What an exception means for a message: `quorate/failures.py` says so.
+/// Classifies a handler's exception as a message failure, using `quorate/failures.py`.
 pub(super) fn failure(py: Python<'_>, error: &PyErr) -> Failure {
     static MEANING: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     let meaning = MEANING

@@ -1,7 +1,7 @@
 //! Sources that are iterables in Python.
 //!
-//! A thread of its own iterates, and is a little ahead: an iterator may wait for long, and nobody else waits with it. When the
-//! source is closed the thread ends after the item that it is at.
+//! A dedicated thread iterates and reads ahead, so an iterator that blocks for a long time blocks
+//! nothing else. When the source is closed, the thread ends after the current item.
 
 use std::{sync::Arc, thread};
 
@@ -17,14 +17,14 @@ use crate::{
     text::{Data, Text},
 };
 
-/// How many records are read ahead.
+/// The maximum number of records read ahead.
 const AHEAD_MAX: usize = 256;
 
-/// See the module.
+/// A source that receives its records from the thread that runs a Python iterator.
 pub(super) struct PythonSource(mpsc::Receiver<Result<Record, Failure>>);
 
 impl PythonSource {
-    /// Begins to iterate over what `open` gives for a position.
+    /// Starts a thread that iterates over what `open` returns for the offset `position`.
     pub(super) fn open(
         open: &Arc<Maker>,
         config: &Value,
@@ -37,7 +37,7 @@ impl PythonSource {
             gate().enter(|py| {
                 let iterated = iterate(py, &open, &config, position.as_deref(), &records);
                 if let Err(error) = iterated {
-                    // It is opened anew where it stands.
+                    // The source is then reopened at its current offset.
                     let failure = Failure::refuse(failure(py, &error));
                     py.detach(|| records.blocking_send(Err(failure)).ok());
                 }
@@ -54,7 +54,7 @@ impl Source for PythonSource {
     }
 }
 
-/// Until there is no more, or nobody wants it.
+/// Forwards items until the iterator is exhausted or the receiver is dropped.
 fn iterate(
     py: Python<'_>,
     open: &Maker,
@@ -80,7 +80,7 @@ fn iterate(
     Ok(())
 }
 
-/// Reads data, key, port and position.
+/// Converts a tuple of data, key, port and offset into a record.
 fn record(item: &Bound<'_, PyAny>) -> PyResult<Record> {
     let (data, key, port, position) = item
         .extract::<(Data, Text, String, Option<Text>)>()

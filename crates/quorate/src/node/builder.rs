@@ -14,7 +14,7 @@ use super::{Node, Running, calls};
 use crate::{Client, Error, background::Threads};
 
 const DEFAULT_LISTEN: &str = "127.0.0.1:7201";
-/// What errors call the coordinator when it has no client address.
+/// The coordinator's endpoint in error messages when it has no client address.
 const IN_PROCESS: &str = "in-process:1";
 /// How long blocking work may delay the end of the node's threads.
 const JOIN_MAX: Duration = Duration::from_secs(30);
@@ -54,7 +54,8 @@ impl NodeBuilder {
         }
     }
 
-    /// Where it listens for other members, `host:port`. The default is `127.0.0.1:7201`.
+    /// Sets the `host:port` on which the node listens for other members. The default is
+    /// `127.0.0.1:7201`.
     pub fn listen(self, address: impl ToString) -> Self {
         Self { peer: Listen::Address(address.to_string()), ..self }
     }
@@ -64,15 +65,16 @@ impl NodeBuilder {
         Self { peer: Listen::Socket(socket), ..self }
     }
 
-    /// Where other members reach it, if that is neither its listen address nor one of the seeds.
+    /// Sets the address at which other members reach this node, if that is neither its listen
+    /// address nor one of the seeds.
     pub fn advertise(self, address: impl ToString) -> Self {
         let address = address.to_string();
         self.configure(|server| server.config.advertise.peer = Some(address))
     }
 
-    /// The peer addresses of the founding members, usually three. They found the cluster once all of
-    /// them run, and they vote. Any other copy joins without a vote. Without seeds, this node is a
-    /// cluster of its own.
+    /// Sets the peer addresses of the founding members, usually three. They bootstrap the cluster
+    /// once all of them are running, and are its voters. Any other copy joins as a non-voting
+    /// member. Without seeds, this node forms a single-node cluster.
     pub fn seeds(self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
         Self { seeds: seeds.into_iter().map(|seed| seed.to_string()).collect(), ..self }
     }
@@ -111,8 +113,8 @@ impl NodeBuilder {
         })
     }
 
-    /// Gives the vote of a member that has been unreachable for this long to a non-voting member.
-    /// Off by default.
+    /// Promotes a non-voting member in place of a voter that has been unreachable for `delay`. Off
+    /// by default.
     pub fn replace_voters_after(self, delay: Duration) -> Self {
         let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
         self.configure(move |server| {
@@ -120,14 +122,14 @@ impl NodeBuilder {
         })
     }
 
-    /// The part of the process's memory that this node may use, in bytes; at least 64 MiB. The default is all
-    /// of it. The store's default quota follows the smallest voter's.
+    /// Limits this node's share of the process's memory, in bytes; at least 64 MiB. The default is
+    /// all of it. The store's default quota is derived from the smallest voter's limit.
     pub fn memory_bytes(self, bytes: u64) -> Self {
         self.configure(move |server| server.memory_bytes = Some(bytes))
     }
 
-    /// Makes [`NodeBuilder::start`] fail after this long, naming what it waited for. By default it waits
-    /// forever, and logs that.
+    /// Makes [`NodeBuilder::start`] fail after `timeout`, naming what it waited for. By default it
+    /// waits forever and logs the wait.
     pub fn start_timeout(self, timeout: Duration) -> Self {
         Self { start_timeout: timeout, ..self }
     }
@@ -139,15 +141,16 @@ impl NodeBuilder {
         self
     }
 
-    /// Founds, joins or rejoins the cluster. Returns when this member has caught up with a leader, and has its
-    /// vote if one is due. The first call of the client then succeeds, and a deploy may stop the next copy.
+    /// Bootstraps, joins or rejoins the cluster. Returns once this member has caught up with a
+    /// leader and, if it is meant to vote, is a voter. The client's first call then succeeds, and a
+    /// rolling deploy may stop the next copy.
     ///
     /// # Errors
-    /// [`Error::Start`], with the cause.
+    /// Fails with [`Error::Start`], which gives the cause.
     pub async fn start(self) -> Result<Node, Error> {
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         let threads = Threads::start(cores.clamp(2, 4) - 1, Some(JOIN_MAX))?;
-        // One thread: calls cannot delay it, and a heartbeat wakes no second one.
+        // A single dedicated thread: calls cannot delay it, and a heartbeat wakes no second thread.
         let consensus = Threads::start(1, Some(JOIN_MAX))?;
         let (waiting, waits_for) = watch::channel("the data directory".to_owned());
         let limit = self.start_timeout;
@@ -164,7 +167,7 @@ impl NodeBuilder {
         })
     }
 
-    /// Runs on the thread of consensus, which then drives the peer socket.
+    /// Starts the coordinator. Runs on the consensus thread, which then drives the peer socket.
     async fn serve(
         self,
         services: Handle,
@@ -224,7 +227,7 @@ fn assemble(
     Ok(Node { client, running: Some(Running { coordinator, routes, threads, consensus }) })
 }
 
-/// Waits until the coordinator is ready, which logs a long wait itself.
+/// Waits until the coordinator is ready. The coordinator itself logs a long wait.
 async fn wait_until_ready(node: &Node, waiting: &watch::Sender<String>) -> Result<(), Error> {
     let mut pending = internal::pending(node.coordinator());
     loop {

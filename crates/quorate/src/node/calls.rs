@@ -17,7 +17,8 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, body::Body, codegen::Service as _, service::Routes};
 
-/// Response frames that wait for the caller; then the handler waits. A unary response has two.
+/// The number of response frames buffered for the caller before the handler blocks. A unary
+/// response has two.
 const FRAMES_MAX: usize = 2;
 
 /// Serves calls as long as `routes` lives.
@@ -34,7 +35,8 @@ pub(super) fn service(routes: Weak<Routes>, runtime: Handle) -> InProcess {
     })
 }
 
-/// Not retried. It has no reason, because one would count as the outcome of an earlier attempt.
+/// The error after shutdown, which is not retried. It has no reason, because the client would take
+/// one as the outcome of an earlier attempt.
 fn stopped() -> Status {
     let details = ErrorDetails::new(Reason::PreconditionFailed, "the embedded node was shut down");
     ErrorDetails { reason: None, ..details }.with_code(Code::FailedPrecondition).into()

@@ -1,7 +1,7 @@
 //! [`Node`]: a coordinator in this process, on threads of its own.
 //!
-//! Invariant: when a node was dropped or shut down, its threads have ended and its sockets and data
-//! directory are free, whatever handles still exist.
+//! Invariant: once a node is dropped or shut down, its threads have ended and its sockets and data
+//! directory are free, even if handles still exist.
 
 mod builder;
 mod calls;
@@ -24,50 +24,51 @@ const RELEASE_MAX: Duration = Duration::from_secs(1);
 /// shards are lost without a handoff.
 pub struct Node {
     client: Client,
-    /// None only while it stops.
+    /// `None` only during shutdown.
     running: Option<Running>,
 }
 
 struct Running {
     coordinator: quorate_node::Node,
-    /// The client holds them weakly.
+    /// The gRPC routes. The client holds only a weak reference.
     routes: Arc<Routes>,
-    /// Run calls, controllers and the background tasks of the client.
+    /// The runtime for calls, controllers and the client's background tasks.
     threads: Threads,
     consensus: Threads,
 }
 
 impl Node {
-    /// Begins to configure a member of the cluster `name`, with its data in `data_dir`.
+    /// Returns a builder for a member of the cluster `name`, with its data in `data_dir`.
     pub fn builder(name: &str, data_dir: impl Into<PathBuf>) -> NodeBuilder {
         NodeBuilder::new(name, data_dir.into())
     }
 
-    /// A client that calls this coordinator without a socket. It has every permission, also with TLS.
+    /// Returns a client that calls this coordinator in process. It has every permission, even with
+    /// TLS.
     #[must_use]
     pub fn client(&self) -> Client {
         self.client.clone()
     }
 
-    /// The id that this member was given when it founded or joined the cluster.
+    /// Returns the id that this member received when it founded or joined the cluster.
     #[must_use]
     pub fn member_id(&self) -> MemberId {
         self.coordinator().coordinator().member_id()
     }
 
-    /// Where it listens for other members.
+    /// Returns the address on which the node listens for other members.
     #[must_use]
     pub fn peer_address(&self) -> SocketAddr {
         self.coordinator().peer_address()
     }
 
-    /// Where it listens for clients, if it does.
+    /// Returns the address on which the node listens for clients, if any.
     #[must_use]
     pub fn client_address(&self) -> Option<SocketAddr> {
         Some(self.coordinator().client_address()).filter(|address| address.port() != 0)
     }
 
-    /// Where it serves the web UI, metrics and health probes, if it does.
+    /// Returns the address of the web UI, metrics and health probes, if they are served.
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         Some(self.coordinator().metrics_address()).filter(|address| address.port() != 0)
@@ -80,8 +81,9 @@ impl Node {
         Error::Failed(self.coordinator().failed().await.to_string())
     }
 
-    /// Stops gracefully: hands off shards and singletons, passes on its vote and leadership, and closes the
-    /// data directory. Keep reading [`Shards::next`](crate::Shards::next) meanwhile, if you read it.
+    /// Stops gracefully: hands off shards and singletons, transfers its vote and leadership, and
+    /// closes the data directory. If you consume [`Shards::next`](crate::Shards::next), keep doing
+    /// so during the shutdown.
     pub async fn shutdown(mut self) {
         self.client.background.close().await;
         let (stopped, wait) = oneshot::channel::<()>();
@@ -121,7 +123,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         let (stopped, wait) = std::sync::mpsc::channel::<()>();
         self.stop(stopped);
-        // Fails when the sender is dropped.
+        // `recv` fails once the sender is dropped.
         while wait.recv().is_ok() {}
     }
 }

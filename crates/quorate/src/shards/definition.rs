@@ -13,19 +13,21 @@ use quorate_core::{
 
 use crate::{Client, Error};
 
-/// One copy must be able to own all shards within the default `session_records_max`.
+/// The maximum shard count. One copy must be able to own all shards within the default
+/// `session_records_max`.
 const COUNT_MAX: u32 = 4_096;
-/// Leaves room for an address in the names of workers.
+/// The maximum length of a set's name, which leaves space for an address in worker names.
 const NAME_BYTES_MAX: usize = 64;
 const COMPONENT: &str = "shard";
 const PROCESS_PREFIX: &str = "shard-";
 
-/// The shard numbers of a partition's processes. There is one, unless an operator merged partitions.
+/// Returns the shard numbers of a partition's processes. There is one, unless an operator merged
+/// partitions.
 pub(super) fn numbers(processes: &[PlacedProcess]) -> impl Iterator<Item = u32> {
     processes.iter().filter_map(|it| it.id.as_str().strip_prefix(PROCESS_PREFIX)?.parse().ok())
 }
 
-/// A valid name and count.
+/// A shard set's validated name and count.
 #[derive(Debug, Clone)]
 pub(super) struct Definition {
     pub(super) name: Name,
@@ -44,24 +46,24 @@ impl Definition {
         Ok(Self { name: Name::new(name).map_err(|error| invalid(error.to_string()))?, count })
     }
 
-    /// The label that the shards require and their workers have. Its value is the count, so a copy with
-    /// another count is never granted a shard.
+    /// Returns the label that the shards require and their workers have. Its value is the count, so
+    /// a copy with another count is never granted a shard.
     fn label(&self) -> (String, String) {
         (format!("shards:{}", self.name), self.count.to_string())
     }
 
-    /// Whether a partition belongs to this set, and not to a later one with the same name.
+    /// Returns whether a partition belongs to this set, and not to a later one with the same name.
     pub(super) fn includes(&self, partition: &Partition) -> bool {
         let (label, count) = self.label();
         partition.requires.get(&label) == Some(&count)
     }
 
-    /// What the names of its workers begin with.
+    /// Returns the prefix of the names of the set's workers.
     pub(super) fn worker_prefix(&self) -> String {
         format!("{}.", self.name)
     }
 
-    /// The worker that serves the set at an address.
+    /// Returns the name and profile of the worker that serves the set at `address`.
     pub(super) fn worker(&self, address: &str) -> Result<(Name, WorkerProfile), Error> {
         let is_wildcard = |at: SocketAddr| at.ip().is_unspecified() || at.port() == 0;
         if address.is_empty() || address.parse().is_ok_and(is_wildcard) {
@@ -103,7 +105,8 @@ impl Definition {
         }
     }
 
-    /// Whether the set exists. An error when its name is taken by something else.
+    /// Returns whether the set exists. Fails if its name belongs to a set with another count, or to
+    /// another kind of network.
     pub(super) async fn exists(&self, client: &Client) -> Result<bool, Error> {
         let network = match client.get_network(&self.name).await {
             Ok(found) => found.value.network.value,
@@ -126,7 +129,8 @@ impl Definition {
     /// Creates the set unless it exists.
     pub(super) async fn create(&self, client: &Client) -> Result<(), Error> {
         while !self.exists(client).await? {
-            // Applying a network replaces it, so copies that start together take turns.
+            // Applying a network replaces it, so copies that start concurrently serialize on a
+            // lock.
             let session = client.raw.open_session(SessionOptions::new(client.session_ttl)).await?;
             let _turn = match session.lock(&format!("networks/{}/creating", self.name)).await {
                 Ok(lock) => lock,

@@ -1,8 +1,8 @@
 //! The ownership changes that the host has yet to read.
 //!
-//! Invariants: the host hears of the end of an epoch exactly if it has read its `Gained`, and before the
-//! `Gained` of the same shard's next epoch. So at most two events per shard are unread, however slow the
-//! host is.
+//! Invariants: the host receives the end of an epoch if and only if it has read the epoch's
+//! `Gained`, and before the `Gained` of the same shard's next epoch. So at most two events per
+//! shard are unread, however slow the host is.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,14 +24,14 @@ pub enum ShardEvent {
     Lost(Shard),
 }
 
-/// One ownership of one shard.
+/// One ownership period of a shard: its number and epoch.
 type Tenure = (u32, Epoch);
 
 fn tenure(shard: &Shard) -> Tenure {
     (shard.number(), shard.epoch())
 }
 
-/// See the module.
+/// The queue of unread shard events, coalesced per ownership period.
 #[derive(Debug, Default)]
 pub(super) struct Events {
     queue: Mutex<Queue>,
@@ -41,7 +41,7 @@ pub(super) struct Events {
 #[derive(Debug, Default)]
 struct Queue {
     unread: BTreeMap<Tenure, ShardEvent>,
-    /// The tenures that have not ended and whose `Gained` the host has read.
+    /// The current ownership periods whose `Gained` the host has read.
     announced: BTreeSet<Tenure>,
     is_finished: bool,
 }
@@ -75,7 +75,7 @@ impl Events {
         self.change(|queue| queue.replace(shard, Some(ShardEvent::Leaving(shard.guard()))));
     }
 
-    /// The tenure is over, with a last event unless the handoff completed.
+    /// Ends an ownership period. `last` is its final event, or `None` if the handoff completed.
     pub(super) fn ended(&self, shard: &Shard, last: Option<ShardEvent>) {
         self.change(|queue| {
             queue.replace(shard, last);
@@ -83,12 +83,12 @@ impl Events {
         });
     }
 
-    /// No more events follow.
+    /// Marks the end of the events.
     pub(super) fn finish(&self) {
         self.change(|queue| queue.is_finished = true);
     }
 
-    /// Nobody reads events any more.
+    /// Discards all events, because the host no longer reads them.
     pub(super) fn unsubscribe(&self) {
         *self.queue.lock() = Queue::default();
     }
@@ -100,7 +100,8 @@ impl Events {
 }
 
 impl Queue {
-    /// Replaces the unread event of a tenure. If the host never read its `Gained`, it gets nothing.
+    /// Replaces the unread event of an ownership period. If the host never read its `Gained`, it
+    /// gets nothing.
     fn replace(&mut self, shard: &Shard, event: Option<ShardEvent>) {
         let tenure = tenure(shard);
         self.unread.remove(&tenure);

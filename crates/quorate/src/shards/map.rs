@@ -1,4 +1,4 @@
-//! Follows which other copy owns each shard, and writes that to the table.
+//! Watches which other copy owns each shard, and records that in the routing table.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use crate::{
     mirror::{Changed, Mirror},
 };
 
-/// See the module. Dropping it stops the table.
+/// The shard map, which keeps the table's remote owners current. Dropping it stops the table.
 pub(super) struct Map {
     definition: Definition,
-    /// This process, whose shards the owner publishes.
+    /// This process's worker, whose shards the owner task publishes instead.
     own: Option<Name>,
     partitions: Mirror,
     workers: Mirror,
@@ -25,7 +25,7 @@ pub(super) struct Map {
 }
 
 impl Map {
-    /// Fills the table.
+    /// Loads the shard map and fills the table.
     pub(super) async fn open(
         client: &Client,
         definition: Definition,
@@ -87,7 +87,8 @@ impl Map {
         }
     }
 
-    /// None: the partition is this process's, has no owner, or its owner is handing it off.
+    /// Returns the remote owner's address. `None` if the partition is local, unowned, or being
+    /// handed off.
     fn address(&self, partition: &Partition) -> Option<Arc<str>> {
         let worker = &partition.owner.as_ref()?.worker;
         if partition.state != PartitionState::Assigned || Some(worker) == self.own.as_ref() {

@@ -36,8 +36,8 @@ use crate::{
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Client {
-    /// A set of `count` shards, 1 to 4,096. All copies must use the same count, and it cannot change
-    /// later. Choose at least ten times the largest number of copies.
+    /// Returns a handle for a set of `count` shards, 1 to 4,096. All copies must use the same
+    /// count, and it cannot change later. Choose at least ten times the largest number of copies.
     pub fn shards(&self, name: &str, count: u32) -> ShardSet {
         let (client, name) = (self.clone(), name.to_owned());
         ShardSet { client, name, count, handoff_timeout: HANDOFF_TIMEOUT }
@@ -55,8 +55,8 @@ pub struct ShardSet {
 }
 
 impl ShardSet {
-    /// How long a shard that must move waits for its [`ShardGuard`]s before it is released anyway.
-    /// The default is 10 s.
+    /// Sets how long a moving shard waits for its [`ShardGuard`]s before it is released anyway. The
+    /// default is 10 s.
     pub fn handoff_timeout(self, timeout: Duration) -> Self {
         Self { handoff_timeout: timeout, ..self }
     }
@@ -68,8 +68,8 @@ impl ShardSet {
     /// waits for a quorum.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when the set exists with another count, or another live process serves it at
-    /// this address; [`Error::Call`].
+    /// Fails with [`Error::Invalid`] if the set exists with another count or another live process
+    /// serves it at this address, or with `Error::Call`.
     pub async fn serve_at(self, address: impl ToString) -> Result<Shards, Error> {
         let (address, mut log) = (address.to_string(), LogLimit::default());
         loop {
@@ -108,10 +108,11 @@ impl ShardSet {
         Ok(Shards { router, events: unsubscribe, task, stop, _stop_on_drop })
     }
 
-    /// A router for a program that owns no shards, such as a gateway. The set need not exist yet.
+    /// Returns a router for a program that owns no shards, such as a gateway. The set need not
+    /// exist yet.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when the set exists with another count; [`Error::Call`].
+    /// Fails with [`Error::Invalid`] if the set exists with another count, or with `Error::Call`.
     pub async fn router(self) -> Result<Router, Error> {
         let definition = Definition::new(&self.name, self.count)?;
         definition.exists(&self.client).await?;
@@ -141,19 +142,21 @@ impl Drop for Unsubscribe {
 }
 
 impl Shards {
-    /// A router that returns [`Route::Local`] for this copy's shards. It outlives this handle.
+    /// Returns a router that yields [`Route::Local`] for this copy's shards. It may outlive this
+    /// handle.
     #[must_use]
     pub fn router(&self) -> Router {
         self.router.clone()
     }
 
-    /// The shards that this copy serves now, by number.
+    /// Returns the shards that this copy currently serves, sorted by number.
     #[must_use]
     pub fn owned(&self) -> Vec<Shard> {
         self.router.table().local()
     }
 
-    /// The next change of ownership. None: this copy has left the set. Cancel-safe.
+    /// Waits for the next change of ownership. Returns `None` once this copy has left the set.
+    /// Cancel-safe.
     ///
     /// Reading events is optional. After you have read a shard's `Gained`, its handoff waits for you to
     /// read and drop its `Leaving`. Requests can reach a shard before you read its `Gained`.

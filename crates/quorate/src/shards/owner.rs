@@ -45,11 +45,12 @@ use crate::{
 
 /// How many TTLs a previous run's session may hold the address. A new leader restarts the count.
 const PREVIOUS_RUN_TTLS: u32 = 3;
-/// Bounds each of the two steps of leaving, which never succeed for the last copy that stops.
+/// The timeout for each of the two steps of leaving (drain and deregister), which never succeed for
+/// the last copy that stops.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The configuration and shared state of the task that owns this copy's shards.
 pub(super) struct Owner {
     pub(super) client: Client,
     pub(super) host: Host,
@@ -63,7 +64,7 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    /// Serves until it is stopped. `registered` gets the outcome of the first registration.
+    /// Serves until stopped. `registered` receives the outcome of the first registration.
     pub(super) async fn run(self, registered: oneshot::Sender<Result<(), Error>>) {
         let mut holder = Holder::new(&self, OwnerClients::of(&self.client));
         let outcome = self.stop.run_until_cancelled(holder.register()).await;
@@ -146,7 +147,7 @@ impl<'a> Holder<'a> {
                     self.handle(event);
                     return Ok(());
                 }
-                // The outage that ended its own session has also prolonged the previous run's.
+                // The outage that ended this session has also extended the previous run's.
                 Err(error) if error.reason() == Some(Reason::SessionExpired) => {
                     tracing::warn!(%set, %error, "the session ended before it was registered; opening another");
                     give_up_at = Instant::now() + patience;
@@ -167,7 +168,8 @@ impl<'a> Holder<'a> {
         }
     }
 
-    /// Returns when it was stopped and has handed off every shard, or when the cluster was restored.
+    /// Handles ownership events until the owner is stopped and has handed off every shard, or the
+    /// cluster was restored.
     async fn serve(&mut self) {
         let (owner, control) = (self.owner, self.clients.control.clone());
         let set = &owner.definition.name;
@@ -201,7 +203,7 @@ impl<'a> Holder<'a> {
                     retry_at = event.is_err().then(|| Instant::now() + RETRY_AFTER);
                     match event {
                         Ok(event) => self.handle(event),
-                        // Without a session it has no shards left.
+                        // Without a session, the worker has no shards left.
                         Err(_) if self.ownership.session().is_none() && Successor::seen_by(&control).is_some() => return,
                         Err(error) if log.is_due() => tracing::warn!(%set, %error, "cannot take shards; retrying"),
                         Err(_) => {}
@@ -220,7 +222,7 @@ impl<'a> Holder<'a> {
                 self.reporter = Some(AbortOnDropHandle::new(tokio::spawn(reporting)));
             }
             OwnershipEvent::Assigned(partition) | OwnershipEvent::Changed(partition) => {
-                // A known epoch means that a move was called off. Its handoff cannot be undone.
+                // A known epoch means that a move was cancelled. Its handoff cannot be undone.
                 let Entry::Vacant(vacant) = self.handoffs.entry(key(&partition)) else { return };
                 if owner.stop.is_cancelled() {
                     self.ownership.release(&partition);
@@ -241,7 +243,7 @@ impl<'a> Holder<'a> {
                 tracing::warn!(set = %owner.definition.name, ?loss, "the session and its shards are lost; registering again");
                 self.reporter = None;
             }
-            // A tenure notices the end of its own epoch.
+            // Each `Tenure` detects the end of its own epoch.
             _ => {}
         }
     }
@@ -250,7 +252,7 @@ impl<'a> Holder<'a> {
     async fn leave(self) {
         let Self { owner, ownership, mut tenures, .. } = self;
         let ended = async { while tenures.next().await.is_some() {} };
-        // Its first poll ends every epoch, which ends the tenures.
+        // The first poll of `ownership.leave()` ends every epoch, which ends each `Tenure`.
         let (left, ()) = futures::join!(timeout(LEAVE_MAX, ownership.leave()), ended);
         let left =
             left.map_or(Err("no quorum".to_owned()), |it| it.map_err(|error| error.to_string()));
@@ -264,7 +266,8 @@ fn key(partition: &OwnedPartition) -> (PartitionId, Epoch) {
     (partition.id().clone(), partition.epoch())
 }
 
-/// The shards of one partition in one epoch. Dropping it tells routers and host that it has ended.
+/// The ownership of one partition's shards in one epoch. Dropping it notifies the routers and the
+/// host that it has ended.
 struct Tenure<'a> {
     owner: &'a Owner,
     partition: OwnedPartition,
@@ -285,7 +288,7 @@ impl<'a> Tenure<'a> {
         Self { owner, partition, shards, is_handed_off: false }
     }
 
-    /// Returns when the partition is to be released.
+    /// Waits until the partition must be released.
     async fn run(mut self, handoff: CancellationToken) -> Self {
         self.is_handed_off = tokio::select! {
             biased;
@@ -295,7 +298,7 @@ impl<'a> Tenure<'a> {
         self
     }
 
-    /// Waits for routed requests, then for the host. False: they took too long.
+    /// Waits for routed requests, then for the host. Returns false if the handoff timeout expires.
     async fn hand_off(&self) -> bool {
         let handoff_timeout = &self.owner.handoff_timeout;
         let finished = join_all(self.shards.iter().map(|shard| self.hand_off_shard(shard)));
@@ -331,7 +334,7 @@ impl Drop for Tenure<'_> {
 /// Sends the loads that the host has reported.
 async fn report_loads(client: quorate_client::Client, table: Arc<Table>, session: SessionId) {
     let mut log = LogLimit::default();
-    // A host that reports none needs no timer.
+    // Start the timer only after the host first reports a load.
     table.has_load.notified().await;
     loop {
         sleep(REPORT_EVERY).await;

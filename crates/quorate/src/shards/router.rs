@@ -17,11 +17,11 @@ use crate::{Client, Error};
 /// Where a key is served.
 #[derive(Debug)]
 pub enum Route {
-    /// Here. Keep the guard while you handle the request: a handoff waits for it.
+    /// Served by this process. Keep the guard while you handle the request: a handoff waits for it.
     Local(ShardGuard),
-    /// At the address that the owner passed to [`serve_at`](crate::ShardSet::serve_at). The map can lag,
-    /// and names a dead owner until its session expires. So the receiver must route again, and the
-    /// sender must be ready to retry.
+    /// Served at the address that the owner passed to [`serve_at`](crate::ShardSet::serve_at). The
+    /// map can lag, and names a dead owner until its session expires. So the receiver must route
+    /// again, and the sender must be ready to retry.
     Remote(Arc<str>),
 }
 
@@ -38,7 +38,7 @@ struct Shared {
 }
 
 impl Router {
-    /// `own` is the worker of this process, if it serves the set.
+    /// Opens a router. `own` is this process's worker, if it serves the set.
     pub(super) async fn open(
         client: &Client,
         definition: &Definition,
@@ -55,23 +55,24 @@ impl Router {
         &self.0.table
     }
 
-    /// The shard of a key: its CRC-32, as in zlib, modulo the count. This never changes.
+    /// Returns the shard of a key: its CRC-32, as in zlib, modulo the count. This mapping never
+    /// changes.
     #[must_use]
     pub fn shard_of(&self, key: impl AsRef<[u8]>) -> u32 {
         shard_of(key.as_ref(), self.0.definition.count)
     }
 
-    /// Where a key is served. None: its shard has no owner, or is moving.
+    /// Returns where a key is served, or `None` if its shard has no owner or is moving.
     #[must_use]
     pub fn try_route(&self, key: impl AsRef<[u8]>) -> Option<Route> {
         self.0.table.route(self.shard_of(key))
     }
 
-    /// Where a key is served. Waits while its shard has no owner or is moving.
+    /// Returns where a key is served. Waits while its shard has no owner or is moving.
     ///
     /// # Errors
-    /// [`Error::NoOwner`] after the session TTL plus the client's timeout, 15 s by default.
-    /// [`Error::Stopped`] after the node was shut down.
+    /// Fails with [`Error::NoOwner`] after the session TTL plus the client's timeout (15 s by
+    /// default), or with `Error::Stopped` after the node was shut down.
     pub async fn route(&self, key: impl AsRef<[u8]>) -> Result<Route, Error> {
         let number = self.shard_of(key);
         match self.0.table.route(number) {

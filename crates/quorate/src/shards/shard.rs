@@ -53,21 +53,21 @@ impl Shard {
         }))
     }
 
-    /// Its number, from 0 to the count minus 1.
+    /// Returns the shard's number, from 0 to the count minus 1.
     #[must_use]
     pub fn number(&self) -> u32 {
         self.0.number
     }
 
-    /// The fencing token of this ownership: every later owner of the shard has a higher one. Pass it
-    /// to an external system that rejects lower ones.
+    /// Returns the fencing token of this ownership: every later owner of the shard has a higher
+    /// one. Pass it to an external system that rejects lower ones.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.0.partition.epoch()
     }
 
-    /// Whether this process still owns it. It turns false before another process is granted the shard,
-    /// also when this one is paused or cut off. Once false, always false.
+    /// Returns whether this process still owns the shard. It turns false before another process is
+    /// granted the shard, even if this one is paused or cut off. Once false, it stays false.
     #[must_use]
     pub fn is_owned(&self) -> bool {
         self.0.partition.may_act()
@@ -84,17 +84,17 @@ impl Shard {
         self.0.client.transaction().guard_partition(self.0.partition.id().clone(), self.epoch())
     }
 
-    /// A fenced write. See [`Shard::transaction`].
+    /// Writes an entry, fenced by this epoch. See [`Shard::transaction`].
     pub fn put(&self, key: impl IntoKey, value: impl Into<Bytes>) -> Call<Commit> {
         self.transaction().put(key, value).commit()
     }
 
-    /// A fenced delete. See [`Shard::transaction`].
+    /// Deletes entries, fenced by this epoch. See [`Shard::transaction`].
     pub fn delete(&self, keys: impl IntoRange) -> Call<Commit> {
         self.transaction().delete(keys).commit()
     }
 
-    /// Tells the balancer how busy the shard is, from 0 (idle) to 1 (fully busy); other values are
+    /// Reports the shard's load to the balancer, from 0 (idle) to 1 (fully busy); other values are
     /// clamped. The latest value is sent once a second. Without reports, all shards count as equal.
     pub fn report_load(&self, load: f64) {
         if !load.is_nan() && self.0.load.lock().replace(load.clamp(0.0, 1.0)).is_none() {
@@ -102,7 +102,7 @@ impl Shard {
         }
     }
 
-    /// The reported load, in parts per million.
+    /// Returns the reported load, in parts per million.
     #[expect(clippy::cast_possible_truncation, reason = "the load is between 0 and 1")]
     pub(super) fn load_ppm(&self) -> Option<u64> {
         self.0.load.lock().map(|load| (load * 1e6) as u64)
@@ -116,7 +116,7 @@ impl Shard {
         ShardGuard { shard: self.clone(), _token: self.0.guards.token() }
     }
 
-    /// Waits until it has no guards.
+    /// Waits until all guards of the shard are dropped.
     pub(super) async fn unguarded(&self) {
         self.0.guards.wait().await;
     }

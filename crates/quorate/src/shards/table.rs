@@ -12,7 +12,7 @@ use tokio::sync::{Notify, futures::Notified};
 
 use super::{Route, Shard};
 
-/// See the module.
+/// The routing table of a shard set: one slot per shard, with its local or remote owner.
 #[derive(Debug)]
 pub(super) struct Table {
     slots: Box<[RwLock<Slot>]>,
@@ -42,7 +42,7 @@ impl Table {
         }
     }
 
-    /// None: the shard has no owner, or is moving.
+    /// Returns a shard's route, or `None` if it has no owner or is moving.
     pub(super) fn route(&self, number: u32) -> Option<Route> {
         let slot = self.slots.get(number as usize)?.read();
         match &slot.local {
@@ -51,7 +51,7 @@ impl Table {
         }
     }
 
-    /// The shards that are served here, by number.
+    /// Returns the shards that this process serves, sorted by number.
     pub(super) fn local(&self) -> Vec<Shard> {
         let shards = self.slots.iter().filter_map(|slot| slot.read().local.clone());
         shards.filter(Shard::is_owned).collect()
@@ -62,7 +62,8 @@ impl Table {
         self.change(shard.number(), |slot| slot.local = Some(shard.clone()));
     }
 
-    /// Stops that, unless a later epoch has replaced this one.
+    /// Stops routing a shard's requests to this process, unless a later epoch has replaced this
+    /// one.
     pub(super) fn withdraw(&self, shard: &Shard) {
         self.change(shard.number(), |slot| {
             drop(slot.local.take_if(|it| it.epoch() == shard.epoch()))
@@ -81,7 +82,7 @@ impl Table {
         *self.problem.lock() = problem;
     }
 
-    /// Nothing updates the table any more, so it forgets the other owners.
+    /// Marks the table as no longer updated, and forgets the remote owners.
     pub(super) fn stop(&self) {
         self.is_stopped.store(true, Ordering::SeqCst);
         self.slots.iter().for_each(|slot| slot.write().remote = None);
