@@ -1,4 +1,4 @@
-//! What applying a network would do: it is applied, to a copy of the state. Pure.
+//! Dry run of an apply: the network is applied to a copy of the state. Pure.
 
 use std::{
     cmp::{Reverse, max, min},
@@ -23,20 +23,20 @@ use quorate_proto::convert::NetworkNumbers;
 
 use super::planned::{Planned, plan_with_options, stored};
 
-/// What applying a network would do, and the network in numbers as it would be.
+/// The result of a dry run of applying a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DryRun {
-    /// What it would do.
+    /// The changes that the apply would make.
     pub plan: NetworkPlan,
-    /// The network as it would be.
+    /// Summary figures of the resulting network.
     pub numbers: NetworkNumbers,
 }
 
-/// Applies a network to a copy of the state. `workers`: those that there are supposed to be; None: those
-/// that there are.
+/// Applies a network to a copy of the state. `workers` are hypothetical workers to place it on;
+/// `None` uses the registered ones.
 ///
 /// # Errors
-/// A rejection, as apply would give it, or of a worker that is supposed twice.
+/// Fails with the rejection that a real apply would give, or if `workers` lists a worker twice.
 pub fn dry_run(
     state: &State,
     strategies: &Strategies,
@@ -47,7 +47,7 @@ pub fn dry_run(
     dry_run_with(state, strategies, name, spec, None, workers)
 }
 
-/// Like [`dry_run`], with the shards of these options. None: of the stored ones.
+/// Like [`dry_run`], with the shard counts of `options`. `None` uses the stored options.
 pub(crate) fn dry_run_with(
     state: &State,
     strategies: &Strategies,
@@ -75,10 +75,10 @@ pub(crate) fn dry_run_with(
     Ok(DryRun { plan: NetworkPlan { outcome, before, after, moves, placement }, numbers })
 }
 
-/// Loads whose deviation is less are even.
+/// Load deviation up to which partitions count as balanced.
 const EVEN_PPM: u64 = 100_000;
 
-/// A network in partitions, as it is stored.
+/// Returns the partition layout of a stored network.
 fn layout(state: &State, name: &Name) -> Layout {
     let range = KeyRange::in_network(Kind::Partition, name);
     let partitions = state.range(&range).filter_map(|(key, record)| {
@@ -102,7 +102,7 @@ fn layout(state: &State, name: &Name) -> Layout {
     Layout { partitions, deviation_ppm, limited }
 }
 
-/// The largest process of a network, if it is large for a partition.
+/// Returns the network's largest process, if it is large relative to the mean partition.
 fn granularity(spec: &NetworkSpec, partitions: &[PartitionLayout]) -> Option<GranularityLimit> {
     let total = demand(partitions);
     let mean =
@@ -119,7 +119,7 @@ fn granularity(spec: &NetworkSpec, partitions: &[PartitionLayout]) -> Option<Gra
     (share_ppm > u64::from(COARSE_PPM)).then_some(limited)
 }
 
-/// What all partitions need together.
+/// Sums the demand of all partitions.
 fn demand(partitions: &[PartitionLayout]) -> Resources {
     partitions.iter().fold(Resources::default(), |mut sum, it| {
         sum.add(&it.demand, 1);
@@ -127,7 +127,7 @@ fn demand(partitions: &[PartitionLayout]) -> Resources {
     })
 }
 
-/// The processes that change their partitions, by id.
+/// Returns the processes that change partitions, sorted by id.
 fn process_moves(then: &State, name: &Name, before: &Layout, after: &Layout) -> Vec<ProcessMove> {
     let Some((_, network)) = stored(then, name) else { return Vec::new() };
     let places = |layout: &Layout| -> BTreeMap<Name, u32> {
@@ -161,8 +161,9 @@ fn process_moves(then: &State, name: &Name, before: &Layout, after: &Layout) -> 
     moved.collect()
 }
 
-/// By how much less crosses partitions, at the processes that move. What two that move exchange counts
-/// at the first of them, so that all gains together are what the cut of old edges gets smaller by.
+/// Returns the reduction in cross-partition traffic per moved process. An edge between two moved
+/// processes counts for the one with the lower id, so the gains sum to the reduction of the cut
+/// over the old edges.
 fn gains<'a>(
     edges: &'a [ProcessEdge],
     was: &BTreeMap<Name, u32>,
@@ -186,7 +187,8 @@ fn gains<'a>(
     gains
 }
 
-/// Where what nobody has then would go: all that is granted without being asked for.
+/// Plans where the partitions that are unowned after the apply would be granted. No owned partition
+/// is moved.
 fn placement(
     then: &State,
     name: &Name,

@@ -1,4 +1,5 @@
-//! Networks that were damaged as bytes: refused, or planned by every strategy, or told why not.
+//! Fuzzes the planner with corrupt network encodings: each must be rejected, or planned by every
+//! strategy, or fail with a reason.
 
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, PartitionPolicy, Process, ProcessEdge, Resources,

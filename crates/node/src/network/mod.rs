@@ -1,5 +1,5 @@
-//! How a network is applied: choose what its policy leaves open, plan, propose, and plan again
-//! when somebody else was faster.
+//! Applying a network: fill in the defaults of its policy, plan, propose, and plan again after a
+//! concurrent change.
 //!
 //! ```text
 //! spec -> validate -> choose policy -> same as stored? -> UNCHANGED, nothing is proposed
@@ -8,11 +8,11 @@
 //!          '------------------ STALE_PLAN: read again, at most 4 plans ---------------'
 //! ```
 //!
-//! Invariants: a plan begins with where the network's processes are, unless another strategy is asked
-//! for; it is made from a linearizable view, and its basis is the network's record in
-//! that view, so that apply refuses it if the network has changed since. The same spec, policy and
-//! view give the same plan on every coordinator. Must not know about gRPC, nor how a command is
-//! committed.
+//! Invariants: a plan starts from the current placement of the network's processes, unless a
+//! different strategy is requested. It is made from a linearizable view, and its basis is the
+//! network's record in that view, so apply rejects it if the network has changed since. The same
+//! spec, policy and view give the same plan on every coordinator. Must not depend on gRPC or on how
+//! a command is committed.
 
 mod apply;
 mod definition;

@@ -1,4 +1,4 @@
-//! From a spec and a state to the command that applies it. Pure.
+//! Plans the command that applies a spec to a state. Pure.
 
 use std::collections::BTreeSet;
 
@@ -22,25 +22,25 @@ use super::{
     summary::summary,
 };
 
-/// How many partitions a new network gets when its policy does not say, unless it has fewer processes.
+/// Default partition count of a new network, unless it has fewer processes.
 pub const PARTITIONS_DEFAULT: u32 = 4;
 
-/// What applying a network takes.
+/// The result of planning an apply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "one is made at a time, and taken apart at once")]
 #[non_exhaustive]
 pub enum Planned {
-    /// Nothing: it is stored as it should be.
+    /// No command is needed: the stored network already matches.
     Unchanged(NetworkNumbers),
-    /// A command, which makes the network that the numbers describe.
+    /// The command to propose, and summary figures of the resulting network.
     Change(Command, NetworkNumbers),
 }
 
-/// Plans what makes the network in `state` the one described.
+/// Plans the command that makes the network in `state` match `spec`.
 ///
 /// # Errors
-/// A rejection, as apply would give it: the spec breaks a rule, or cannot be partitioned as its
-/// policy asks.
+/// Fails with the rejection that apply would give: the spec breaks a rule, or cannot be partitioned
+/// as its policy asks.
 pub fn plan_apply(
     state: &State,
     strategies: &Strategies,
@@ -50,7 +50,7 @@ pub fn plan_apply(
     plan_with_options(state, strategies, name, spec, None)
 }
 
-/// Like [`plan_apply`], with the shards of these options. None: of the stored ones.
+/// Like [`plan_apply`], with the shard counts of `options`. `None` uses the stored options.
 pub(super) fn plan_with_options(
     state: &State,
     strategies: &Strategies,
@@ -68,7 +68,7 @@ pub(super) fn plan_with_options(
     };
     let asked = logically_asked_for(state, name, &now);
     let is_claimed = asked.as_ref().is_some_and(|asked| !asked.is_meant_by(&spec.policy));
-    // What the leader has split stays as it is, as long as nobody asks for another number.
+    // Keep the leader's automatic splits unless the policy asks for a different count.
     let kept = asked.filter(|_| !is_claimed);
     if let Some(existing) = now.spec.as_ref().filter(|_| kept.is_some()) {
         let PartitionPolicy { partitions, shares, .. } = &existing.policy;
@@ -84,7 +84,7 @@ pub(super) fn plan_with_options(
     {
         return Ok(Planned::Unchanged(numbers));
     }
-    // A network that is to be partitioned in another way is partitioned anew.
+    // A change of strategy repartitions the network from scratch.
     let same = now.spec.as_ref().filter(|it| it.policy.strategy == spec.policy.strategy);
     let places = match same.map(|_| now.places(&spec)) {
         Some(current) if is_same => current.into_iter().flatten().collect(),
@@ -96,7 +96,8 @@ pub(super) fn plan_with_options(
     change(state, name, &now, (&spec, &places), &counts, kept)
 }
 
-/// The command that changes only the numbers of shards. None: there is no such network.
+/// Plans a command that changes only the shard counts. Returns `None` if the network does not
+/// exist.
 pub(crate) fn plan_reshard(
     state: &State,
     name: &Name,
@@ -117,7 +118,8 @@ pub(crate) fn plan_reshard(
     })
 }
 
-/// Stores a partitioned logical network with these shards. `asked`: the logical partitions that its author asked for.
+/// Builds the command that stores a partitioned logical network with these shard counts. `asked` is
+/// the logical partitioning that its author requested.
 fn change(
     state: &State,
     name: &Name,
@@ -147,20 +149,21 @@ fn change(
     Ok(Planned::Change(command, numbers))
 }
 
-/// [`asked_for`], without the partitions that shards add.
+/// Like [`asked_for`], without the partitions that shards add.
 fn logically_asked_for(state: &State, name: &Name, now: &Logical) -> Option<DescribedPartitions> {
     let asked = asked_for(state, name)?.clone();
     Some(DescribedPartitions { count: asked.count.saturating_sub(added(&now.counts)), ..asked })
 }
 
-/// The partitions that a network's author asked for, if the leader has split some since.
+/// Returns the partitioning that the network's author requested, if the leader has split partitions
+/// since.
 pub(super) fn asked_for<'a>(state: &'a State, name: &Name) -> Option<&'a DescribedPartitions> {
     state.all_in::<DescribedPartitions>(name).next().map(|(_, asked)| asked)
 }
 
-/// Fills in what a policy leaves to the coordinator. What the network has now stays, as far as the
-/// constraints of its processes allow it. A new network has [`PARTITIONS_DEFAULT`] partitions, by
-/// the multilevel strategy. Shares decide the number of partitions where it is not given.
+/// Fills in what a policy leaves to the coordinator. An existing network keeps its current values,
+/// as far as the constraints of its processes allow. A new network gets [`PARTITIONS_DEFAULT`]
+/// partitions and the multilevel strategy. If no count is given, shares determine it.
 #[must_use]
 pub fn choose_policy(spec: &NetworkSpec, current: Option<&PartitionPolicy>) -> PartitionPolicy {
     let mut partitions = spec.policy.count();
@@ -179,7 +182,7 @@ pub fn choose_policy(spec: &NetworkSpec, current: Option<&PartitionPolicy>) -> P
     PartitionPolicy { partitions, strategy, ..spec.policy.clone() }
 }
 
-/// A network's record with the revision that changed it last.
+/// Returns a network's last modified revision and its record.
 pub(super) fn stored<'a>(state: &'a State, name: &Name) -> Option<(Revision, &'a Network)> {
     let record = state.get(&Key::network(name))?;
     match &record.value {
@@ -188,7 +191,7 @@ pub(super) fn stored<'a>(state: &'a State, name: &Name) -> Option<(Revision, &'a
     }
 }
 
-/// Where each process of the specification is now.
+/// Returns the current partition index of each process of `spec`.
 pub(super) fn places(state: &State, name: &Name, spec: &NetworkSpec) -> Vec<Option<u32>> {
     let mut places = vec![None; spec.processes.len()];
     let range = KeyRange::in_network(Kind::Partition, name);
@@ -217,7 +220,7 @@ pub(super) fn plan(
     let strategy = strategies.get(spec.policy.strategy.as_str())?;
     let view = NetworkView::new(spec)?;
     let partitions = spec.policy.partitions;
-    // One seed for all: whoever plans the same network plans the same.
+    // A fixed seed, so that every coordinator computes the same plan.
     let seed = Seed::default();
     let shares = spec.policy.shares.as_slice();
     partition(strategy, &PartitionRequest { view: &view, partitions, shares, seed, current })
@@ -233,7 +236,7 @@ pub(super) fn rejection(error: PlanError) -> Rejection {
         PlanError::Shares { .. } => Rejection::invalid("policy.shares", error.to_string()),
         PlanError::Contradiction { .. } => Rejection::invalid("processes", error.to_string()),
         PlanError::View(_) => Rejection::invalid("spec", error.to_string()),
-        // What a strategy did wrong.
+        // The remaining errors are faults of the strategy.
         _ => Rejection::new(Reason::PreconditionFailed, error.to_string()),
     }
 }

@@ -1,14 +1,14 @@
-//! Splitting and merging partitions: from what is asked to the command that does it. Pure.
+//! Plans the commands that split and merge partitions. Pure.
 //!
 //! ```text
 //! split: processes of one partition -> the network's strategy, on them alone -> the heaviest part stays
 //! merge: processes of some -> the lowest number; the last partitions take the numbers that are free
 //! ```
 //!
-//! Invariants: processes of all other partitions stay where they are; the basis is the network's record,
-//! so that nothing is done, not half of it, when the network has changed since. Partitions stay numbered
-//! from 0 without a gap, as shares, strategies and clients count on: a merge therefore gives each number
-//! that becomes free to the last partition that is not merged, and disturbs no other.
+//! Invariants: the processes of all other partitions stay in place. The basis is the network's
+//! record, so the command is rejected as a whole if the network has changed since. Partitions stay
+//! numbered from 0 without gaps, which shares, strategies and clients rely on. A merge therefore
+//! gives each freed number to one of the last unmerged partitions, and renumbers no other.
 
 #[cfg(test)]
 mod tests;
@@ -27,37 +27,37 @@ use super::{
     summary::summary,
 };
 
-/// What is asked of a network's partitions.
+/// A request to split or merge partitions of a network.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub enum Reshape {
-    /// Divides a partition.
+    /// Splits a partition.
     Split {
-        /// The partition.
+        /// The partition to split.
         id: PartitionId,
-        /// Into how many, at least 2.
+        /// The number of parts, at least 2.
         into: u32,
     },
-    /// Makes one partition of several.
+    /// Merges several partitions into one.
     Merge {
-        /// At least two of one network.
+        /// The partitions to merge: at least two, all of one network.
         ids: Vec<PartitionId>,
     },
 }
 
-/// A command, and what it does.
+/// A planned split or merge, with its predicted effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedReshape {
-    /// The command.
+    /// The command to propose.
     pub command: Command,
-    /// What it does to the state that it was planned on.
+    /// The command's effect on the state that it was planned on.
     pub reshaping: Reshaping,
 }
 
-/// Plans what is asked. Nothing is changed.
+/// Plans a split or merge without changing anything.
 ///
 /// # Errors
-/// A rejection with the field and the rule: there is no such partition, or what is asked contradicts the
-/// constraints of its processes.
+/// Fails with a rejection that names the field and the rule if a partition does not exist, or the
+/// request violates the constraints of its processes.
 pub fn plan_reshape(
     state: &State,
     strategies: &Strategies,
@@ -67,7 +67,8 @@ pub fn plan_reshape(
     foreseen(state, network.name.clone(), Command::ApplyNetwork(network))
 }
 
-/// The same for the leader, who splits and merges by load: what the network's author asked for stays known.
+/// Like `plan_reshape`, for the leader's load-based splits and merges. Also records the
+/// partitioning that the network's author requested.
 ///
 /// # Errors
 /// As [`plan_reshape`].
@@ -103,7 +104,7 @@ fn reshaped(
     }
 }
 
-/// A command with what it does.
+/// Applies `command` to a copy of the state to predict its effect.
 fn foreseen(state: &State, name: Name, command: Command) -> Result<PlannedReshape, Rejection> {
     let mut then = state.clone();
     let applied = apply(&mut then, Stamp::at(state.time_ms()), &command);
@@ -113,7 +114,8 @@ fn foreseen(state: &State, name: Name, command: Command) -> Result<PlannedReshap
     Ok(PlannedReshape { command, reshaping })
 }
 
-/// What a revision did to a network. None: it is not known any more.
+/// Returns the effect of a revision on a network's partitions, or `None` if the revision has left
+/// the history or the network is gone.
 #[must_use]
 pub fn reshaped_at(state: &State, name: &Name, revision: Revision) -> Option<Reshaping> {
     reshaping(state, name, state.history().get(revision)?)
@@ -129,13 +131,13 @@ fn absent(what: &str, id: &impl std::fmt::Display) -> Rejection {
     Rejection { field: "partition".into(), ..rejection }
 }
 
-/// A network and where its processes are.
+/// A stored network with the current placement of its processes.
 struct Now<'a> {
     basis: Revision,
     spec: &'a NetworkSpec,
-    /// By the number of the process.
+    /// Partition index of each process, in spec order.
     places: Vec<u32>,
-    /// How many instances run, by the number of the process.
+    /// Instance count of each process, in spec order.
     instances: Vec<u32>,
 }
 
@@ -157,7 +159,8 @@ impl<'a> Now<'a> {
         if there { Ok(()) } else { Err(absent("partition", id)) }
     }
 
-    /// The network with its processes elsewhere, and another number of partitions.
+    /// Builds the command that stores the network with a new assignment, shares and partition
+    /// count.
     fn becomes(&self, name: &Name, places: Vec<u32>, shares: Vec<u32>, count: u32) -> ApplyNetwork {
         let policy = PartitionPolicy { partitions: count, shares, ..self.spec.policy.clone() };
         let spec = NetworkSpec { policy, ..self.spec.clone() };
@@ -194,10 +197,11 @@ fn split(
     Ok(now.becomes(&id.network, places, shares, count))
 }
 
-/// What an instance needs where nobody says what it needs.
+/// Placeholder resource, one unit per instance, for processes that declare no needs.
 const INSTANCES: &str = "instances";
 
-/// Some processes of a network as they run, with what they send each other.
+/// Builds the sub-network of the `members` processes, with their current instance counts and the
+/// edges between them.
 fn part(now: &Now<'_>, members: &[usize], partitions: u32) -> NetworkSpec {
     let spec = now.spec;
     let is_needy = members.iter().any(|at| !spec.processes[*at].needs.is_empty());
@@ -240,17 +244,18 @@ fn refused(id: &PartitionId, error: PlanError) -> Rejection {
     }
 }
 
-/// The numbers of the parts: the heaviest keeps that of the partition, so that least of it moves.
+/// Assigns partition numbers to the parts. The heaviest keeps the original number, so that the
+/// least load moves.
 fn numbers(plan: &PartitionPlan, kept: u32, count: u32) -> Vec<u32> {
     let parts = &plan.facts.partitions;
-    // Of equals, the first.
+    // Ties go to the first.
     let heaviest = (0..parts.len()).rev().max_by_key(|at| parts[*at].load_ppm).unwrap_or(0);
     let mut free = count..;
     let number = |at| if at == heaviest { Some(kept) } else { free.next() };
     (0..parts.len()).filter_map(number).collect()
 }
 
-/// Each part has the same share, all together what the partition had.
+/// Divides the partition's share equally among its parts.
 fn split_shares(shares: &[u32], index: u32, into: u32) -> Result<Vec<u32>, Rejection> {
     let Some(own) = shares.get(index as usize).map(|share| u64::from(*share)) else {
         return Ok(Vec::new());
@@ -261,7 +266,7 @@ fn split_shares(shares: &[u32], index: u32, into: u32) -> Result<Vec<u32>, Rejec
     reduced(split)
 }
 
-/// In the same proportion, as small as may be.
+/// Reduces the shares to the smallest integers with the same ratios.
 fn reduced(shares: Vec<u64>) -> Result<Vec<u32>, Rejection> {
     let divisor = shares.iter().copied().fold(0, gcd).max(1);
     let reduced = shares.into_iter().map(|share| u32::try_from(share / divisor));
@@ -316,7 +321,7 @@ fn merge(state: &State, ids: &[PartitionId]) -> Result<ApplyNetwork, Rejection> 
     Ok(now.becomes(name, places, shares, count))
 }
 
-/// The number that each partition has then.
+/// Returns each partition's number after the merge.
 fn merged_numbers(merged: &BTreeSet<u32>, count: u32) -> Vec<u32> {
     let home = merged.first().copied().unwrap_or(0);
     let gone = u32::try_from(merged.len()).unwrap_or(u32::MAX).saturating_sub(1);

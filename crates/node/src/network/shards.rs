@@ -1,7 +1,7 @@
-//! How many shards the processes of a network get, and in which partitions. Pure.
+//! Computes the shard counts of a network's processes and the partitions of the shards. Pure.
 //!
-//! Strategies partition the logical network. Each shard but the first then gets a partition of its own. Partitions keep
-//! their numbers where possible, since a number is what a worker owns.
+//! Strategies partition the logical network. Each shard except the first then gets its own
+//! partition. Partitions keep their numbers where possible, since workers own partitions by number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +16,14 @@ use quorate_core::{
 
 use super::planned::{places, stored};
 
-/// The feature level from which every coordinator knows shards.
+/// The feature level from which every coordinator supports shards.
 const WITH_SHARDS: Level = Level::new(8);
 
 /// The number of shards of each logical process that has several.
 pub(crate) type Counts = BTreeMap<Name, u32>;
 
-/// A stored network as its author sees it. Empty if there is none.
+/// The logical form of a stored network, with shards collapsed. Empty if the network does not
+/// exist.
 #[derive(Debug, Default)]
 pub(super) struct Logical {
     pub(super) spec: Option<NetworkSpec>,
@@ -49,7 +50,8 @@ impl Logical {
         Self { spec: Some(logical_spec(spec)), counts: shard_counts(spec), places, numbers, added }
     }
 
-    /// The logical form of a spec that a client sent. That may be a stored spec which it has read and edited.
+    /// Returns the logical form of a client's spec, which may be a stored spec that the client read
+    /// and edited.
     pub(super) fn read(&self, spec: NetworkSpec) -> Result<NetworkSpec, Rejection> {
         let counts = shard_counts(&spec);
         if counts.is_empty() {
@@ -64,7 +66,7 @@ impl Logical {
         }
     }
 
-    /// The counts that options ask for. `"auto"` keeps the current one.
+    /// Returns the shard counts that `options` request. `"auto"` keeps the current count.
     pub(super) fn counts_for(
         &self,
         spec: &NetworkSpec,
@@ -82,17 +84,17 @@ impl Logical {
             counts.extend((count > 1).then(|| (process.id.clone(), count)));
             relevant.processes.entry(process.id.clone()).or_default().shards = shards;
         }
-        // Stored options were valid for another spec, or were written directly.
+        // Stored options may have been validated against another spec, or written directly.
         validate_options(&relevant, spec)?;
         Ok(counts)
     }
 
-    /// The current logical partition of each process of a logical spec.
+    /// Returns the current logical partition of each process of a logical spec.
     pub(super) fn places(&self, spec: &NetworkSpec) -> Vec<Option<u32>> {
         spec.processes.iter().map(|it| self.places.get(&it.id).copied()).collect()
     }
 
-    /// The partition of each process of `sharded`, given that of each process of `logical`.
+    /// Returns the partition of each process of `sharded`, given that of each process of `logical`.
     pub(super) fn assignment(
         &self,
         (logical, places): (&NetworkSpec, &[u32]),
@@ -125,12 +127,12 @@ fn shard_key(process: &Name) -> (Name, u32) {
     (logical_name(process), Shard::of(process).index)
 }
 
-/// How many partitions shards add.
+/// Returns how many partitions the shards add.
 pub(super) fn added(counts: &Counts) -> u32 {
     counts.values().map(|count| count - 1).sum()
 }
 
-/// Whether a process is a shard with a partition of its own, which is never merged.
+/// Returns whether a process is a shard with its own partition, which is never merged.
 pub(crate) fn has_own_partition(process: &Name) -> bool {
     Shard::of(process).index > 0
 }
@@ -154,8 +156,8 @@ pub(super) fn check_size(
     }
 }
 
-/// Rejects shards while a coordinator or a worker for this network is of release 0.1. Such a worker would send each message
-/// to every shard, and keep a shard's state under the shard's name.
+/// Rejects shards while a coordinator, or a worker for this network, runs release 0.1. Such a
+/// worker would send each message to every shard, and keep a shard's state under the shard's name.
 pub(super) fn check_support(state: &State, spec: &NetworkSpec) -> Result<(), Rejection> {
     if state.level() < WITH_SHARDS {
         return Err(too_low(WITH_SHARDS, state.level()));

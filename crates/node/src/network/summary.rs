@@ -1,11 +1,11 @@
-//! Networks in numbers, as they are stored.
+//! Summary figures of stored networks.
 
 use quorate_core::{Connection, Name, Network, State};
 use quorate_proto::convert::NetworkNumbers;
 
 use super::planned::stored;
 
-/// One network in numbers.
+/// Returns a network's summary figures, or `None` if it does not exist.
 #[must_use]
 pub fn summary(state: &State, name: &Name) -> Option<NetworkNumbers> {
     let (_, network) = stored(state, name)?;
@@ -13,7 +13,7 @@ pub fn summary(state: &State, name: &Name) -> Option<NetworkNumbers> {
     Some(NetworkNumbers::count(name, network, connections))
 }
 
-/// All networks in numbers, by name.
+/// Returns the summary figures of all networks, sorted by name.
 #[must_use]
 pub fn summaries(state: &State) -> Vec<NetworkNumbers> {
     state.all::<Network>().filter_map(|(name, _)| summary(state, &name)).collect()

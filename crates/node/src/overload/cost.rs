@@ -1,45 +1,45 @@
 //! Estimates what a request costs, before it is admitted.
 //!
 //! The unit is the work of replicating one byte. Ranges are probed in the local state, up to
-//! [`PROBED_MAX`] records per request; what has more counts as the most expensive kind of request.
-//! The estimate only schedules work: the limits that decide outcomes are those of apply.
+//! [`PROBED_MAX`] records per request; a request that touches more gets the maximum cost. The
+//! estimate only schedules work: the limits that decide outcomes are enforced by apply.
 
 use quorate_core::{
     Command, KeyRange, Kind, Operation, Record, SessionId, State, Test, Transaction,
     internal::etcd::{EtcdCommand, Op, Txn},
 };
 
-/// The most that applying one write counts for. Its bytes come on top.
+/// Maximum cost of applying one write, not counting its bytes.
 pub(crate) const WORK_MAX: u64 = 1 << 20;
-/// The most that one read counts for.
+/// Maximum cost of one read.
 pub(crate) const READ_MAX: u64 = 256 << 10;
 /// A write above this cost is heavy.
 const LIGHT_MAX: u64 = 32 << 10;
 /// A read above this cost is heavy.
 const LIGHT_READ_MAX: u64 = 64 << 10;
 
-/// Visiting a record.
+/// Cost of visiting a record.
 const VISIT: u64 = 16;
-/// Returning a record, without its bytes.
+/// Cost of returning a record, not counting its bytes.
 const RETURN: u64 = 64;
-/// Changing a record, without its bytes.
+/// Cost of changing a record, not counting its bytes.
 const CHANGE: u64 = 512;
 /// Comparing or hashing this many bytes costs one unit.
 const COMPARED_BYTES: u64 = 16;
 /// Sending this many bytes to one client costs one unit.
 const SENT_BYTES: u64 = 4;
-/// Applying one byte of a command that describes records, such as a network or a report.
+/// Cost of applying one byte of a command that describes records, such as a network or a report.
 const DESCRIBED_BYTE: u64 = 8;
-/// The maximum number of records that one estimate visits. Every request of a flood is estimated, also
+/// Maximum number of records that one estimate visits. Every request of a flood is estimated, even
 /// one that is then shed, so this must cost less than receiving it.
 const PROBED_MAX: usize = 256;
 /// A reply with more records is assumed to have the maximum size.
 const REPLY_PROBED_MAX: usize = 4_096;
 
-/// The kind of a write. Each has its own queue and its own window in Raft.
+/// The scheduling class of a write. Each has its own queue and its own window in Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// Sessions, ownership, membership, access rights, and all that the leader does automatically.
+    /// Sessions, ownership, membership, access rights, and the leader's own commands.
     Control,
     /// Other cheap writes.
     Light,
@@ -55,12 +55,12 @@ pub(crate) struct Weight {
 }
 
 impl Weight {
-    /// Of a command that the coordinator itself issues, with this encoded size.
+    /// Weighs a command of `bytes` encoded bytes that the coordinator itself issues.
     pub(crate) fn internal(bytes: usize) -> Self {
         Self { class: Class::Control, cost: bytes as u64 + CHANGE }
     }
 
-    /// Of a client's command with this encoded size.
+    /// Weighs a client's command of `bytes` encoded bytes.
     pub(crate) fn of(state: &State, command: &Command, bytes: usize) -> Self {
         let (bytes, mut probe) = (bytes as u64, Probe { state, left: PROBED_MAX });
         let work = match command {
@@ -83,8 +83,8 @@ impl Weight {
     }
 }
 
-/// The cost of a read that returns up to `returned` records of a range and visits up to `visited`.
-/// None: it is light.
+/// Estimates the cost of a read that returns up to `returned` records of a range and visits up to
+/// `visited`. Returns `None` if the read is light.
 pub(crate) fn heavy_read(
     state: &State,
     range: &KeyRange,
@@ -99,7 +99,7 @@ pub(crate) fn heavy_read(
     (cost > LIGHT_READ_MAX).then_some(cost.min(READ_MAX))
 }
 
-/// Estimates the size of a write's reply that has up to `limit` records of each range; 0: all of them.
+/// Estimates the size of a write's reply. Each range has a record limit, where 0 means unlimited.
 pub(crate) fn reply_bytes(state: &State, ranges: &[(KeyRange, u64)]) -> usize {
     let (max, mut bytes) = (state.settings().reply_bytes_max, 0);
     let records = ranges.iter().flat_map(|(range, limit)| {
@@ -117,7 +117,8 @@ pub(crate) fn reply_bytes(state: &State, ranges: &[(KeyRange, u64)]) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// Whether a command keeps sessions and ownership working, or lets an operator stop a flood.
+/// Returns whether a command keeps sessions and ownership working, or lets an operator stop a
+/// flood.
 fn is_control(command: &Command) -> bool {
     matches!(
         command,
@@ -139,15 +140,15 @@ fn is_control(command: &Command) -> bool {
     )
 }
 
-/// A bounded look at the records that one request touches.
+/// A bounded scan of the records that one request touches.
 struct Probe<'a> {
     state: &'a State,
-    /// How many more records it may visit.
+    /// Remaining number of records to visit.
     left: usize,
 }
 
 impl Probe<'_> {
-    /// The tests and the more expensive branch.
+    /// Estimates the preconditions plus the more expensive branch.
     fn transaction(&mut self, transaction: &Transaction) -> u64 {
         let tests = transaction.preconditions.iter().map(|it| self.test(&it.target, &it.test));
         let tests: u64 = tests.sum();
@@ -155,7 +156,7 @@ impl Probe<'_> {
         tests + branch(&transaction.success).max(branch(&transaction.failure))
     }
 
-    /// The comparisons and all branches.
+    /// Estimates the comparisons plus all branches.
     fn etcd(&mut self, txn: &Txn) -> u64 {
         let tests: u64 =
             txn.all_compares().map(|it| RETURN + self.sum(it.keys(), usize::MAX, |_| VISIT)).sum();

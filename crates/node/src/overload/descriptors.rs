@@ -10,22 +10,23 @@ use std::sync::{
 
 use quorate_platform::process::descriptors_max;
 
-/// For storage, logs, webhooks and connections between members. At most half of the limit.
+/// Descriptors reserved for storage, logs, webhooks and connections between members. Capped at half
+/// of the limit.
 const RESERVED: usize = 256;
-/// HTTP connections that are possible however many clients are connected.
+/// Number of HTTP connections that stay possible however many clients are connected.
 const HTTP_MIN: usize = 32;
 const HTTP_MAX: usize = 1_024;
 const PENDING_MAX: usize = 1_024;
 
-/// The descriptors of one coordinator's listeners. A clone is another handle.
+/// The file descriptor budget of one coordinator's listeners. Clones share the counts.
 #[derive(Debug, Clone)]
 pub(crate) struct Descriptors {
-    /// The limit of the process.
+    /// The process's file descriptor limit.
     pub(crate) limit: usize,
     /// The size of each queue of pending connections: the TLS handshakes of a listener, and the connections to the peer
     /// address that have made no call.
     pub(crate) pending_max: usize,
-    /// For client and HTTP connections together.
+    /// The budget for client and HTTP connections together.
     shared: usize,
     clients: Arc<AtomicUsize>,
     http: Arc<AtomicUsize>,
@@ -36,7 +37,7 @@ pub(crate) struct Descriptors {
 pub(crate) struct Descriptor(Arc<AtomicUsize>);
 
 impl Descriptors {
-    /// Within the current soft limit.
+    /// Derives the budget from the process's current soft limit.
     pub(crate) fn of_process(has_tls: bool) -> Self {
         let limit = descriptors_max().and_then(|it| it.try_into().ok());
         Self::within(limit.unwrap_or(usize::MAX), has_tls)
@@ -49,17 +50,17 @@ impl Descriptors {
         Self { limit, pending_max, shared, clients: Arc::default(), http: Arc::default() }
     }
 
-    /// How many client connections may be open now.
+    /// Returns the current limit on client connections.
     pub(crate) fn clients_max(&self) -> usize {
         self.shared.saturating_sub(self.http.load(Relaxed).max(HTTP_MIN.min(self.shared / 4)))
     }
 
-    /// How many HTTP connections may be open now.
+    /// Returns the current limit on HTTP connections.
     pub(crate) fn http_max(&self) -> usize {
         self.shared.saturating_sub(self.clients.load(Relaxed)).min(self.shared / 2).min(HTTP_MAX)
     }
 
-    /// Counts a client connection. None: there are already `max`, or as many as the limit allows.
+    /// Counts a client connection. Returns `None` if `max` or the descriptor budget is reached.
     pub(crate) fn client(&self, max: usize) -> Option<Descriptor> {
         let max = max.min(self.clients_max());
         self.clients

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use super::Flow;
 
-/// See the module.
+/// A bounded start-time fair queue over flows.
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
-    /// By virtual start time and order of arrival.
+    /// Keyed by virtual start time, then order of arrival.
     items: BTreeMap<(u64, u64), Queued<T>>,
     /// The flows that have items.
     backlogs: BTreeMap<Flow, Backlog>,
@@ -41,7 +41,7 @@ struct Backlog {
 }
 
 impl<T> FairQueue<T> {
-    /// An empty queue. A single item may exceed `cost_max`.
+    /// Creates an empty queue. A single item may exceed `cost_max`.
     pub(crate) fn new(len_max: usize, cost_max: u64) -> Self {
         let (items, backlogs) = (BTreeMap::new(), BTreeMap::new());
         Self { items, backlogs, now: 0, arrivals: 0, cost: 0, len_max, cost_max }
@@ -64,7 +64,7 @@ impl<T> FairQueue<T> {
         shed
     }
 
-    /// Removes the item whose turn it is. Returns it with its cost.
+    /// Removes the item with the earliest virtual start time. Returns it with its cost.
     pub(crate) fn pop(&mut self) -> Option<(T, u64)> {
         let ((start, _), first) = self.items.pop_first()?;
         let cost = first.cost;
@@ -72,17 +72,15 @@ impl<T> FairQueue<T> {
         Some((self.release(first), cost))
     }
 
-    /// The number of items.
     pub(crate) fn len(&self) -> usize {
         self.items.len()
     }
 
-    /// The cost of all items.
+    /// Returns the total cost of the queued items.
     pub(crate) fn cost(&self) -> u64 {
         self.cost
     }
 
-    /// Whether there are no items.
     pub(crate) fn is_empty(&self) -> bool {
         self.items.is_empty()
     }

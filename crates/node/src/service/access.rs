@@ -22,7 +22,7 @@ use super::{
     write::{Sender, Writer},
 };
 
-/// `AccessService`.
+/// Implements `AccessService`.
 pub(super) struct Access {
     pub(super) reader: Reader,
     pub(super) writer: Writer,
@@ -137,7 +137,8 @@ impl AccessService for Access {
         request: Request<v1::WhoAmIRequest>,
     ) -> Result<Response<v1::WhoAmIResponse>, Status> {
         let (request, caller) = self.reader.open(request);
-        // The holder of a certificate without an account learns which account it needs.
+        // Unchecked, so that a client with a certificate but no account learns which account it
+        // needs.
         let (view, header) = self.reader.unchecked_view(request.read, &caller).await?;
         let who = caller.identity.attribution(&view.state)?;
         let limited = who.as_ref().filter(|who| who.is_limited);
@@ -153,7 +154,7 @@ impl AccessService for Access {
     }
 }
 
-/// All that an account may do.
+/// Returns the permissions of all the account's roles, sorted and deduplicated.
 fn permissions(state: &State, account: &Account) -> Vec<String> {
     let roles = account.roles.iter().map(Key::of::<Role>);
     let roles = roles.filter_map(|key| Role::of(&state.get(&key)?.value));

@@ -1,4 +1,5 @@
-//! Who may call at all. Invariant: nothing of a request is read, and no place taken, before it is known who sent it.
+//! Authentication of calls. Invariant: no request body is read, and no call slot taken, before the
+//! caller is authenticated.
 
 use http::HeaderMap;
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
@@ -12,13 +13,14 @@ use crate::{
     rpc::deadline,
 };
 
-/// What probes call, of whom nothing is known. It tells no more than that this coordinator serves.
+/// The gRPC health service, which probes call unauthenticated. It reveals only whether this
+/// coordinator is serving.
 const HEALTH: &str = "/grpc.health.v1.Health/";
 
-/// Where a caller of etcd's API proves who it is.
+/// etcd's login RPC, which is called unauthenticated.
 pub(super) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
-/// See the module.
+/// Authenticates calls and admits them to their connection's call slots.
 pub(super) struct Admission {
     pub(super) coordinator: Coordinator,
     pub(super) audit: Audit,
@@ -26,10 +28,10 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Finds out who calls, and waits for a place.
+    /// Authenticates the caller, then waits for a call slot.
     ///
     /// # Errors
-    /// When it is not known who calls, or there is no place.
+    /// Fails if authentication fails or no slot becomes free.
     pub(super) async fn admit(
         &self,
         other: &OtherSide,
@@ -51,7 +53,7 @@ impl Admission {
 
     async fn recognise(&self, who: &Identity, deadline: Instant) -> Result<(), Status> {
         let Err(unknown) = who.attribution(&self.coordinator.view().state) else { return Ok(()) };
-        // Its account or token may be newer than what is known here.
+        // The account or token may be newer than the local state.
         match self.coordinator.read(Freshness::Linearizable, deadline).await {
             Ok(newest) => who.attribution(&newest.state).map(drop),
             Err(_) => Err(unknown),

@@ -1,7 +1,7 @@
-//! What is logged of callers: who they are, once for each connection, and what they are refused.
+//! The audit log: each connection's account, logged once, and denied calls.
 //!
-//! Invariant: however often somebody calls, there are at most [`LINES_MAX`] lines of a kind a second; the next one says how many
-//! were left out.
+//! Invariant: at most [`LINES_MAX`] lines of each kind are logged per second, whatever the call
+//! rate. The next line reports how many were suppressed.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -14,17 +14,17 @@ use tonic::{Code, Status};
 use super::connection_limit::OtherSide;
 use crate::identity::Identity;
 
-/// Lines in a second, at most.
+/// Maximum number of lines of one kind per second.
 const LINES_MAX: u32 = 10;
 
-/// Characters that are logged of what a caller sent.
+/// Maximum number of characters logged from caller-supplied text.
 const TEXT_MAX: usize = 200;
 
-/// See the module. A clone is a handle to the same.
+/// The rate-limited audit logger. Clones share the limits.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Audit(Arc<Budgets>);
 
-/// Lines of one kind do not keep out those of the other.
+/// Separate rate limits, so that one kind of line cannot crowd out the other.
 #[derive(Debug, Default)]
 struct Budgets {
     connected: Mutex<Budget>,
@@ -33,13 +33,13 @@ struct Budgets {
 
 #[derive(Debug, Default)]
 struct Budget {
-    /// When the second began, and how many lines it has.
+    /// The start of the current one-second window, and the lines logged in it.
     second: Option<(Instant, u32)>,
     left_out: u64,
 }
 
 impl Audit {
-    /// Logs who calls, unless that was done for the connection.
+    /// Logs the caller's account, once per connection.
     pub(super) fn called(&self, who: &Identity, other: &OtherSide) {
         let Some(account) = who.account() else { return };
         if !other.is_logged.load(Ordering::Relaxed)
@@ -51,14 +51,14 @@ impl Audit {
         }
     }
 
-    /// Logs that a call was refused because of who made it. Other failures are no business of this.
+    /// Logs a call that failed authentication or authorization. Other failures are ignored.
     pub(super) fn answered(&self, who: &Identity, path: &str, status: &Status) {
         if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) {
             self.refused(who, path, status.message());
         }
     }
 
-    /// Logs a refusal, such as one whose cause the caller is not told.
+    /// Logs a denied call. `why` may be a cause that is not revealed to the caller.
     pub(super) fn refused(&self, who: &Identity, call: &str, why: &str) {
         if let Some(left_out) = self.0.refused.lock().take(Instant::now()) {
             let account = who.account().map_or("", |account| account.as_str());
@@ -70,7 +70,8 @@ impl Audit {
 }
 
 impl Budget {
-    /// Room for a line, and how many were left out before it, if any. None: there is none.
+    /// Takes a line from the budget. Returns `None` if it is exhausted, and otherwise the number of
+    /// lines suppressed before this one, if any.
     fn take(&mut self, now: Instant) -> Option<Option<u64>> {
         let lines = match self.second {
             Some((began, lines)) if now < began + Duration::from_secs(1) => lines,

@@ -1,5 +1,5 @@
-//! Around every call: checks that it is gRPC, gives it a place on its connection and memory, counts it, times it, and
-//! lets a panic end it alone.
+//! Middleware for every call: checks that it is gRPC, reserves a call slot and memory, records
+//! metrics, and contains panics to that call.
 
 use std::{
     convert::Infallible,
@@ -31,13 +31,13 @@ use crate::{
     transport::content_type,
 };
 
-/// Puts [`Called`] around a service.
+/// Wraps a service in [`Called`].
 #[derive(Clone)]
 pub(super) struct CallLayer {
     pub(super) metrics: RpcMetrics,
     pub(super) panics: Panics,
     pub(super) memory: RequestMemory,
-    /// None: everybody may call.
+    /// `None` disables authentication and call slots.
     pub(super) admission: Option<Arc<Admission>>,
     pub(super) limits: Arc<Limits>,
 }
@@ -50,7 +50,7 @@ impl<S> Layer<S> for CallLayer {
     }
 }
 
-/// See the module.
+/// A service wrapped in the per-call middleware.
 #[derive(Clone)]
 pub(super) struct Called<S> {
     inner: S,
@@ -59,8 +59,9 @@ pub(super) struct Called<S> {
 }
 
 impl CallLayer {
-    /// How long a request and the beginning of its answer may take: a deadline counts from when a request is there.
-    /// A contender for a lock waits as long as its caller does.
+    /// Returns the timeout for receiving a request and starting its response. It exceeds the
+    /// longest deadline, which only starts once the request has arrived. Lock and election calls
+    /// wait as long as their caller does.
     fn answer_max(&self, path: &str) -> Duration {
         match path {
             "/v3lockpb.Lock/Lock" | "/v3electionpb.Election/Campaign" => Duration::MAX,
@@ -68,7 +69,7 @@ impl CallLayer {
         }
     }
 
-    /// Serves a call when there is a place for it.
+    /// Serves a call once it has been admitted.
     async fn serve<S>(&self, mut inner: S, mut request: Request, path: &str) -> Response
     where
         S: Service<Request, Response = Response, Error = Infallible>,
@@ -76,10 +77,10 @@ impl CallLayer {
         if let Some(refusal) = content_type::refusal(request.headers()) {
             return refusal;
         }
-        // A call that did not come through a connection of this server needs no place.
+        // A call that did not come through a connection of this server needs no slot.
         let (mut place, mut identity) = (None, Identity::default());
         let other = request.extensions().get::<OtherSide>().cloned();
-        // A JSON gateway brings its own share, and charges the text.
+        // A JSON gateway supplies its own memory share and charges the JSON text to it.
         let mut share = Share::default();
         if let Some(other) =
             other.as_ref().filter(|_| request.extensions().get::<Share>().is_none())
@@ -140,7 +141,7 @@ where
         let began = Instant::now();
         let uri = request.uri().clone();
         let layer = self.layer.clone();
-        // The one that is ready serves, its clone is asked next.
+        // Use the instance that was polled ready, and keep the clone for the next call.
         let next = self.inner.clone();
         let inner = std::mem::replace(&mut self.inner, next);
         async move {
@@ -153,8 +154,8 @@ where
     }
 }
 
-/// The code of an answer. What failed has it in the headers; what did not, or is a stream, has it
-/// in the trailers.
+/// Returns a response's gRPC code. A failed call has it in the headers. Successful calls and
+/// streams have it in the trailers, and count as OK.
 fn code(response: &Response) -> Code {
     let header = response.headers().get(Status::GRPC_STATUS);
     header.map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()))

@@ -1,8 +1,8 @@
-//! Places for the calls on one connection.
+//! Slots that limit the concurrent calls on one connection.
 //!
-//! HTTP/2 has a limit of its own, at which a client holds further calls back until their deadlines, and
-//! nobody is told why. So a connection takes twice as many calls as are served at a time: one too many
-//! waits here, and is refused by name when no place becomes free soon.
+//! At HTTP/2's own stream limit, a client silently queues further calls until their deadlines. So a
+//! connection accepts twice as many streams as it has slots. An excess call waits here, and is
+//! rejected with an error that names the limit if no slot frees up soon.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,10 +13,11 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-/// How long a call waits for a place. Calls that end are short, streams do not end.
+/// How long a call waits for a slot. Unary calls are short and streams never end, so waiting longer
+/// does not help.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// The places of one connection. A clone is another handle.
+/// The call slots of one connection. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct CallPlaces {
     places: Arc<Semaphore>,
@@ -24,21 +25,22 @@ pub(crate) struct CallPlaces {
 }
 
 impl CallPlaces {
-    /// For at most `max` calls at a time.
+    /// Creates slots for `max` concurrent calls.
     pub(crate) fn new(max: u32) -> Self {
         let places = usize::try_from(max).unwrap_or(Semaphore::MAX_PERMITS);
         Self { places: Arc::new(Semaphore::new(places)), max }
     }
 
-    /// How many calls HTTP/2 lets in, so that one too many gets an answer.
+    /// Returns the HTTP/2 stream limit for `max` slots. It is higher, so that an excess call gets a
+    /// response.
     pub(crate) fn streams(max: u32) -> u32 {
         max.saturating_mul(2)
     }
 
-    /// Takes a place, which is given back when the permit is dropped.
+    /// Acquires a slot, which is released when the permit is dropped.
     ///
     /// # Errors
-    /// The refusal, when none becomes free soon.
+    /// Fails with `LIMIT_EXCEEDED` if no slot frees up soon.
     pub(super) async fn enter(&self, deadline: Instant) -> Result<OwnedSemaphorePermit, Status> {
         if let Ok(place) = self.places.clone().try_acquire_owned() {
             return Ok(place);

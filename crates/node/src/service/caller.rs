@@ -1,4 +1,4 @@
-//! Who makes a call, and until when.
+//! The identity and deadline of a call.
 
 use prost::Message;
 use quorate_core::{Command, SessionId, State};
@@ -12,20 +12,20 @@ use crate::{
     rpc::{deadline, response_memory::Share},
 };
 
-/// Who makes a call, and until when an answer is of use.
+/// The context of a call: the caller's identity, its deadline and its response memory.
 #[derive(Debug, Clone)]
 pub(super) struct Caller {
     pub(super) identity: Identity,
     pub(super) deadline: Instant,
-    /// The memory of its response.
+    /// Its share of the memory budget for responses.
     pub(super) share: Share,
 }
 
 impl Caller {
-    /// Whether it may ask for what a session reports.
+    /// Checks that the caller owns `session` and is permitted to run `command`.
     ///
     /// # Errors
-    /// Says what is lacked, or whose the session is.
+    /// Fails with a status that names the missing permission or the session's owner.
     pub(super) fn may_ask(
         &self,
         state: &State,
@@ -39,7 +39,7 @@ impl Caller {
         Ok(permitted.map_err(ErrorDetails::from)?)
     }
 
-    /// Takes a request apart into its message and its caller.
+    /// Splits a request into its message and its caller.
     pub(super) fn open<M>(request: tonic::Request<M>, limits: &Limits) -> (M, Self) {
         let deadline = deadline::of(request.metadata().as_ref(), limits);
         let (_, mut extensions, message) = request.into_parts();
@@ -70,7 +70,7 @@ impl Caller {
 /// Checks that a caller has an account, if it needs one, and that the sessions are its own.
 ///
 /// # Errors
-/// Says which session is another account's.
+/// Fails with a status that names the session that belongs to another account.
 pub(super) fn owns_sessions(
     identity: &Identity,
     state: &State,

@@ -1,4 +1,4 @@
-//! `ClusterService`: the coordinators themselves.
+//! `ClusterService`: status, membership and leadership of the coordinators.
 
 use std::time::Duration;
 
@@ -22,10 +22,10 @@ use crate::{
     vitals::{Vitals, leader_id, role},
 };
 
-/// How often watchers are told how the members are doing.
+/// Interval between updates on a `Vitals` stream.
 const VITALS_EVERY: Duration = Duration::from_secs(1);
 
-/// `ClusterService` and `RosterService`.
+/// Implements `ClusterService` and `RosterService`.
 #[derive(Clone)]
 pub(super) struct Cluster {
     pub(super) reader: Reader,
@@ -45,7 +45,7 @@ impl ClusterService for Cluster {
         let status = self.reader.coordinator().status();
         let view = self.reader.coordinator().view();
         if caller.identity.check(&view.state, &[]).is_err() {
-            // The account may be newer than the state here.
+            // The account may be newer than the local state.
             self.reader.view(None, &caller, &[]).await?;
         }
         let header = header::of_view(self.reader.coordinator().member_id(), &view);
@@ -200,12 +200,12 @@ impl Cluster {
     }
 }
 
-/// What somebody needs who sees how the members are doing.
+/// The permission needed to read the members' vitals.
 fn sees_members() -> Need {
     Need::of_area(Right::Read, Area::Members)
 }
 
-/// What somebody needs who changes which coordinators there are, and who leads.
+/// The permission needed to change membership or transfer leadership.
 pub(super) fn administers() -> Need {
     Need::new(Right::Admin, KeyRange::all(Kind::Member))
 }
@@ -227,7 +227,8 @@ fn named(id: u64) -> Result<MemberId, ConvertError> {
 }
 
 fn voter(view: &View, id: MemberId) -> Result<MemberId, Status> {
-    // Before anything was applied here the membership is unknown, and the leader decides.
+    // Until this member has applied an entry it does not know the membership, so the leader
+    // decides.
     if view.index == LogIndex(0) || view.membership.membership().voter_ids().any(|v| v == id.get())
     {
         return Ok(id);

@@ -1,5 +1,5 @@
-//! Client connections, counted and limited: one too many is closed as soon as it is accepted. Each
-//! call knows what is known of its connection.
+//! Counts and limits client connections. An excess connection is closed as soon as it is accepted.
+//! Each call gets its connection's context.
 
 use std::{
     io,
@@ -24,13 +24,13 @@ use crate::{
     strangers::{Control, Guarded, Stranger, Strangers},
 };
 
-/// One connection in so many may be of somebody who is not known, where everybody should be.
+/// Where authentication is required, at most one in this many connections may be unauthenticated.
 const STRANGERS_SHARE: usize = 4;
-/// What the kernel may hold of a response that it cannot send yet.
+/// Maximum number of unsent response bytes that the kernel may buffer per socket.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
-/// What the client and HTTP listeners of a coordinator share.
+/// The resource budgets shared by a coordinator's client and HTTP listeners.
 #[derive(Debug, Clone)]
 pub(crate) struct Budgets {
     pub(crate) descriptors: Descriptors,
@@ -78,20 +78,21 @@ pub(crate) fn limit_unsent(stream: &TcpStream) {
     }
 }
 
-/// What is known of the other side of a connection. Every call gets it among its extensions.
+/// The context of a client connection. Every call gets it as a request extension.
 #[derive(Debug, Clone)]
 pub(crate) struct OtherSide {
-    /// Places for its calls.
+    /// The connection's call slots.
     pub(crate) calls: CallPlaces,
-    /// Memory for its responses.
+    /// The memory budget for its responses.
     pub(crate) outlet: Arc<Outlet>,
-    /// Whether it should have used TLS: each of its calls is refused.
+    /// Whether the client connected without required TLS. Each of its calls is then rejected.
     pub(crate) is_refused: bool,
-    /// Who it is.
+    /// The peer's identity.
     pub(crate) visitor: Visitor,
-    /// None: it is known who it is, or it need not be known.
+    /// Its entry among the unauthenticated connections. `None` if it was authenticated on connect
+    /// or need not be.
     pub(crate) stranger: Option<Arc<Stranger>>,
-    /// Whether it was logged who it is.
+    /// Whether its account was written to the audit log.
     pub(crate) is_logged: Arc<AtomicBool>,
 }
 
@@ -107,16 +108,16 @@ impl OtherSide {
     }
 }
 
-/// A connection that holds its place under the limit while it is open.
+/// A client connection, which counts against the connection limit while it is open.
 pub(crate) type Connection = Guarded<Secured, Held>;
 
-/// What it holds.
+/// The context and the slot that an open connection holds.
 pub(crate) struct Held {
     other: OtherSide,
     _place: Place,
 }
 
-/// A connection's place under the limit.
+/// A connection's slot under the connection limit.
 struct Place {
     metrics: ConnectionMetrics,
     panics: Panics,
@@ -144,7 +145,7 @@ impl Place {
 impl Drop for Place {
     fn drop(&mut self) {
         self.metrics.open.dec();
-        // The task that serves it is unwound, and takes the connection along.
+        // The serving task is unwinding, which drops the connection.
         if std::thread::panicking() {
             self.panics.caught(PanicPlace::Connection, "a client must reconnect");
         }

@@ -1,4 +1,4 @@
-//! `ConnectionService`: the connections between partitions, and how each is doing.
+//! `ConnectionService`: the connections between partitions and their status.
 
 use quorate_core::{
     Command, ConnectionId, ConnectionState, Key, KeyRange, Kind, Need, Reply, State,
@@ -19,7 +19,7 @@ use super::{
     write::{Sender, Writer, wrong_reply},
 };
 
-/// `ConnectionService`.
+/// Implements `ConnectionService`.
 pub(super) struct Connections {
     pub(super) reader: Reader,
     pub(super) writer: Writer,
@@ -92,11 +92,11 @@ impl ConnectionService for Connections {
     }
 }
 
-/// Which connections are asked for.
+/// The filter of a list request.
 struct Wanted {
     range: KeyRange,
     partition: Option<quorate_core::PartitionId>,
-    /// None: pending. Empty: in any state.
+    /// The states to match, where `None` is pending. Empty matches any state.
     states: Vec<Option<ConnectionState>>,
 }
 
@@ -113,7 +113,8 @@ impl Wanted {
         Ok(Self { range, partition, states: states.collect::<Result<_, _>>()? })
     }
 
-    /// In the order of their ids: numbers as numbers, unlike keys.
+    /// Returns the matching connections sorted by id, which compares numbers numerically, unlike
+    /// key order.
     fn of(&self, state: &State) -> Vec<v1::Record> {
         let mut ids: Vec<ConnectionId> = match &self.partition {
             Some(partition) => state.connections_of(partition),

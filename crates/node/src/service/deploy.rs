@@ -29,7 +29,7 @@ use crate::{
     rpc::{header, status},
 };
 
-/// The result of an apply, for both services.
+/// The result of an apply, for both `NetworkService` and `DefinitionService`.
 pub(super) struct Applied {
     pub(super) response: v1::ApplyNetworkResponse,
     pub(super) options_changed: bool,
@@ -37,7 +37,7 @@ pub(super) struct Applied {
     pub(super) warning: Option<String>,
 }
 
-/// What a pending definition is planned to do.
+/// The predicted result of a pending definition.
 struct Expected {
     outcome: ApplyOutcome,
     numbers: NetworkNumbers,
@@ -45,7 +45,8 @@ struct Expected {
 }
 
 impl Networks {
-    /// Applies a definition. With `waits`, it spends most of the caller's time on a drain before it reports one as pending.
+    /// Applies a definition. With `waits`, waits up to 80% of the time left to the deadline for a
+    /// drain, before reporting the definition as pending.
     pub(super) async fn deploy(
         &self,
         name: Name,

@@ -1,4 +1,4 @@
-//! Drawings of networks, for pages that show them.
+//! Graph layouts of networks, for the web UI.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,7 +8,7 @@ use quorate_core::{
 use quorate_plan::drawing::{Drawing, Point, ProcessBox, box_width, draw, label};
 use quorate_proto::v1;
 
-/// What is drawn: boxes by their ids, and lines between them with their traffic.
+/// The graph to lay out: node ids, and edges as (from, to, rate).
 #[derive(Debug, Default)]
 pub(super) struct Picture {
     ids: Vec<String>,
@@ -16,7 +16,7 @@ pub(super) struct Picture {
 }
 
 impl Picture {
-    /// The processes of a network.
+    /// Builds the graph of a network's processes.
     pub(super) fn of_processes(spec: &NetworkSpec) -> Self {
         let ids: Vec<_> = spec.processes.iter().map(|process| process.id.to_string()).collect();
         let numbers: BTreeMap<&Name, usize> =
@@ -27,7 +27,7 @@ impl Picture {
         Self { ids, lines: spec.connections.iter().filter_map(line).collect() }
     }
 
-    /// The partitions of a network.
+    /// Builds the graph of a network's partitions.
     pub(super) fn of_partitions(state: &State, network: &Name) -> Self {
         let of = |kind| KeyRange::in_network(kind, network);
         let (partitions, connections) = (of(Kind::Partition), of(Kind::Connection));
@@ -48,7 +48,7 @@ impl Picture {
         Self { ids: numbers.keys().map(id).collect(), lines: connections }
     }
 
-    /// Draws it. With many boxes this takes a while.
+    /// Computes the layout. Slow for large graphs.
     pub(super) fn draw(self) -> v1::DrawNetworkResponse {
         let labels: Vec<_> = self.ids.iter().map(|id| label(id)).collect();
         let widths: Vec<_> = labels.iter().map(|label| box_width(label)).collect();
@@ -76,7 +76,7 @@ impl Picture {
     }
 }
 
-/// A length on the wire. A drawing has no negative ones.
+/// Clamps a length to its wire type. Layouts have no negative lengths.
 fn pixels(length: i64) -> u32 {
     u32::try_from(length).unwrap_or(if length < 0 { 0 } else { u32::MAX })
 }

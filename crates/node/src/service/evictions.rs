@@ -1,4 +1,4 @@
-//! `EvictionService`: administrators end the sessions of others.
+//! `EvictionService`: lets administrators end other clients' sessions.
 
 use quorate_core::{Command, Reply, internal::Eviction};
 use quorate_proto::{
@@ -12,7 +12,7 @@ use super::{
     write::{Sender, Writer, wrong_reply},
 };
 
-/// `EvictionService`.
+/// Implements `EvictionService`.
 pub(super) struct Evictions {
     pub(super) writer: Writer,
 }

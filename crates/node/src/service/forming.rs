@@ -1,5 +1,5 @@
-//! What is served on the client address before this coordinator is part of a cluster: its status. Every
-//! other call is refused, and the error says what is waited for.
+//! The client address before this coordinator has joined a cluster. Only `Status` is served; every
+//! other call is rejected with an error that says what the coordinator is waiting for.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use tonic::{Request, Response, Status, async_trait, body::Body, service::Routes}
 use super::connection_limit::OtherSide;
 use crate::{config::Config, transport::content_type};
 
-/// Tells what is waited for now.
+/// Callback that describes what the coordinator is currently waiting for.
 pub(crate) type WaitsFor = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// The services of a coordinator that is not part of a cluster yet.
+/// Returns the routes of a coordinator that has not joined a cluster yet.
 pub(crate) fn forming_routes(config: Arc<Config>, waits_for: WaitsFor) -> Routes {
     let forming = Forming { config, waits_for };
     let other = forming.clone();
@@ -41,7 +41,8 @@ struct Forming {
 }
 
 impl Forming {
-    /// Names other coordinators only to who is known. Tokens are part of the state, which is not there yet.
+    /// Builds the rejection. It names other coordinators only to authenticated callers. Tokens
+    /// cannot be verified yet, since they are stored in the state.
     fn refusal(&self, call: &http::Extensions) -> Status {
         let other = call.get::<OtherSide>();
         if let Some(Err(refused)) = other.map(OtherSide::check) {
@@ -71,7 +72,7 @@ impl ClusterService for Forming {
             return self.refuse(&request);
         }
         let member_id = self.config.node.id.get();
-        // Never empty: that is how callers tell it from a member of a cluster.
+        // Never empty: that is how callers distinguish this from a member of a formed cluster.
         let waits_for = Some((self.waits_for)()).filter(|waits_for| !waits_for.is_empty());
         Ok(Response::new(v1::StatusResponse {
             header: Some(v1::ResponseHeader { member_id, ..v1::ResponseHeader::default() }),

@@ -1,18 +1,19 @@
-//! The standard health service: `SERVING` only while this coordinator can answer.
+//! The standard gRPC health service: `SERVING` only while this coordinator is ready.
 
 use tokio_util::sync::CancellationToken;
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::coordinator::Coordinator;
 
-/// Whether a coordinator is ready: it is in contact with a quorum, and is not stopping. After its start it must also
-/// have caught up, and have received its vote if one is due.
+/// Returns whether a coordinator is ready: it is in contact with a quorum and is not stopping.
+/// After a start it must also have caught up, and have become a voter if it is due to.
 #[must_use]
 pub fn is_serving(coordinator: &Coordinator) -> bool {
     *coordinator.in_contact().borrow() && coordinator.pending().borrow().is_none()
 }
 
-/// Keeps the health of every service up to date until `shutdown`, when all stop serving.
+/// Keeps the health status of every service up to date until `shutdown`, then marks them all as not
+/// serving.
 pub(super) async fn report(
     coordinator: Coordinator,
     reporter: HealthReporter,
@@ -26,7 +27,7 @@ pub(super) async fn report(
         contact.mark_unchanged();
         pending.mark_unchanged();
         let serving = is_serving(&coordinator);
-        // Those who watch are told of changes only.
+        // Notify watchers only of changes.
         if told.replace(serving) != Some(serving) {
             set(&reporter, services, serving).await;
         }
@@ -45,7 +46,7 @@ pub(super) async fn report(
     }
 }
 
-/// Ends the streams of those who watch: they would keep the server from stopping.
+/// Ends the health watch streams, which would otherwise block the server's shutdown.
 async fn end(mut reporter: HealthReporter, services: &[&str]) {
     for service in services {
         reporter.clear_service_status(service).await;

@@ -1,14 +1,14 @@
-//! What workers report, loads and what went through processes: collected here, and written in batches when it changed enough.
+//! Buffers the load and throughput reports of workers, and writes significant changes in batches.
 //!
 //! ```text
 //! reports --> newest of each --> every load_report_interval_ms: what changed enough,
 //!                                                 as one command (more when it would be too large)
 //! ```
 //!
-//! Invariants: what is kept is the newest report of what its session holds, so it is bounded by
-//! what there is; what is lost with this coordinator is reported again. A load that was written before its
-//! partition changed is written again, and one that was reported before is not written. Every coordinator
-//! writes what was reported to it.
+//! Invariants: only the latest report for each thing that a session holds is buffered, so the
+//! buffer is bounded by the state. Reports lost with this coordinator are sent again. After a
+//! partition changes, its load is written again even if it is the same, and reports from before the
+//! change are dropped. Each coordinator writes the reports that it received.
 
 use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
 
@@ -26,33 +26,33 @@ use crate::{
     periodic::Periodic,
 };
 
-/// Reports in one command, at most,
+/// Maximum number of reports in one command.
 const BATCH_MAX: usize = 10_000;
-/// and their size.
+/// Maximum size of the reports in one command.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
-/// How long a batch may take.
+/// Timeout for proposing a batch.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// A load is written again when it differs by this share of what was written last,
+/// A load is written again when it differs from the last written one by at least 1/`SHARE` of it.
 const SHARE: u64 = 20;
-/// and by no less than this, in parts per million.
+/// The difference must also be at least this many parts per million.
 const DIFFERENCE_MIN_PPM: u64 = 10_000;
 
-/// What was reported and not written yet. A clone is another handle.
+/// The reports that are not written yet. Clones share the buffer.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LoadReports(Arc<Mutex<BTreeMap<Key, Report>>>);
 
-/// What a session said.
+/// A buffered report and the session that sent it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Report {
     by: SessionId,
-    /// A load, or what went through processes.
+    /// A load or throughput record.
     record: Record,
-    /// How far the state was that the report was checked against.
+    /// The revision of the state that the report was validated against.
     seen: Revision,
 }
 
 impl LoadReports {
-    /// Starts to write what is reported, until `stop`.
+    /// Spawns the task that writes the buffered reports until `stop`.
     pub(crate) fn start(
         coordinator: Coordinator,
         tasks: &TaskTracker,
@@ -68,7 +68,8 @@ impl LoadReports {
         loads
     }
 
-    /// Takes a report. The caller checked that the session holds what it reports ([`holds`]).
+    /// Buffers a report. The caller must have checked that the session holds what it reports on
+    /// ([`holds`]).
     pub(crate) fn report(
         &self,
         by: SessionId,
@@ -113,7 +114,7 @@ impl LoadReports {
         }
     }
 
-    /// For the next batch, unless there are newer ones by now.
+    /// Requeues reports for the next batch, unless newer ones have arrived.
     fn put_back(&self, reported: impl Iterator<Item = (Key, Report)>) {
         let mut waiting = self.0.lock();
         for (key, reported) in reported {
@@ -145,14 +146,15 @@ async fn propose(
         let request = Request { origin, ..Request::from(command) };
         let committed = coordinator.propose(request, Instant::now() + PATIENCE).await?;
         if let Err(rejection) = committed.outcome.result {
-            // Only a limit can be in the way: tried again it would be there again.
+            // Only a limit can reject it, and a retry would hit the same limit.
             tracing::warn!(%rejection, loads = batch.len(), "a batch of loads was rejected");
         }
     }
     Ok(())
 }
 
-/// Whether a session holds what a load is of.
+/// Returns whether `session` holds the worker, partition, allocation or connection that a load
+/// refers to.
 pub(crate) fn holds(state: &State, session: SessionId, of: &LoadId) -> bool {
     match of {
         LoadId::Worker(name) => {
@@ -166,7 +168,7 @@ pub(crate) fn holds(state: &State, session: SessionId, of: &LoadId) -> bool {
             .allocation(id)
             .and_then(|allocation| allocation.grant())
             .is_some_and(|grant| grant.session == session),
-        // The side that sends has the window.
+        // The sending side has the window, so it reports the load.
         LoadId::Connection(id) => {
             state.level() >= WITH_CONNECTION_LOADS
                 && state.connection_status(id).is_some_and(|status| status.from.session == session)
@@ -174,7 +176,8 @@ pub(crate) fn holds(state: &State, session: SessionId, of: &LoadId) -> bool {
     }
 }
 
-/// Whether what went through a partition's processes can be so, and its session owns it.
+/// Returns whether a throughput report is consistent with the partition's processes, and `by` owns
+/// the partition.
 pub(crate) fn fits(state: &State, by: SessionId, id: &PartitionId, seen: &Throughput) -> bool {
     let network = state.get(&Key::network(&id.network)).map(|record| &record.value);
     let (Some(Record::Network(network)), Some(partition)) = (network, state.partition(id)) else {
@@ -183,7 +186,7 @@ pub(crate) fn fits(state: &State, by: SessionId, id: &PartitionId, seen: &Throug
     holds(state, by, &LoadId::Partition(id.clone())) && seen.fits(partition, &network.spec)
 }
 
-/// Whether a report is to be written.
+/// Returns whether a report is still valid and differs enough to be written.
 fn due(state: &State, key: &Key, reported: &Report) -> bool {
     let partition = match key.id::<Load>() {
         Some(LoadId::Partition(id)) if key.kind == Kind::Load => Some(id),
@@ -191,7 +194,7 @@ fn due(state: &State, key: &Key, reported: &Report) -> bool {
     };
     let changed = partition.and_then(|id| state.get(&Key::partition(&id)).map(|it| it.modified));
     let changed = changed.unwrap_or_default();
-    // What was written before the partition changed says nothing of how it is now.
+    // A record written before the partition changed is stale.
     let written = state.get(key).filter(|record| record.modified > changed);
     let is_of_now = reported.seen >= changed;
     is_of_now
@@ -210,7 +213,7 @@ fn due(state: &State, key: &Key, reported: &Report) -> bool {
         }
 }
 
-/// Whether a load differs enough from the one written last.
+/// Returns whether a load differs enough from the last written one.
 fn is_significant(written: Option<Load>, now: Load) -> bool {
     written.is_none_or(|written| {
         let enough = (written.load_ppm / SHARE).max(DIFFERENCE_MIN_PPM);

@@ -1,9 +1,10 @@
 //! The gRPC services on the client address.
 //!
-//! Handlers decode, make one call on the [`Coordinator`], and encode: what a request means is in
-//! `core`, what it looks like is in `proto`. Owns limits on sizes and what a caller may ask for.
+//! Handlers decode, make one call on the [`Coordinator`], and encode. Request semantics are in
+//! `core`, and the wire format is in `proto`. This module enforces size limits and checks what a
+//! caller may request.
 //!
-//! Must not know how a write is committed or how fresh a view is.
+//! Must not depend on how a write is committed or how a view's freshness is ensured.
 
 pub(crate) mod call_places;
 pub(crate) mod connection_limit;
@@ -58,17 +59,17 @@ pub use health::is_serving;
 pub use routes::client_routes;
 pub(crate) use routes::routes_with;
 
-/// What the services work with. A clone is cheap.
+/// The shared dependencies of the services. Cheap to clone.
 #[derive(Clone)]
 pub struct Context {
-    /// Through which they read and write.
+    /// The handle through which the services read and write.
     pub coordinator: Coordinator,
-    /// Limits and names.
+    /// The configuration, for limits and names.
     pub config: Arc<Config>,
-    /// What they count.
+    /// The metrics that the services update.
     pub metrics: Metrics,
-    /// Owns the tasks that they start.
+    /// Tracks the tasks that the services spawn.
     pub tasks: TaskTracker,
-    /// Ends those tasks, and every change stream.
+    /// Cancels those tasks and ends every change stream.
     pub shutdown: CancellationToken,
 }

@@ -30,7 +30,7 @@ use crate::{
     rpc::status,
 };
 
-/// `NetworkService` and `DefinitionService`.
+/// Implements `NetworkService` and `DefinitionService`.
 #[derive(Clone)]
 pub(super) struct Networks {
     pub(super) reader: Reader,
@@ -231,7 +231,8 @@ fn hide_unreadable(plan: &mut Plan, state: &State, account: &AccountName) {
 /// Maximum number of hypothetical workers.
 const SUPPOSED_MAX: usize = 10_000;
 
-/// The workers that there are supposed to be: active, each with room for as many partitions as any.
+/// Converts the hypothetical workers of a dry run. Each is active and has the normal partition
+/// limit.
 fn supposed_workers(
     workers: Vec<v1::SupposedWorker>,
     partitions_max: u64,

@@ -1,4 +1,4 @@
-//! One page of a range: bounded in records and bytes. Pure.
+//! Pagination of a range, bounded in records and bytes. Pure.
 
 use prost::Message;
 use quorate_core::{Key, KeyRange, Record, State, Versioned};
@@ -7,55 +7,56 @@ use quorate_proto::{
     v1,
 };
 
-/// How much a page may hold.
+/// The limits of one page.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounds {
-    /// Records, at most.
+    /// Maximum number of records.
     pub(super) records_max: usize,
-    /// Bytes of the answer for records, at most ([`room`]); a single larger record goes alone.
+    /// Maximum bytes of records in the response ([`room`]). A larger record is returned on its own.
     pub(super) bytes_max: usize,
-    /// Whether the records beyond them are counted, too.
+    /// Whether records beyond the page are counted too.
     pub(super) counts_all: bool,
 }
 
-/// A gRPC frame's prefix.
+/// Size of a gRPC frame's prefix.
 const PREFIX_BYTES: usize = 5;
 
-/// What an answer of at most `bytes_max` has left for records. `rest`: all else of it, at its largest.
+/// Returns the bytes left for records in a response of at most `bytes_max`. `rest` is the response
+/// without records, at its largest.
 pub(super) fn room(bytes_max: usize, rest: &impl Message) -> usize {
     bytes_max.saturating_sub(PREFIX_BYTES + rest.encoded_len())
 }
 
-/// How many bytes of an answer a record takes.
+/// Returns the encoded size of a record within a response.
 pub(super) fn bytes_of(record: &v1::Record) -> usize {
     let len = record.encoded_len();
-    // Answers have their records in one of the first fields, whose key is a single byte.
+    // Responses hold their records in a low-numbered field, whose tag is a single byte.
     1 + prost::length_delimiter_len(len) + len
 }
 
-/// What of each record.
+/// How much of each record to return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Detail {
-    /// Everything.
+    /// The whole record.
     Full,
-    /// All but the value.
+    /// The record without its value.
     KeysOnly,
-    /// Nothing: they are only counted.
+    /// No records, only their count.
     CountOnly,
 }
 
-/// A page.
+/// One page of a range.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Page {
-    /// Its records, in key order.
+    /// The records, in key order.
     pub(super) records: Vec<v1::Record>,
     /// Whether the bounds left records out.
     pub(super) more: bool,
-    /// How many records the range has; 0 if not all were counted.
+    /// Number of records in the range, or 0 if they were not all counted.
     pub(super) count: u64,
 }
 
-/// The first page of a range.
+/// Returns the first page of a range.
 pub(super) fn page(state: &State, range: &KeyRange, detail: Detail, bounds: Bounds) -> Page {
     let mut page = Page::default();
     if let KeyRange::Single(key) = range {

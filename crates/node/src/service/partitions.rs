@@ -1,4 +1,4 @@
-//! `PartitionService`: what belongs to networks, and where it is.
+//! `PartitionService`: the partitions of networks and their placement.
 
 use quorate_core::{
     Command, Key, KeyRange, Kind, Need, Reply, Right, State, rejection::Reason::StalePlan,
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{controller::balancer::MovePlan, planner::PLANS_MAX, rpc::header};
 
-/// `PartitionService`.
+/// Implements `PartitionService`.
 pub(super) struct Partitions {
     pub(super) reader: Reader,
     pub(super) writer: Writer,
@@ -204,13 +204,14 @@ impl PartitionService for Partitions {
     }
 }
 
-/// What somebody needs who sees where everything is, or with a higher right has it moved.
+/// Returns the permissions needed to read the whole placement or, with a higher `right`, to change
+/// it.
 pub(super) fn placement(right: Right) -> [Need; 2] {
     let networks = Need::new(right, KeyRange::all(Kind::Partition));
     [networks, Need::read(KeyRange::all(Kind::Worker))]
 }
 
-/// The records of a kind that belong to a network; an empty name: to any.
+/// Returns the key range of a network's records of one kind. An empty name matches all networks.
 pub(super) fn range(kind: Kind, network: &str) -> Result<KeyRange, ConvertError> {
     if network.is_empty() {
         return Ok(KeyRange::all(kind));
@@ -219,7 +220,7 @@ pub(super) fn range(kind: Kind, network: &str) -> Result<KeyRange, ConvertError>
     Ok(KeyRange::in_network(kind, &network))
 }
 
-/// Partitions in the order of their ids: numbers as numbers, unlike keys.
+/// Returns the partitions sorted by id, which compares numbers numerically, unlike key order.
 fn sorted(state: &State, range: &KeyRange) -> Vec<v1::Record> {
     let mut found: Vec<_> = state.range(range).collect();
     found.sort_by_cached_key(|(key, _)| key.as_partition());

@@ -1,11 +1,11 @@
-//! Many calls of the store on one stream.
+//! Pipelining: many store calls multiplexed on one stream.
 //!
 //! ```text
 //! requests --> calls under way --> whatever is done by now --> one message
 //! ```
 //!
-//! Each call is served as if it had come alone, and counts as that in the metrics. Invariants: every call
-//! that was taken gets an answer, unless the stream breaks; a panic ends its call alone.
+//! Each call is served, and counted in the metrics, like a unary RPC. Invariants: every accepted
+//! call gets a response unless the stream breaks, and a panic aborts only its own call.
 
 use std::{collections::VecDeque, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -28,21 +28,22 @@ use crate::{
     rpc::{deadline, response_memory::Share},
 };
 
-/// How long a client may take to end its stream once it was told that this coordinator stops.
+/// How long a client may take to close its stream after being notified that this coordinator is
+/// stopping.
 const ENDING_MAX: Duration = Duration::from_secs(1);
-/// Bytes of answers after which a message is sent.
+/// Size of batched responses at which a message is sent.
 const MESSAGE_BYTES: usize = 256 << 10;
 
-/// What all streams have in common.
+/// State shared by all pipeline streams.
 #[derive(Clone)]
 pub(super) struct Pipelines {
     pub(super) metrics: RpcMetrics,
     pub(super) panics: Panics,
     pub(super) audit: Audit,
     pub(super) limits: Limits,
-    /// The memory of calls, shared with unary ones.
+    /// The memory budget for requests, shared with unary RPCs.
     memory: Pool,
-    /// Calls under way on one stream, at most; further ones wait.
+    /// Maximum number of in-flight calls on one stream. Further ones wait.
     pub(super) calls_max: usize,
     /// Cancelled when this coordinator is about to stop.
     pub(super) stop: CancellationToken,
@@ -63,7 +64,7 @@ impl Pipelines {
     }
 }
 
-/// One stream.
+/// The state of one pipeline stream.
 struct Pipeline<R> {
     store: Arc<Store>,
     identity: Identity,
@@ -71,9 +72,10 @@ struct Pipeline<R> {
     requests: R,
     /// Whether more requests may come.
     is_open: bool,
-    /// Until when the client may end the stream, once it was told that this coordinator is about to stop.
+    /// Deadline for the client to close the stream, set when it is notified that this coordinator
+    /// is stopping.
     end_at: Option<Instant>,
-    /// Calls that were received and have no place yet.
+    /// Received calls that wait for a free slot.
     waiting: VecDeque<v1::PipelinedCall>,
     under_way: FuturesUnordered<BoxFuture<'static, v1::PipelinedAnswer>>,
 }
@@ -103,7 +105,7 @@ pub(super) fn serve(
 }
 
 impl<R: Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin> Pipeline<R> {
-    /// The next message. None: there will be no more.
+    /// Returns the next response message, or `None` when the stream is done.
     async fn next(&mut self) -> Option<v1::PipelineResponse> {
         loop {
             while self.under_way.len() < self.store.pipelines.calls_max {
@@ -135,7 +137,8 @@ impl<R: Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin> Pipeline<R> 
         }
     }
 
-    /// What else is done by now: the replies to the writes of one log entry come together.
+    /// Batches `first` with the other responses that are ready. The writes of one log entry
+    /// complete together.
     fn gather(&mut self, first: v1::PipelinedAnswer) -> Vec<v1::PipelinedAnswer> {
         let mut bytes = first.encoded_len();
         let mut answers = vec![first];
@@ -189,7 +192,7 @@ async fn answer(
     v1::PipelinedAnswer { id: call.id, answer: Some(answer) }
 }
 
-/// As which method a call counts.
+/// Returns the unary method that a call counts as.
 fn path(asked: Option<&Asked>) -> &'static str {
     match asked {
         Some(Asked::Range(_)) => "/quorate.v1.StoreService/Range",
@@ -200,7 +203,8 @@ fn path(asked: Option<&Asked>) -> &'static str {
     }
 }
 
-/// Boxed one by one, so that a call takes the memory that its own kind needs.
+/// Dispatches a call. Each branch is boxed separately, so that a call allocates only the future of
+/// its own kind.
 async fn ask(store: &Store, asked: Option<Asked>, caller: Caller) -> Result<Answer, Status> {
     let bytes = asked.as_ref().map_or(0, Asked::encoded_len);
     let _reservation = store.pipelines.memory.reserve(&caller.identity, bytes)?;

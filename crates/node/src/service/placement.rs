@@ -1,4 +1,4 @@
-//! Questions about placement that change nothing. With many partitions they take a while.
+//! Read-only placement queries. They can be slow with many partitions.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use tonic::Status;
 use super::read::Reader;
 use crate::{controller::balancer, rpc::status};
 
-/// A question is put to this view, and has an answer until the deadline or none.
+/// A placement query against one view, with a deadline.
 pub(super) struct Question<'a> {
     pub(super) reader: &'a Reader,
     pub(super) view: Arc<View>,
@@ -23,8 +23,8 @@ pub(super) struct Question<'a> {
 }
 
 impl Question<'_> {
-    /// Why a partition is where it is; `only`: and what speaks against this worker, instead of all
-    /// others.
+    /// Explains a partition's placement and why other workers were not chosen. `only` restricts
+    /// that to one worker.
     pub(super) async fn explain(
         self,
         id: PartitionId,
@@ -46,7 +46,7 @@ impl Question<'_> {
         .await
     }
 
-    /// What would move if a worker were lost.
+    /// Plans the moves that would follow if a worker were lost.
     pub(super) async fn worker_lost(self, worker: Name) -> Result<Plan, Status> {
         self.ask(move |state| {
             let plan =
@@ -56,7 +56,7 @@ impl Question<'_> {
         .await
     }
 
-    /// What should be elsewhere.
+    /// Plans the moves that would rebalance the cluster.
     pub(super) async fn balance(self) -> Result<Plan, Status> {
         self.ask(|state| balancer::plan_now(state).map_err(|error| contradiction(&error))).await
     }
@@ -70,7 +70,7 @@ impl Question<'_> {
     }
 }
 
-/// The owner of a partition that is to release it.
+/// Returns the owner of a partition that is being released.
 fn releasing_owner(state: &State, id: &PartitionId) -> Option<Name> {
     match &state.get(&Key::partition(id))?.value {
         Record::Partition(partition) if partition.state == PartitionState::Releasing => {

@@ -18,7 +18,7 @@ use crate::{coordinator::Coordinator, outcome::Unanswered};
 
 const RECORD_MAX: Duration = Duration::from_secs(3);
 
-/// `QuotaService`.
+/// Implements `QuotaService`.
 #[derive(Clone)]
 pub(super) struct Quotas {
     pub(super) reader: Reader,
@@ -71,7 +71,8 @@ impl QuotaService for Quotas {
     }
 }
 
-/// Records the time of a backup that was sent completely. It is kept with the quotas, so it takes no revision.
+/// Records the time of a backup that was sent completely. It is stored with the quotas, so it takes
+/// no revision.
 pub(super) async fn record_backup(coordinator: Coordinator, taken_ms: u64) {
     let command = set_quota(QuotaId::Backup, Some(taken_ms));
     match coordinator.propose(command, Instant::now() + RECORD_MAX).await {

@@ -1,4 +1,4 @@
-//! Reads, as every service makes them.
+//! The read path shared by all services.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,10 +24,10 @@ use crate::{
     rpc::{header, status},
 };
 
-/// How long a caller should pause after a heavy read was shed.
+/// Retry delay suggested to a caller whose heavy read was shed.
 const SCAN_AGAIN: Duration = Duration::from_millis(250);
 
-/// How much of a range a read covers at most, in records.
+/// Upper bounds on the records that a range read returns and visits.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Extent {
     pub(super) returned: usize,
@@ -38,13 +38,13 @@ impl Extent {
     /// Every record is returned.
     pub(super) const ALL: Self = Self { returned: usize::MAX, visited: usize::MAX };
 
-    /// One page of the size that a request asks for; 0: no limit of its own.
+    /// Returns the extent of one page of `limit` records. 0 means no limit.
     pub(super) fn page(limit: u32) -> Self {
         let records = if limit == 0 { usize::MAX } else { limit as usize };
         Self { returned: records, visited: records }
     }
 
-    /// The cost of reading this much of a range. None: the read is light.
+    /// Estimates the cost of reading this much of a range. Returns `None` if the read is light.
     pub(super) fn cost(self, state: &State, range: &KeyRange) -> Option<u64> {
         cost::heavy_read(state, range, self.returned, self.visited)
     }
@@ -73,12 +73,13 @@ impl Reader {
         &self.coordinator
     }
 
-    /// Takes a request apart into its message and its caller.
+    /// Splits a request into its message and its caller.
     pub(super) fn open<M>(&self, request: Request<M>) -> (M, Caller) {
         Caller::open(request, &self.limits)
     }
 
-    /// A view that is as fresh as asked, and the header of an answer from it, for who may see what is needed.
+    /// Returns a view of the requested freshness and its response header, after checking the
+    /// caller's permissions for `needs`.
     pub(super) async fn view(
         &self,
         options: Option<v1::ReadOptions>,
@@ -91,7 +92,7 @@ impl Reader {
         Ok((view, header))
     }
 
-    /// The same without a header.
+    /// Like `view`, without the header.
     pub(super) async fn view_at(
         &self,
         freshness: Freshness,
@@ -103,14 +104,15 @@ impl Reader {
             if freshness == Freshness::Linearizable {
                 return Err(refused);
             }
-            // What was allowed since then counts.
+            // The permission may have been granted after this view.
             let newest = self.read(Freshness::Linearizable, caller).await?;
             caller.identity.check(&newest.state, needs)?;
         }
         Ok(view)
     }
 
-    /// As [`Reader::view`], also for a caller whose account does not exist.
+    /// Like [`Reader::view`], without the permission check, so it also serves a caller whose
+    /// account does not exist.
     pub(super) async fn unchecked_view(
         &self,
         options: Option<v1::ReadOptions>,
@@ -122,8 +124,8 @@ impl Reader {
         Ok((view, header))
     }
 
-    /// As [`Reader::view`], for a read of a range. A heavy read waits for a turn, and keeps it while it
-    /// builds its response.
+    /// Like [`Reader::view`], for a range read. A heavy read waits for a scan permit (`Turn`), and
+    /// holds it while it builds its response.
     pub(super) async fn scan(
         &self,
         options: Option<v1::ReadOptions>,
@@ -134,14 +136,15 @@ impl Reader {
         let needs = [Need::read(range.clone())];
         let (view, header) = self.view(options, caller, &needs).await?;
         let Some(cost) = extent.cost(&view.state, range) else { return Ok((view, header, None)) };
-        // A view that waits would keep an old state in memory. A newer one is just as fresh.
+        // Holding the view while queued would keep an old state in memory. A newer view is fresh
+        // enough too.
         drop(view);
         let (view, turn) = Box::pin(self.take_turn(cost, caller, &needs)).await?;
         let header = header::of_view(self.coordinator.member_id(), &view);
         Ok((view, header, Some(turn)))
     }
 
-    /// Waits for the turn of a heavy read, and returns it with the newest view.
+    /// Waits for a scan permit for a heavy read, and returns it with the latest view.
     pub(super) async fn take_turn(
         &self,
         cost: u64,
@@ -157,7 +160,7 @@ impl Reader {
         Ok((view, turn))
     }
 
-    /// Reserves memory for the reply to a write, which returns up to this many records of each range; 0: all.
+    /// Reserves memory for a write's reply. Each range has a record limit, where 0 means unlimited.
     pub(super) async fn reserve_reply(
         &self,
         ranges: &[(KeyRange, u64)],

@@ -1,12 +1,12 @@
-//! Bounds the memory of requests, from their first byte until they are answered.
+//! Bounds the memory of requests, from their first byte until their response.
 //!
-//! A gRPC message announces its length, which is reserved before the rest is buffered. A caller gets a
-//! reservation only if at least as much stays free as it then holds. So one caller takes at most half
-//! of a pool, and small requests still fit when large ones do not.
+//! A gRPC message announces its length, which is reserved before the rest is buffered. A
+//! reservation is granted only if at least as much stays free as the caller then holds. So one
+//! caller takes at most half of a pool, and small requests still fit when large ones do not.
 //!
-//! A request without a reservation is shed, not paused: unread, it would fill the flow-control window of
-//! its connection and stall the calls beside it. Its bytes are read and discarded first, because HTTP/2
-//! ends a connection on which too many streams are reset.
+//! A request that gets no reservation is shed, not paused: left unread, it would fill its
+//! connection's flow-control window and stall the other calls on it. Its bytes are read and
+//! discarded first, because HTTP/2 closes a connection on which too many streams are reset.
 
 use std::{
     collections::BTreeMap,
@@ -34,20 +34,20 @@ use crate::{
 
 /// A request up to this size needs no reservation: the limits on connections and calls bound those.
 const SMALL_BYTES_MAX: usize = 8 << 10;
-/// The smallest pool, bytes.
+/// Minimum size of a pool, in bytes.
 const POOL_BYTES_MIN: usize = 48 << 20;
-/// A pool holds this many of its largest requests.
+/// A pool holds this many requests of the maximum size.
 const POOL_REQUESTS: usize = 3;
 /// A request with a reservation fails when no byte of it arrives for this long.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 /// The length of the prefix of a gRPC message: a flag and the length.
 const PREFIX_BYTES: usize = 5;
 
-/// Memory that callers share. A clone is another handle.
+/// A memory budget shared by all callers. Clones share the budget.
 #[derive(Debug, Clone)]
 pub(crate) struct Pool {
     ledger: Arc<Mutex<Ledger>>,
-    /// The largest request, bytes.
+    /// Maximum request size in bytes.
     bytes_max: usize,
     shedding: Shedding,
 }
@@ -58,7 +58,7 @@ struct Ledger {
     held: BTreeMap<Flow, usize>,
 }
 
-/// Bytes of a pool, until it is dropped.
+/// Bytes reserved in a pool, released on drop.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     ledger: Arc<Mutex<Ledger>>,
@@ -67,17 +67,18 @@ pub(crate) struct Reservation {
 }
 
 impl Pool {
-    /// A pool for requests of at most `bytes_max`.
+    /// Creates a pool for requests of at most `bytes_max` bytes.
     pub(crate) fn new(bytes_max: usize, shedding: &Shedding) -> Self {
         let free = bytes_max.saturating_mul(POOL_REQUESTS).max(POOL_BYTES_MIN);
         let ledger = Arc::new(Mutex::new(Ledger { free, held: BTreeMap::new() }));
         Self { ledger, bytes_max, shedding: shedding.clone() }
     }
 
-    /// Reserves memory for a request. None: it is small and needs no reservation.
+    /// Reserves memory for a request. Returns `None` for a small request, which needs no
+    /// reservation.
     ///
     /// # Errors
-    /// `OVERLOADED`, when the caller's share is used up.
+    /// Fails with `OVERLOADED` if the caller's share is used up.
     pub(crate) fn reserve(
         &self,
         caller: &Identity,
@@ -91,7 +92,7 @@ impl Pool {
         let held = ledger.held.get(&flow).copied().unwrap_or(0) + bytes;
         if ledger.free < bytes + held && !ledger.held.is_empty() || ledger.free < bytes {
             drop(ledger);
-            // Sending it again is itself load, so a larger request pauses longer.
+            // A retry is itself load, so a larger request backs off longer.
             let retry_after = Duration::from_millis((50 + bytes as u64 / 2_000).min(1_000));
             return Err(self.shedding.refuse(Resource::RequestMemory, caller, retry_after));
         }
@@ -118,7 +119,7 @@ pub(super) struct RequestMemory {
     pub(super) calls: Pool,
     /// Calls that may describe a network.
     networks: Pool,
-    /// Messages of request streams, while they are half received.
+    /// Partially received messages of request streams.
     streams: Pool,
 }
 
@@ -132,7 +133,8 @@ impl RequestMemory {
         Self { calls, networks: pool(network_bytes_max(limits)), streams }
     }
 
-    /// Makes a request reserve memory as it arrives. The caller keeps [`Held`] until it has answered.
+    /// Wraps a request so that its body reserves memory as it arrives. Keep the returned [`Held`]
+    /// until the response is ready.
     pub(super) fn receive(&self, request: Request, caller: Identity) -> (Request, Held) {
         let path = request.uri().path();
         let is_stream = ["/Pipeline", "KeepAlive", ".Watch/Watch", "/ServerReflectionInfo"]
@@ -161,7 +163,7 @@ struct Prefix {
 }
 
 impl Prefix {
-    /// Takes the next byte. Returns the length of the message once it is known.
+    /// Appends a byte. Returns the message length once the prefix is complete.
     fn push(&mut self, byte: u8) -> Option<usize> {
         self.bytes[self.len] = byte;
         self.len = (self.len + 1) % PREFIX_BYTES;
@@ -182,12 +184,12 @@ struct Metered {
     left: usize,
     /// Set while the current message is discarded.
     refusal: Option<Status>,
-    /// Runs while a message with a reservation is incomplete.
+    /// Stall timer, running while a message with a reservation is incomplete.
     stall: Option<Pin<Box<Sleep>>>,
 }
 
 impl Metered {
-    /// Follows the messages through the next piece of the body.
+    /// Tracks message boundaries through the next chunk of the body.
     fn follow(&mut self, mut data: &[u8]) {
         loop {
             let taken = self.left.min(data.len());
@@ -262,7 +264,7 @@ impl http_body::Body for Metered {
     }
 }
 
-/// The error for a request that does not arrive in time.
+/// Returns the error for a request that does not arrive in time.
 pub(crate) fn too_slow() -> Status {
     let message = "timed out receiving the request";
     ErrorDetails::new(Reason::LimitExceeded, message).with_code(Code::DeadlineExceeded).into()

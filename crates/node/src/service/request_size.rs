@@ -1,4 +1,5 @@
-//! How large a request may be: `limits.request_bytes_max`, and a network eight times that.
+//! Request size limits: `limits.request_bytes_max`, and eight times that for a request that
+//! describes a network.
 
 use axum::{body::Body, response::Response};
 use quorate_proto::{
@@ -9,23 +10,22 @@ use tonic::{Code, Status};
 
 use crate::config::Limits;
 
-/// How often the size of another request a network may have. With the default it is as large as a
-/// command can be.
+/// Multiplier of the size limit for requests that describe a network. With the default limit, the
+/// result equals the maximum command size.
 const NETWORK_FACTOR: usize = 8;
 
-/// The largest request that describes a network, bytes.
+/// Returns the maximum size in bytes of a request that describes a network.
 pub(crate) fn network_bytes_max(limits: &Limits) -> usize {
     limits.request_bytes_max.saturating_mul(NETWORK_FACTOR)
 }
 
-/// Whether a call to this path may describe a network.
+/// Returns whether a call to `path` may describe a network.
 pub(super) fn is_of_networks(path: &str) -> bool {
     let services = [network_service_server::SERVICE_NAME, definition_service_server::SERVICE_NAME];
     path.split('/').nth(1).is_some_and(|service| services.contains(&service))
 }
 
-/// Turns the transport's own complaint about an oversized request to `path` into an error that names the
-/// limit.
+/// Replaces the transport's error for an oversized request to `path` with one that names the limit.
 pub(super) fn name_limit(response: Response, path: &str, limits: &Limits) -> Response {
     let oversized = response.extensions().get::<Status>().is_some_and(|status| {
         status.code() == Code::OutOfRange

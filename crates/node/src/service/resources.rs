@@ -1,4 +1,4 @@
-//! `ResourceService`: pools, and what is allocated of them.
+//! `ResourceService`: resource pools and their allocations.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -23,11 +23,11 @@ use super::{
     write::{Sender, Writer, wrong_reply},
 };
 
-/// `ResourceService`.
+/// Implements `ResourceService`.
 pub(super) struct Pools {
     pub(super) reader: Reader,
     pub(super) writer: Writer,
-    /// The largest answer, bytes.
+    /// Maximum response size in bytes.
     pub(super) response_bytes_max: usize,
 }
 
@@ -167,8 +167,8 @@ fn summary(
     })
 }
 
-/// The records of a range after one of them, as far as they fit, and whether there are more. Costs what
-/// it gives.
+/// Returns the page of `range` that follows `after`, and whether more records remain. The cost is
+/// proportional to the page size.
 fn page(
     state: &State,
     range: &KeyRange,
@@ -196,7 +196,7 @@ fn page(
     (records, more)
 }
 
-/// The first key that a range can have.
+/// Returns the lowest possible key of a range.
 fn first(range: &KeyRange) -> Key {
     match range.start() {
         Bound::Included(key) | Bound::Excluded(key) => key,

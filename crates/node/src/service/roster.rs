@@ -1,4 +1,4 @@
-//! `RosterService`: members that stop, and members that leave for good.
+//! `RosterService`: lists stopped members and removes members permanently.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ impl RosterService for Cluster {
         drop(view);
         let mut response = v1::ShrinkResponse::default();
         for id in ids {
-            // First, or the member could rejoin between the two steps.
+            // Exclude first, or the member could rejoin between the two steps.
             self.set_excluded(id, true, &caller).await?;
             let change = MemberChange::Remove { id, force: false };
             match self.change(&change, request.context.clone(), &caller).await {
@@ -79,7 +79,8 @@ impl Cluster {
     }
 }
 
-/// Checks the whole request. Stopped members go first, since no quorum needs them.
+/// Validates the whole request and orders the removals. Stopped members go first, since no quorum
+/// needs them.
 fn removal_order(view: &View, ids: &[u64]) -> Result<Vec<MemberId>, Status> {
     let ids: BTreeSet<MemberId> = ids.iter().copied().map(MemberId).collect();
     if ids.is_empty() {

@@ -1,4 +1,4 @@
-//! Everything that is served on the client address.
+//! Assembles all services of the client address.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ use crate::{
     watch::{WatchServer, Watches},
 };
 
-/// The services whose health is told, each by its name; the empty name is the whole server.
+/// The services whose health is reported. The empty name stands for the whole server.
 const SERVICES: [&str; 17] = [
     "",
     store_service_server::SERVICE_NAME,
@@ -63,11 +63,11 @@ const SERVICES: [&str; 17] = [
     sender_service_server::SERVICE_NAME,
 ];
 
-/// The largest request about the health of a service: anybody may ask.
+/// Maximum size of a health request, which needs no authentication.
 const HEALTH_BYTES_MAX: usize = 1 << 10;
 
-/// The services for clients, with health and reflection, for a tonic server. Starts the tasks that
-/// they need.
+/// Builds the client services, including health and reflection, for a tonic server. Spawns their
+/// background tasks.
 #[must_use]
 pub fn client_routes(context: &Context) -> Routes {
     let data_dir = context.config.node.data_dir.clone();
@@ -75,7 +75,7 @@ pub fn client_routes(context: &Context) -> Routes {
     routes_with(context, vitals, &Security::default(), None)
 }
 
-/// As [`client_routes`], of a coordinator that has a page, and may serve etcd's API.
+/// Like [`client_routes`], for a coordinator that has a web UI and may serve etcd's API.
 pub(crate) fn routes_with(
     context: &Context,
     vitals: Vitals,
@@ -154,7 +154,7 @@ fn call_layer(context: &Context, audit: Audit, memory: RequestMemory) -> CallLay
     CallLayer { metrics, panics, memory, admission, limits: Arc::new(limits) }
 }
 
-/// The configuration cannot turn it on without the feature.
+/// Stub: without the `etcd` feature, the configuration cannot enable the API.
 #[cfg(not(feature = "etcd"))]
 fn etcd_router(
     _: &Context,
@@ -165,7 +165,7 @@ fn etcd_router(
     etcd_off()
 }
 
-/// Tells etcd's clients why they are not served.
+/// Returns routes that reject etcd's clients with an error saying that the API is disabled.
 fn etcd_off() -> axum::Router {
     let why =
         "this coordinator does not serve etcd's API: set listen.etcd = true on every coordinator";
@@ -191,7 +191,7 @@ fn add_health(routes: Routes, context: &Context) -> Routes {
     routes.add_service(server.max_decoding_message_size(HEALTH_BYTES_MAX))
 }
 
-/// Reflection in both versions: older tools know only the alpha one.
+/// Adds both versions of gRPC reflection, since older tools support only v1alpha.
 fn add_reflection(routes: Routes) -> Routes {
     let builder = || {
         let builder = tonic_reflection::server::Builder::configure()

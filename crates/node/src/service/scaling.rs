@@ -1,4 +1,4 @@
-//! Scaling a network when it is asked for: planned and, when it is to be done, committed.
+//! On-demand scaling of a network: planned and, unless it is a dry run, committed.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ use crate::{
 };
 
 impl Networks {
-    /// Scales, with another plan when the first one came too late. Tells how many processes changed.
+    /// Scales a network, planning again if the plan is stale. Also returns how many processes
+    /// changed.
     pub(super) async fn scale_now(
         &self,
         name: &Name,
@@ -31,7 +32,7 @@ impl Networks {
             let (view, header) = self.writer.basis(sender, &needs).await?;
             let kept = sender.kept(&view.state).cloned();
             let mut planned = match self.plan_scale_now(view, name, sender.caller.deadline).await {
-                // It was done before; the network may be gone since.
+                // This is a retry, and the network may have been deleted since.
                 Err(_) if kept.is_some() => ScalePlan::default(),
                 planned => planned?,
             };
@@ -53,7 +54,7 @@ impl Networks {
         }
     }
 
-    /// What would be done.
+    /// Plans the scaling without committing it.
     pub(super) async fn plan_scale_now(
         &self,
         view: Arc<View>,

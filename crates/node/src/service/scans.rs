@@ -1,6 +1,8 @@
-//! Turns for heavy reads: a few run at a time, the others wait in a fair queue or are shed.
+//! Concurrency limit for heavy reads: a few run at a time, and the others wait in a fair queue or
+//! are shed.
 //!
-//! Invariant: a turn is always passed on, also when the caller that waited for it has gone.
+//! Invariant: a permit (`Turn`) is always passed on, even if the caller that waited for it was
+//! cancelled.
 
 use std::{num::NonZero, sync::Arc};
 
@@ -12,10 +14,10 @@ use tokio::{
 
 use crate::overload::{FairQueue, Flow, cost::READ_MAX};
 
-/// The cost that may wait: 256 of the most expensive reads.
+/// Maximum total cost of queued reads: 256 of the most expensive ones.
 const QUEUE_COST_MAX: u64 = 256 * READ_MAX;
 
-/// See the module. A clone is another handle.
+/// A semaphore with fair queueing for heavy reads. Clones share the permits.
 #[derive(Clone)]
 pub(super) struct Scans(Arc<Mutex<Turns>>);
 
@@ -24,7 +26,7 @@ struct Turns {
     waiting: FairQueue<oneshot::Sender<Turn>>,
 }
 
-/// The right to run one heavy read, until it is dropped.
+/// A permit to run one heavy read, released on drop.
 pub(super) struct Turn(Option<Scans>);
 
 impl Scans {
@@ -38,7 +40,7 @@ impl Scans {
         Self(Arc::new(Mutex::new(Turns { free, waiting })))
     }
 
-    /// Waits for a turn. None: the read was shed, or its deadline has passed.
+    /// Waits for a permit. Returns `None` if the read was shed or its deadline passed.
     pub(super) async fn turn(&self, flow: Flow, cost: u64, deadline: Instant) -> Option<Turn> {
         let (sender, receiver) = oneshot::channel();
         {

@@ -1,8 +1,8 @@
-//! `SenderService`: who may send messages to workers.
+//! `SenderService`: authorizes clients that send messages to workers.
 //!
-//! A ticket names an account, the hash of its token and a worker's session. The coordinator that issues it signs it with
-//! its own key, so every other one can verify it and nothing is stored. It grants nothing: each check reads the token and
-//! the roles from the current state.
+//! A ticket names an account, the hash of its token and a worker's session. The issuing coordinator
+//! signs it with its own key, so every other one can verify it and nothing is stored. A ticket
+//! grants no permission: each check reads the token and the roles from the current state.
 //!
 //! Invariant: a caller learns only about networks that it may write, and never which accounts exist or what roles they
 //! have.
@@ -22,14 +22,14 @@ use crate::{
     security::{Gate, Security},
 };
 
-/// Senders in one request.
+/// Maximum number of senders in one request.
 const SENDERS_MAX: usize = 64;
 
-/// `SenderService`.
+/// Implements `SenderService`.
 #[derive(Clone)]
 pub(super) struct Senders {
     reader: Reader,
-    /// Knows the certificates of coordinators.
+    /// Recognizes coordinators' certificates, and signs and verifies tickets.
     members: Acceptor,
     gate: Gate,
 }
@@ -45,7 +45,7 @@ struct Ticket {
     chain: Vec<Vec<u8>>,
 }
 
-/// Without an account and a token, the sender is unauthenticated.
+/// The signed content of a ticket. Without an account and a token, the sender is unauthenticated.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Claims {
     #[prost(string, tag = "1")]
@@ -168,7 +168,8 @@ impl SenderService for Senders {
     }
 }
 
-/// Says what a sender lacks, in the same words whether or not its account exists.
+/// Checks a sender's permissions. The error names what it lacks, in the same words whether or not
+/// its account exists.
 fn may(sender: &Identity, state: &State, needs: &[Need]) -> Result<(), String> {
     let Err(refused) = sender.check(state, needs) else { return Ok(()) };
     let is_authenticated = sender.token().is_none() || sender.attribution(state).is_ok();

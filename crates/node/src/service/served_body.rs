@@ -1,5 +1,5 @@
-//! The body of an answer, which may go on for days: keeps the call's place until it has ended, charges
-//! its bytes to the memory for responses, and ends alone when it panics.
+//! A response body, which may stream for days. It holds the call's slot until it ends, charges its
+//! bytes to the response memory budget, and contains panics to its call.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -19,7 +19,7 @@ use crate::{
     rpc::response_memory::Share,
 };
 
-/// See the module.
+/// Wraps a response body with its call slot, memory accounting and panic handling.
 pub(super) struct ServedBody {
     body: Body,
     panics: Panics,
@@ -39,7 +39,8 @@ impl ServedBody {
     }
 }
 
-/// What a caller is told whose call panicked. Without details: nobody knows what came of it.
+/// Returns the status for a call that panicked. It has no error details, since the outcome is
+/// unknown.
 pub(super) fn panicked() -> Status {
     Status::internal("the coordinator panicked while it served this call; its log says where")
 }
@@ -62,7 +63,7 @@ impl http_body::Body for ServedBody {
             self.panicked = true;
             self.panics.caught(PanicPlace::Call, panic_message(&*panic));
             let mut trailers = HeaderMap::new();
-            // Its message is plain ASCII.
+            // Cannot fail: the message is plain ASCII.
             let _ = panicked().add_header(&mut trailers);
             Poll::Ready(Some(Ok(Frame::trailers(trailers))))
         })

@@ -1,4 +1,4 @@
-//! `SessionService`: clients that show that they are alive.
+//! `SessionService`: sessions (leases) that clients renew with keep-alives.
 
 use futures::{Stream, StreamExt as _, stream::BoxStream};
 use prometheus::IntGauge;
@@ -26,12 +26,13 @@ use crate::{
     rpc::{header, status},
 };
 
-/// Most sessions in one request.
+/// Maximum number of sessions in one request.
 const SESSIONS_MAX: usize = 1_000;
-/// Requests of one stream that are under way, at most; the next one is not read before.
+/// Maximum number of in-flight requests on one stream. Further ones are not read until one
+/// completes.
 const UNDER_WAY_MAX: usize = 32;
 
-/// `SessionService`.
+/// Implements `SessionService`.
 #[derive(Clone)]
 pub(super) struct Sessions {
     pub(super) coordinator: Coordinator,
@@ -109,7 +110,7 @@ impl SessionService for Sessions {
 }
 
 impl Sessions {
-    /// Answers one request of a stream.
+    /// Serves one request of a keep-alive stream.
     async fn answer(
         self,
         request: Result<v1::KeepAliveRequest, Status>,
@@ -127,7 +128,7 @@ impl Sessions {
         Ok(v1::KeepAliveResponse { header: Some(header.into()), ended })
     }
 
-    /// Renews sessions of a caller. Returns those that have ended, or are no longer renewed.
+    /// Renews a caller's sessions. Returns those that have ended or may no longer be renewed.
     pub(super) async fn renew(
         &self,
         sessions: Vec<SessionId>,
@@ -143,7 +144,8 @@ impl Sessions {
         Ok([ended, refused].concat())
     }
 
-    /// Answers the requests of a stream in order. Ends at the first error, and when this coordinator cannot tell any more.
+    /// Streams the responses in request order. Ends at the first error, at shutdown, or when
+    /// contact with a quorum is lost.
     pub(super) fn serve_stream<T, F, S>(
         &self,
         answers: S,
@@ -182,8 +184,9 @@ impl Sessions {
     }
 }
 
-/// The caller's sessions that must not be renewed, and the others. The leader checks a session against the
-/// account that opened it. This covers those that were opened before roles limited the caller.
+/// Splits the caller's sessions into those that must not be renewed and the rest. The leader checks
+/// a session against the account that opened it; this covers sessions opened before roles
+/// restricted the caller.
 fn split_refused(
     identity: &Identity,
     state: &State,

@@ -1,9 +1,9 @@
-//! `SnapshotService`: backups, streamed as they are made.
+//! `SnapshotService`: backups, streamed as they are encoded.
 //!
-//! A backup is made from a state that nobody changes any more, a piece whenever there is room for
-//! one, so it neither holds up writes nor grows in memory. Holding that state costs what changes
-//! meanwhile, hence it is let go when the caller stands still for too long, and few are made at a
-//! time. While writes go on, a backup pauses between its pieces.
+//! A backup is encoded from an immutable state, one piece at a time under backpressure, so it
+//! neither blocks writes nor grows in memory. Holding that state costs memory for everything that
+//! changes meanwhile. So the backup is cancelled if the caller stalls for too long, and only a few
+//! run at a time. During writes, a backup pauses between pieces.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,18 +30,19 @@ use crate::{
     coordinator::Coordinator,
 };
 
-/// Bytes of a message at most, a record larger than that included.
+/// Maximum size of a chunk. A larger record is split across chunks.
 const CHUNK_BYTES_MAX: usize = 512 << 10;
-/// Messages that are made ahead of the caller.
+/// Number of messages buffered ahead of the caller.
 const AHEAD: usize = 2;
 
-/// The pause after a message, when something was written within [`QUIET_AFTER`]: some 30 MB a second.
+/// Pause between messages if a write was applied within [`QUIET_AFTER`]. It throttles a backup to
+/// about 30 MB/s.
 const PAUSE: Duration = Duration::from_millis(1);
 const QUIET_AFTER: Duration = Duration::from_millis(20);
 
 type Message = v1::SaveSnapshotResponse;
 
-/// `SnapshotService`.
+/// Implements `SnapshotService`.
 pub(super) struct Snapshots {
     reader: Reader,
     coordinator: Coordinator,
@@ -109,7 +110,8 @@ impl Snapshots {
             if let Some(message) = receiver.recv().await {
                 return Some((Ok(message), (receiver, made)));
             }
-            // Why there is no more; nothing when the last one was sent.
+            // The channel has closed: yield the task's error, or nothing if the last message was
+            // sent.
             let ended = made.take()?.await;
             let why = ended.unwrap_or_else(|_| Err(Status::internal("creating the backup failed")));
             why.err().map(|status| (Err(status), (receiver, None)))
@@ -144,7 +146,7 @@ impl SnapshotService for Snapshots {
     }
 }
 
-/// Makes one message after the other, when there is room for it.
+/// Encodes and sends the backup's messages under backpressure. Fails if a send blocks for `idle`.
 async fn make(
     pieces: BackupPieces,
     messages: mpsc::Sender<Message>,
@@ -161,7 +163,7 @@ async fn make(
         }
         match timeout(idle, messages.send(message)).await {
             Ok(Ok(())) => {}
-            // The caller went away.
+            // The caller has disconnected.
             Ok(Err(_)) => return Ok(()),
             Err(_) => return Err(stands_still(idle)),
         }
@@ -169,7 +171,7 @@ async fn make(
     Ok(())
 }
 
-/// The messages of a piece: one, unless a record is large.
+/// Splits a piece into messages. There is only one unless a record is large.
 fn cut(piece: BackupPiece) -> impl Iterator<Item = Message> {
     let BackupPiece { bytes, records, last } = piece;
     let chunks = bytes.len().div_ceil(CHUNK_BYTES_MAX);

@@ -1,4 +1,4 @@
-//! Splits and merges: planned and, when they are to be done, committed.
+//! Manual splits and merges: planned and, unless it is a dry run, committed.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::{
 };
 
 impl Partitions {
-    /// What would be done.
+    /// Plans a split or merge without committing it.
     pub(super) async fn plan_reshape(
         &self,
         reshape: Reshape,
@@ -36,7 +36,7 @@ impl Partitions {
         Ok((header, self.plan(reshape, view, caller.deadline).await?.reshaping))
     }
 
-    /// Does it, with another plan when the first one came too late.
+    /// Commits a split or merge, planning again if the plan is stale.
     pub(super) async fn reshape(
         &self,
         reshape: Reshape,
@@ -53,7 +53,7 @@ impl Partitions {
             }
             let planned = match self.plan(reshape.clone(), view, sender.caller.deadline).await {
                 Ok(planned) => planned,
-                // An attempt that was under way may have come in between.
+                // An earlier attempt that was still in flight may have been applied meanwhile.
                 Err(refused) => {
                     let (view, header) = self.writer.basis(&sender, &needs).await?;
                     return repeat(&view, header, &reshape, &sender)?.ok_or(refused);
@@ -85,7 +85,7 @@ impl Partitions {
     }
 }
 
-/// What came of the request when it was made before.
+/// Returns the original result if the request is a retry.
 fn repeat(
     view: &View,
     header: Header,
@@ -104,7 +104,7 @@ fn repeat(
     }
 }
 
-/// A right on the network that is changed.
+/// Returns the need for `right` on the network being reshaped.
 fn of_network(right: Right, reshape: &Reshape) -> Need {
     Need::new(right, KeyRange::Single(Key::network(&network(reshape))))
 }
@@ -117,12 +117,12 @@ fn network(reshape: &Reshape) -> Name {
     }
 }
 
-/// Reads what is to be split.
+/// Parses the arguments of a split request.
 pub(super) fn split(partition: &str, into: u32) -> Result<Reshape, ConvertError> {
     Ok(Reshape::Split { id: partition_id(partition, "partition")?, into })
 }
 
-/// Reads what is to be merged.
+/// Parses the arguments of a merge request.
 pub(super) fn merge(partitions: &[String]) -> Result<Reshape, ConvertError> {
     if partitions.is_empty() {
         return Err(ConvertError::new("partitions", "at least two"));

@@ -27,12 +27,12 @@ use super::{
 };
 use crate::rpc::{framed, header};
 
-/// Where a put is in the transaction that it becomes.
+/// Field path of a put within the transaction that it is converted to.
 const PUT: &str = "success[0].put";
-/// Where a delete is.
+/// Field path of a delete within the transaction that it is converted to.
 const DELETE: &str = "success[0].delete";
 
-/// `StoreService`.
+/// Implements `StoreService`.
 #[derive(Clone)]
 pub(super) struct Store {
     pub(super) reader: Reader,
@@ -41,7 +41,7 @@ pub(super) struct Store {
     pub(super) pipelines: Pipelines,
 }
 
-/// What a range request asks for.
+/// A parsed range request.
 struct Query {
     range: KeyRange,
     extent: Extent,
@@ -51,7 +51,7 @@ struct Query {
     bytes_max: usize,
 }
 
-/// The calls, whether they come alone or on a stream.
+/// The handlers, shared by unary RPCs and pipelines.
 impl Store {
     pub(super) async fn serve_range(
         &self,
@@ -70,7 +70,8 @@ impl Store {
             }
         }
         drop(view);
-        // In a task of its own: a pipeline that is not read stops polling its calls, which would keep their turns.
+        // Spawn a task: a pipeline that is not read stops polling its calls, which would then keep
+        // their scan permits.
         let (reader, query) = (self.reader.clone(), Arc::new(query));
         let reading =
             async move { caller.fit(|| read_in_turn(&reader, &query, cost, &caller)).await };
@@ -168,7 +169,8 @@ impl Query {
     }
 }
 
-/// Reads the newest view, which is at least as fresh as the one that the caller waited for. `cost`: of a heavy read.
+/// Waits for a scan permit and reads the latest view, which is at least as fresh as the one the
+/// caller waited for. `cost` is `None` for a light read.
 async fn read_in_turn(
     reader: &Reader,
     query: &Arc<Query>,
@@ -229,7 +231,7 @@ impl StoreService for Store {
     }
 }
 
-/// The caller's limit, within the setting; 0: the setting.
+/// Returns the caller's limit capped by the setting `most`. A limit of 0 means the setting.
 fn records_max(asked: u32, most: u64) -> usize {
     let most = usize::try_from(most).unwrap_or(usize::MAX);
     match usize::try_from(asked) {

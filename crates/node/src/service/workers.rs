@@ -1,4 +1,4 @@
-//! `WorkerService`: who may own partitions, and how loaded they are.
+//! `WorkerService`: registration, draining and load reports of workers.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -32,7 +32,7 @@ use crate::{
     rpc::{header, status},
 };
 
-/// `WorkerService`.
+/// Implements `WorkerService`.
 pub(super) struct Workers {
     pub(super) reader: Reader,
     pub(super) writer: Writer,
@@ -69,7 +69,7 @@ impl WorkerService for Workers {
         let (loads, mut seen) = (read_loads(&request.loads)?, reports(request.throughput)?);
         let mut view = self.writer.coordinator().view();
         if view.state.level() < WITH_THROUGHPUT {
-            // Some member may not know it.
+            // Some member may not support throughput reports yet.
             seen.clear();
         }
         let count = loads.len() as u64;
@@ -86,7 +86,7 @@ impl WorkerService for Workers {
             && loads.iter().all(|(id, _)| holds(&view.state, session, id))
             && seen.iter().all(|(id, seen)| fits(&view.state, session, id, seen));
         if !known {
-            // The state here may be old: only the newest one counts.
+            // The local state may be stale, so recheck against the latest.
             view = self.newest(caller.deadline).await?;
             may_ask(&view.state)?;
         }
@@ -181,8 +181,8 @@ fn read_loads(loads: &[v1::ObservedLoad]) -> Result<Vec<(LoadId, Load)>, Convert
     loads.iter().enumerate().map(read).collect()
 }
 
-/// What of a report is taken. A partition that the session does not own any more was just lost: it
-/// is left out. Another one's worker is refused.
+/// Returns the accepted loads of a report. Loads of partitions that the session has just lost are
+/// dropped. A load for another session's worker rejects the report.
 fn admit(
     state: &State,
     session: SessionId,
@@ -222,7 +222,7 @@ fn summaries(state: &State) -> Vec<v1::WorkerSummary> {
     state.range(&all).filter_map(summary).collect()
 }
 
-/// How many partitions each worker owns, those that it is to release too.
+/// Counts the partitions that each worker owns, including those being released.
 fn owned(state: &State) -> HashMap<Name, u32> {
     let mut counts = HashMap::new();
     let all = KeyRange::all(Kind::Partition);

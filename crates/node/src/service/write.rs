@@ -1,4 +1,4 @@
-//! Writes, as every service makes them.
+//! The write path shared by all services.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,7 +27,7 @@ use crate::{
     rpc::{header, status},
 };
 
-/// How long a write waits for the level that it needs.
+/// How long a write waits for the feature level that it needs.
 const LEVEL_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Writes on behalf of clients.
@@ -49,18 +49,18 @@ impl Writer {
         }
     }
 
-    /// Through which it writes.
     pub(super) fn coordinator(&self) -> &Coordinator {
         &self.coordinator
     }
 
-    /// Takes a request apart into its message and its caller.
+    /// Splits a request into its message and its caller.
     pub(super) fn open<M>(&self, request: tonic::Request<M>) -> (M, Caller) {
         Caller::open(request, &self.limits)
     }
 
-    /// The newest view, on which a write is planned, and the header of an answer from it. The sender must have the
-    /// permissions. For a retry it must only be able to read them, since the response describes the current state.
+    /// Returns the latest view, on which a write is planned, and its response header. The sender
+    /// must have the permissions in `needs`. A retry needs only read access to them, since the
+    /// response describes the current state.
     pub(super) async fn basis(
         &self,
         sender: &Sender,
@@ -84,7 +84,7 @@ impl Writer {
         view.map_err(|unanswered| status::read(&unanswered))
     }
 
-    /// Commits a command; a rejection is a status.
+    /// Commits a command, and converts a rejection to a status.
     pub(super) async fn commit(
         &self,
         command: Command,
@@ -95,9 +95,9 @@ impl Writer {
         Ok((header, committed.outcome.result.map_err(ErrorDetails::from)?))
     }
 
-    /// Commits a transaction; a rejection is a status, which names fields as seen from `path` (empty:
-    /// the transaction itself). What apply would refuse whatever the records are is not written to
-    /// the log.
+    /// Commits a transaction. A rejection becomes a status whose field names are relative to `path`
+    /// (empty: the transaction itself). A transaction that is invalid regardless of the records is
+    /// not written to the log.
     pub(super) async fn transaction(
         &self,
         transaction: Transaction,
@@ -107,9 +107,9 @@ impl Writer {
         let told =
             |rejection: Rejection| Status::from(ErrorDetails::from(rejection.seen_from(path)));
         if transaction.validate(self.coordinator.view().state.settings()).is_err() {
-            // The settings here may be old: only the newest ones count.
+            // The local settings may be stale, so recheck against the latest.
             let view = self.newest(sender).await?;
-            // A repeat is answered as it was the first time, whatever the settings are now.
+            // A retry gets its original response, whatever the settings are now.
             if sender.kept(&view.state).is_none() {
                 transaction.validate(view.state.settings()).map_err(told)?;
             }
@@ -122,7 +122,8 @@ impl Writer {
         }
     }
 
-    /// A new cluster comes to the level of its members within a moment. Who needs it before waits that long.
+    /// Waits briefly for the cluster to reach feature level `needed`. A new cluster reaches its
+    /// members' level shortly after it forms.
     async fn wait_for_level(&self, needed: Level, deadline: Instant) {
         let is_there = || self.coordinator.view().state.level() >= needed;
         if needed == Level::RELEASED || is_there() || self.coordinator.level_known() < needed {
@@ -135,12 +136,13 @@ impl Writer {
         while !is_there() && matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) {}
     }
 
-    /// Whose command it is, if it may ask for that. Apply looks again, so that nothing comes after a right was taken.
+    /// Authorizes a command and returns its origin. Apply checks again, so no command is applied
+    /// after its permission was revoked.
     async fn admit(&self, command: &Command, sender: &Sender) -> Result<Origin, Status> {
         if let Ok(origin) = sender.permitted(&self.coordinator.view().state, command) {
             return Ok(origin);
         }
-        // The state here may be old: only the newest one counts.
+        // The local state may be stale, so recheck against the latest.
         let view = self.newest(sender).await?;
         if sender.kept(&view.state).is_some() {
             return sender.attributed(&view.state);
@@ -148,7 +150,8 @@ impl Writer {
         sender.permitted(&view.state, command)
     }
 
-    /// What to propose in place of a write that the disks cannot take: rejected writes must not fill the log.
+    /// Returns the command to propose instead of a write that the disks cannot hold. Rejected
+    /// writes must not fill the log.
     async fn disk_refusal(
         &self,
         command: &Command,
@@ -158,11 +161,11 @@ impl Writer {
         if disk_refusal(&self.coordinator.view().state, command, origin).is_none() {
             return Ok(None);
         }
-        // The state here may be old: only the newest one counts.
+        // The local state may be stale, so recheck against the latest.
         Ok(disk_refusal(&self.newest(sender).await?.state, command, origin))
     }
 
-    /// Commits a command.
+    /// Authorizes and commits a command. A rejection by apply is returned in the outcome.
     pub(super) async fn propose(
         &self,
         command: Command,
@@ -188,17 +191,18 @@ impl Writer {
     }
 }
 
-/// Who asks for a write, and until when.
+/// The context of a write: its caller, deduplication id and origin.
 #[derive(Debug, Clone)]
 pub(super) struct Sender {
     pub(super) caller: Caller,
-    /// Set when it is to be applied at most once.
+    /// Set if the write must be applied at most once.
     pub(super) call: Option<Call>,
     pub(super) origin: Origin,
 }
 
 impl Sender {
-    /// Reads a request's context; `asked`: everything else of the request.
+    /// Parses a request's write context. `asked` is the rest of the request, whose digest
+    /// identifies a retry.
     pub(super) fn new<T: Serialize>(
         context: Option<v1::WriteContext>,
         asked: &T,
@@ -209,14 +213,14 @@ impl Sender {
         Ok(Self { caller, call, origin })
     }
 
-    /// The cached outcome of the request, if it is a retry by the session's own account.
+    /// Returns the cached outcome of the request, if it is a retry by the session's own account.
     pub(super) fn kept<'a>(&self, state: &'a State) -> Option<&'a Outcome> {
         let call = self.call.as_ref()?;
         let is_own = |_: &_| owns_sessions(&self.caller.identity, state, &[call.session]).is_ok();
         state.kept_reply(call).filter(is_own)
     }
 
-    /// Who asks, if it may ask for a command.
+    /// Checks that the caller may run `command`, and returns the origin to record.
     fn permitted(&self, state: &State, command: &Command) -> Result<Origin, Status> {
         let who = self.caller.identity.attribution(state)?;
         if who.is_some() || state.has_accounts() {
@@ -225,7 +229,7 @@ impl Sender {
         self.attributed(state)
     }
 
-    /// Who asks: with its account, as far as that is known.
+    /// Returns the origin, attributed to the caller's account if that is known.
     fn attributed(&self, state: &State) -> Result<Origin, Status> {
         let who = self.caller.identity.attribution(state)?;
         let who = who.filter(|_| state.has_access());
@@ -233,7 +237,7 @@ impl Sender {
     }
 }
 
-/// Nobody says by itself which account it has.
+/// Rejects a client-supplied origin that claims an account. Only the server attributes accounts.
 pub(super) fn not_attributed(origin: &Origin) -> Result<(), ConvertError> {
     match origin.account() {
         Some(_) => Err(ConvertError::new("context.label", "must have no control characters")),
@@ -241,13 +245,15 @@ pub(super) fn not_attributed(origin: &Origin) -> Result<(), ConvertError> {
     }
 }
 
-/// A reply of another kind than the command's: a fault of this build.
+/// Logs and returns the error for a reply that does not match its command, which is a bug in this
+/// build.
 pub(super) fn wrong_reply(reply: &Reply) -> Status {
     tracing::error!(?reply, "the state machine replied to a different kind of command");
     Status::internal("the state machine replied to a different kind of command")
 }
 
-/// Counts a write while it waits, even if its caller goes away.
+/// Counts a write as in flight until dropped, so the gauge stays correct if the caller is
+/// cancelled.
 struct Pending<'a>(&'a WriteMetrics);
 
 impl<'a> Pending<'a> {

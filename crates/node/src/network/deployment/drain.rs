@@ -1,4 +1,4 @@
-//! What a network's drain or stop still waits for.
+//! Determines what a network's drain or stop is still waiting for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use quorate_proto::v1;
 use super::deployment;
 use crate::network::planned::stored;
 
-/// What clients and health checks show.
+/// Returns the deployment status that clients and health checks report.
 pub(crate) fn status(state: &State, name: &Name) -> v1::DeploymentStatus {
     let mut status = v1::DeploymentStatus::default();
     status.paused = find(state, pause_key(name)).is_some();
@@ -41,7 +41,7 @@ pub(crate) fn status(state: &State, name: &Name) -> v1::DeploymentStatus {
     status
 }
 
-/// The revision of the last sign of progress.
+/// Returns the revision at which the deployment last made progress.
 pub(crate) fn progress(state: &State, name: &Name) -> Revision {
     let prefixes =
         [orders_prefix(name), confirmations_prefix(name), format!("networks/{name}/position/")];
@@ -60,7 +60,8 @@ pub(super) fn unconfirmed_pause<'a>(state: &'a State, name: &Name) -> Option<Fou
     find(state, pause_key(name)).filter(|it| it.entry.value != DRAINED && has_deployments(state))
 }
 
-/// Completes "waiting for". None: there is no order, or it is obeyed.
+/// Describes what the drain or stop is waiting for, as text to follow "waiting for". Returns `None`
+/// if neither was requested, or it has completed.
 pub(super) fn waits_for(state: &State, name: &Name) -> Option<String> {
     let lock = find(state, lock_key(name));
     let order = lock.or_else(|| find(state, pause_key(name)))?.modified.to_string();
@@ -95,13 +96,13 @@ pub(super) fn waits_for(state: &State, name: &Name) -> Option<String> {
     Some(format!("the messages that an earlier run of process {process} left unfinished{remedy}"))
 }
 
-/// Whether every shard of a process has an owner.
+/// Returns whether every shard of a process has an owner.
 fn runs(state: &State, name: &Name, process: &str) -> bool {
     let mut unowned = state.all_in::<Partition>(name).filter(|(_, it)| it.owner.is_none());
     !unowned.any(|(_, it)| it.processes.iter().any(|it| logical_id(&it.id) == process))
 }
 
-/// The first reason why messages cannot finish, in parentheses.
+/// Returns the first problem that keeps in-flight messages from finishing, in parentheses.
 fn obstacle(state: &State, name: &Name) -> Option<String> {
     let kinds = ["process_stuck", "state_corrupt", "source_failing", "link_failing"];
     let mut problems =
@@ -116,7 +117,8 @@ fn obstacle(state: &State, name: &Name) -> Option<String> {
     Some(format!(" (process {process}: {cause})").replace(char::is_control, " "))
 }
 
-/// A process that may have unfinished messages according to the store, whether or not it runs.
+/// Returns a process that may have in-flight messages according to the store, whether or not it is
+/// running.
 pub(super) fn unfinished<'a>(state: &'a State, name: &Name) -> Option<&'a str> {
     let (_, network) = stored(state, name)?;
     let processes: BTreeSet<&str> =
@@ -143,7 +145,8 @@ pub(super) fn unfinished<'a>(state: &'a State, name: &Name) -> Option<&'a str> {
     })
 }
 
-/// Whether saved state remembers messages that no source with an offset has sent.
+/// Returns whether saved state has counted messages from a sender that is not a source with an
+/// offset.
 pub(super) fn may_have_callers(state: &State, name: &Name) -> bool {
     let mut senders = highest_counted(state, name);
     for (process, _) in below(state, format!("networks/{name}/position/")) {
@@ -152,7 +155,7 @@ pub(super) fn may_have_callers(state: &State, name: &Name) -> bool {
     !senders.is_empty()
 }
 
-/// By source, the highest number of a message that any saved state has counted.
+/// Returns, for each source, the highest message number that any saved state has counted.
 fn highest_counted(state: &State, name: &Name) -> BTreeMap<u64, u64> {
     let records = below(state, format!("networks/{name}/commits/"));
     let ascending: BTreeSet<_> =

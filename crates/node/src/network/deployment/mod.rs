@@ -1,6 +1,7 @@
-//! Changes a running network without losing or repeating a message. Pure: decisions from the state.
+//! Changes a running network without losing or duplicating a message. Pure: all decisions derive
+//! from the state.
 //!
-//! Message ids follow the path of a message, so none may be in flight when a path changes.
+//! A message's id depends on its path, so no message may be in flight when a path changes.
 //!
 //! ```text
 //!   apply                 leader                          workers
@@ -12,11 +13,12 @@
 //!   returns <------------ deletes "pending", the lock --> start with the new definition
 //! ```
 //!
-//! Every step follows from the state alone, so a deployment outlives its caller and any leader. The stop is needed
-//! because workers learn of a definition at different times: one could still route by the old one.
+//! Every step follows from the state alone, so a deployment outlives its caller and any leader. The
+//! stop is needed because workers learn of a definition at different times, and one could still
+//! route by the old one.
 //!
-//! Invariant: while a definition is pending, every apply replaces it. So only the leader switches, and an older
-//! definition never lands after a newer one.
+//! Invariant: while a definition is pending, every apply replaces it. So only the leader switches
+//! definitions, and an older one is never applied after a newer one.
 
 mod change;
 mod drain;
@@ -48,9 +50,10 @@ use super::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "one is made at a time, and taken apart at once")]
 pub(crate) enum Route {
-    /// Directly. With a warning if messages in flight may suffer.
+    /// Apply immediately, with a warning if in-flight messages may be affected.
     Now(Option<String>),
-    /// Through the leader: this command stores it as pending. None: it is pending already.
+    /// Deploy through the leader: this command stores the definition as pending. `None` if it
+    /// already is.
     Pending(Option<Command>),
 }
 
@@ -59,20 +62,21 @@ pub(crate) enum Route {
 pub(crate) enum Step {
     /// A change of the deployment's entries, with its reason.
     Write(Command, &'static str),
-    /// The planned definition that was accepted at this revision.
+    /// The command that switches to the definition accepted at this revision.
     Switch(Command, Revision),
 }
 
-/// What the leader knows about a deployment apart from the state.
+/// The leader's timers for a deployment, which are not part of the state.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Waited {
-    /// No partition has changed for long enough that new owners have withdrawn their confirmations.
+    /// Partitions have been unchanged long enough for new owners to have withdrawn their
+    /// confirmations.
     pub(crate) is_settled: bool,
-    /// Workers have had their time to obey a forced stop.
+    /// The grace period for workers to comply with a forced stop has expired.
     pub(crate) is_overdue: bool,
 }
 
-/// A network's deployment, with the revision that stored it.
+/// Returns a network's deployment and the revision that stored it.
 pub(crate) fn deployment(state: &State, name: &Name) -> Option<(Deployment, Revision)> {
     let found = find(state, pending_key(name)).filter(|_| has_deployments(state))?;
     Some((Deployment::decode(&found.entry.value)?, found.modified))
@@ -81,7 +85,7 @@ pub(crate) fn deployment(state: &State, name: &Name) -> Option<(Deployment, Revi
 /// Decides how a definition is applied.
 ///
 /// # Errors
-/// It must wait, and is too large to be stored meanwhile.
+/// Fails if the definition must wait for a drain but is too large to be stored as pending.
 pub(crate) fn route(
     state: &State,
     name: &Name,
@@ -98,7 +102,8 @@ pub(crate) fn route(
     if before.is_none() {
         let workers: Vec<_> = live_workers(state, &network.spec).collect();
         let is_at_rest = || {
-            // Callers need a moment to announce their unfinished messages. The leader waits for that.
+            // Callers need a moment to announce their in-flight messages. The leader waits for
+            // that.
             workers.is_empty()
                 && unfinished(state, name).is_none()
                 && !drain::may_have_callers(state, name)
@@ -143,7 +148,7 @@ fn is_too_large(state: &State, wanted: &PendingDefinition) -> bool {
         > state.settings().value_bytes_max
 }
 
-/// The workers that are up and have a component of a network.
+/// Returns the live workers that have one of the network's components.
 fn live_workers<'a>(
     state: &'a State,
     spec: &NetworkSpec,
@@ -156,7 +161,7 @@ fn live_workers<'a>(
     })
 }
 
-/// Plans a definition on the present state.
+/// Plans a definition against the current state.
 pub(crate) fn plan(
     state: &State,
     strategies: &Strategies,
@@ -169,14 +174,14 @@ pub(crate) fn plan(
     }
 }
 
-/// Whether the leader has anything to do for a network. Cheap.
+/// Returns whether the leader has deployment work for a network. Cheap.
 pub(crate) fn is_active(state: &State, name: &Name) -> bool {
     find(state, pending_key(name)).is_some_and(|it| it.entry.value.starts_with(b"pending"))
         || find(state, lock_key(name)).is_some_and(|it| it.entry.session.is_none())
         || drain::unconfirmed_pause(state, name).is_some()
 }
 
-/// None: there is nothing to do but wait.
+/// Returns the next deployment step, or `None` if the leader can only wait.
 pub(crate) fn next_step(
     state: &State,
     strategies: &Strategies,

@@ -1,4 +1,5 @@
-//! `Cluster`, `Maintenance` and `Auth`: what every account may ask about the cluster, and its tokens as passwords.
+//! etcd's `Cluster`, `Maintenance` and `Auth` services. Every account may query the cluster, and
+//! uses its tokens as passwords.
 
 use http::{HeaderMap, header::AUTHORIZATION};
 use quorate_core::internal::store_quota;

@@ -25,11 +25,11 @@ use crate::{
 
 /// A read further back than this many revisions is heavy, since it scans their changes.
 const LIGHT_REVISIONS_MAX: u64 = 16;
-/// So is one of more ranges than this.
+/// A read of more ranges than this is heavy.
 const LIGHT_RANGES_MAX: usize = 8;
 
 impl Shared {
-    /// Runs a transaction. `freshness` counts if it only reads.
+    /// Runs a transaction. `freshness` applies only if it is read-only.
     pub(super) async fn run(
         &self,
         txn: Txn,
@@ -67,7 +67,7 @@ impl Shared {
         Ok((header, reply?))
     }
 
-    /// Runs a transaction whose reply goes to the caller, within the memory for responses.
+    /// Runs a transaction whose reply goes to the caller, within the memory budget for responses.
     async fn respond(
         &self,
         txn: Txn,
@@ -85,7 +85,7 @@ impl Shared {
                 .await;
         }
         self.reader.reserve_reply(&returned(&txn), caller).await?;
-        // Its future is large, and reads would pay for moving it.
+        // Boxed because the future is large, and reads would pay for moving it.
         response(Box::pin(self.command(EtcdCommand::Txn(txn), caller)).await?)
     }
 
@@ -108,7 +108,7 @@ impl Shared {
     }
 }
 
-/// The ranges whose records a transaction may return, each with its limit; 0: none.
+/// Returns the ranges whose records a transaction may return, each with its limit (0: unlimited).
 fn returned(txn: &Txn) -> Vec<(KeyRange, u64)> {
     let of = |op: &Op| match op {
         Op::Range(keys, selection) if !selection.count_only => {
@@ -134,7 +134,7 @@ fn check_ranges(state: &State, txn: &Txn, share: &Share) -> Result<(), Status> {
     Ok(())
 }
 
-/// The cost of a read that must wait for a turn. None: it is light.
+/// Returns the cost of a heavy read, which must queue, or `None` for a light one.
 fn heavy(state: &State, txn: &Txn) -> Option<u64> {
     let reads = txn.operations().into_iter().filter_map(|op| match op {
         Op::Range(keys, selection) => Some((keys, selection.revision, selection.limit)),
@@ -209,7 +209,8 @@ impl Kv for Etcd {
         let (request, caller) = self.writer.open(request);
         let to = Revision(u64::try_from(request.revision).unwrap_or(0));
         let (header, _) = self.command(EtcdCommand::Compact(to), &caller).await?;
-        // It takes no revision for later reads to wait for. It is done, whatever becomes of this read.
+        // A compaction takes no revision that later reads could wait for, so catch up here. It has
+        // succeeded even if this read fails.
         let _ = self.view(Freshness::Linearizable, &caller, &[]).await;
         Ok(Response::new(pb::CompactionResponse { header: Some(header) }))
     }

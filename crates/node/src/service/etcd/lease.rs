@@ -1,5 +1,6 @@
-//! `Lease`: sessions under their lease ids. Only the account that was granted a lease may use it. An administrator of
-//! the members may also inspect and revoke it, since a TTL can be centuries.
+//! etcd's `Lease` service: sessions addressed by lease id. Only the account that was granted a
+//! lease may use it. An administrator of the members may also inspect and revoke it, since a TTL
+//! can be centuries.
 
 use std::{sync::Arc, time::Duration};
 
@@ -44,7 +45,8 @@ impl Shared {
         })
     }
 
-    /// The session of a lease that this caller owns or administers, in a linearizable view.
+    /// Looks up a lease's session in a linearizable view. Fails unless the caller owns or
+    /// administers it.
     async fn find(
         &self,
         id: i64,
@@ -89,8 +91,8 @@ impl Shared {
     }
 }
 
-/// Whether a session is another account's lease, and the caller an administrator. Not for other sessions: their holders rely
-/// on the whole TTL.
+/// Returns whether the session is another account's lease and the caller is an administrator. Other
+/// sessions are excluded, because their holders rely on the full TTL.
 fn administers(caller: &Caller, state: &State, session: SessionId) -> bool {
     owns_sessions(&caller.identity, state, &[session]).is_err()
         && caller.identity.check(state, &[Need::of_area(Right::Admin, Area::Members)]).is_ok()
@@ -119,7 +121,7 @@ impl Lease for Etcd {
         let (view, session) = self.find(request.id, &caller).await?;
         let id = session.ok_or(Error::LeaseNotFound)?;
         if administers(&caller, &view.state, id) {
-            // As this coordinator: apply lets no account close the session of another.
+            // Propose as this coordinator: apply lets no account close another account's session.
             let by = caller.identity.account().map_or("an administrator", |it| it.as_str());
             let origin = Origin::new("", &format!("revoked by {by}"));
             let request = quorate_core::Request { origin, ..Command::CloseSession { id }.into() };
@@ -181,7 +183,7 @@ impl Lease for Etcd {
             drop(view);
             let remaining = self.context.coordinator.time_to_live(session).await;
             let remaining = remaining.map_err(|it| status::read(&it))?.unwrap_or(Duration::MAX);
-            // As in etcd, some time has always passed.
+            // As in etcd, the remaining time is always less than the granted TTL.
             let remaining_ms =
                 u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX).min(ttl_ms - 1);
             let (ttl, granted_ttl) = (seconds(remaining_ms), seconds(ttl_ms));

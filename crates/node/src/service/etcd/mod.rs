@@ -1,7 +1,9 @@
-//! etcd's v3 API. What its requests mean is in `core` and `etcd-api`; here they are authorized, read and committed.
+//! etcd's v3 API. Request semantics are in `core` and `etcd-api`; this module authorizes, reads and
+//! commits.
 //!
-//! Invariants: a write whose outcome is unknown is never proposed again. Whoever has had a response from this coordinator
-//! sees that write in its later serializable reads and watches, as with etcd, where the member has applied it by then.
+//! Invariants: a write whose outcome is unknown is never proposed again. Once this coordinator has
+//! acknowledged a write, its later serializable reads and watches include that write, as in etcd,
+//! where the member has applied it by then.
 
 mod cluster;
 mod kv;
@@ -35,10 +37,10 @@ use super::{
 };
 use crate::{config::EtcdLimits, coordinator::Freshness, watch::Watches};
 
-/// The call's name in the log of refusals, where the method is not known.
+/// The call name used in the audit log where the method is not known.
 const WRITE: &str = "a write through etcd's API";
 
-/// All services of the API. A clone is a handle to the same.
+/// Implements all services of the API. Clones share their state.
 #[derive(Clone)]
 struct Etcd(Arc<Shared>);
 
@@ -50,9 +52,9 @@ struct Shared {
     sessions: Sessions,
     watches: Watches,
     audit: Audit,
-    /// The highest revision of a write that was answered here.
+    /// The highest revision of a write that this coordinator has acknowledged.
     written: AtomicU64,
-    /// The highest term in any header. Clients take a lower one for a stale member.
+    /// The highest term sent in any header. Clients treat a lower one as a stale member.
     term: AtomicU64,
 }
 
@@ -75,7 +77,7 @@ impl Shared {
         }
     }
 
-    /// The header of a write.
+    /// Records a write as acknowledged and returns its header.
     fn acknowledge(&self, revision: Revision, term: Term) -> pb::ResponseHeader {
         self.written.fetch_max(revision.get(), Ordering::Relaxed);
         self.header(revision, term)
@@ -85,12 +87,13 @@ impl Shared {
         Some(self.header(view.state.revision(), view.term))
     }
 
-    /// The freshness of a read that needs no quorum.
+    /// Returns the freshness of a serializable read, which needs no quorum.
     fn serializable(&self) -> Freshness {
         Freshness::AtLeast(Revision(self.written.load(Ordering::Relaxed)))
     }
 
-    /// A view for a caller who may see what is needed. Its revision is not 0, which clients take for "none".
+    /// Returns a view after checking the caller's permissions for `needs`. Its revision is never 0,
+    /// which clients treat as "none".
     async fn view(
         &self,
         freshness: Freshness,

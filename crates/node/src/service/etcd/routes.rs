@@ -1,4 +1,4 @@
-//! The routes of the API, and what surrounds each call: etcd's way to send a token, and its errors.
+//! The routes of etcd's API, and middleware that translates its token header and its errors.
 //!
 //! Errors are translated last, so that the audit log and the metrics have their real causes.
 
@@ -32,10 +32,10 @@ use crate::{
     watch::Watches,
 };
 
-/// The largest message of a caller who is not authenticated yet.
+/// Maximum message size for a caller that is not authenticated yet.
 const AUTHENTICATE_BYTES_MAX: usize = 4 << 10;
 
-/// The services, each within `layer`.
+/// Builds the router for the services, each wrapped in `layer`.
 pub(in crate::service) fn router(
     context: &Context,
     limits: EtcdLimits,
@@ -79,7 +79,8 @@ pub(in crate::service) fn router(
         .route_service("/etcdserverpb.Auth/{*method}", served!(AuthServer, AUTHENTICATE_BYTES_MAX))
 }
 
-/// `next` must always be ready.
+/// Translates the token header of a request and the error of its response. `next` must always be
+/// ready.
 async fn surround(
     mut request: Request,
     mut next: impl Service<Request, Response = Response, Error = Infallible>,
@@ -109,13 +110,14 @@ async fn surround(
     Ok(status.into_http())
 }
 
-/// The same for the end of a stream. One that can go on elsewhere keeps our text: Go's client takes "no leader" as final.
+/// Like `translate`, for the error that ends a stream. `NoQuorum` keeps our text so that the client
+/// resumes elsewhere: Go's client treats "no leader" as final.
 pub(super) fn translate_end(status: Status) -> Status {
     let reason = ErrorDetails::from_status(&status).and_then(|it| it.reason);
     if reason == Some(Reason::NoQuorum) { status } else { translate(status) }
 }
 
-/// etcd's error for one of ours, where its clients know one.
+/// Translates one of our errors to the etcd error that its clients recognize, if there is one.
 pub(super) fn translate(status: Status) -> Status {
     let Some(details) = ErrorDetails::from_status(&status) else { return status };
     let error = match details.reason {

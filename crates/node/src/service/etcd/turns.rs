@@ -1,4 +1,5 @@
-//! `Lock` and `Election`: contenders queue as keys `NAME/LEASE`, and the one that was created first has its turn.
+//! etcd's `Lock` and `Election` services. Contenders queue as keys `NAME/LEASE`, and the one with
+//! the oldest key is the holder or leader.
 //!
 //! The keys are those of etcd's client-side recipes, so both kinds of contenders exclude each other.
 
@@ -28,7 +29,7 @@ use crate::{
     service::caller::Caller,
 };
 
-/// The TTL of the lease that a contender without one gets, in seconds.
+/// TTL in seconds of the lease granted to a contender that brings none.
 const DEFAULT_TTL: i64 = 60;
 /// How many revisions an observer may lag. It bounds the scan for the next change of its election.
 const LAG_MAX: u64 = 10_000;
@@ -40,7 +41,7 @@ struct Place {
     created: i64,
 }
 
-/// Gives up a place when it is dropped: its caller has gone.
+/// Drop guard that deletes a contender's key if its call is cancelled.
 struct Abandon(Option<(Etcd, Caller, Place)>);
 
 fn queue(name: &[u8]) -> KeyRange {
@@ -56,7 +57,7 @@ impl Place {
         KeyRange::Single(Key::entry(self.key.clone()))
     }
 
-    /// Runs an operation only while it exists.
+    /// Builds a transaction that runs `op` only if this contender's key still exists.
     fn guard(&self, op: Op) -> Txn {
         let is_there = Compare::new(self.keys(), Relation::Equal, Operand::Created(self.created));
         Txn::new(vec![is_there], vec![op], vec![])
@@ -90,7 +91,7 @@ impl Drop for Abandon {
     }
 }
 
-/// Reads the contender that has its turn, now or at a past revision.
+/// Builds a read of the oldest contender, now or at a past revision.
 fn first(queue: &KeyRange, revision: Option<Revision>) -> Txn {
     let mut selection = Selection::default();
     (selection.revision, selection.sort, selection.limit) = (revision, SortField::Created, 1);
@@ -101,7 +102,7 @@ fn is_compacted(state: &State, revision: Revision) -> bool {
     revision < etcd::oldest_start(state).min(state.revision())
 }
 
-/// The key that the first read of a transaction has found.
+/// Returns the key-value pair found by the transaction's first read.
 fn found(reply: EtcdReply) -> Option<KeyValue> {
     let EtcdReply::Txn { replies, .. } = reply else { return None };
     replies.into_iter().find_map(|it| match it {
@@ -111,7 +112,8 @@ fn found(reply: EtcdReply) -> Option<KeyValue> {
 }
 
 impl Etcd {
-    /// Queues, unless the lease has a place already, and waits for the turn. Returns the place and its lease.
+    /// Enqueues a contender, unless its lease is already queued, and waits until it is first.
+    /// Returns its key and lease.
     async fn contend(
         &self,
         election::CampaignRequest { name, mut lease, value }: election::CampaignRequest,
@@ -138,7 +140,8 @@ impl Etcd {
         let header = self
             .await_turn(&queue, &place, Revision(header.revision.cast_unsigned()), &caller)
             .await;
-        // After an error the client may try again, here or elsewhere, and keeps its place.
+        // Keep the key after an error: the client may retry, here or on another member, without
+        // losing its position.
         abandon.0 = None;
         Ok((header?, place, lease))
     }
@@ -173,7 +176,8 @@ impl Etcd {
         }
     }
 
-    /// The next revision from `next` on at which the leader's key is another than `last`.
+    /// Waits for the first revision from `next` on at which the leader's key or value differs from
+    /// `last`.
     async fn next_leader(
         &self,
         queue: &KeyRange,
@@ -186,7 +190,7 @@ impl Etcd {
             let view = self.context.coordinator.view();
             let state = &view.state;
             caller.identity.check(state, &[Need::read(queue.clone())])?;
-            // A slow reader, or a compaction, skips to the present.
+            // After a compaction, or for a slow reader, skip to the current revision.
             let now = state.revision();
             let oldest = etcd::oldest_start(state).max(Revision(now.get().saturating_sub(LAG_MAX)));
             let changed = || {
@@ -270,7 +274,7 @@ impl Election for Etcd {
         let election::LeaderKey { key, rev, lease, .. } = leader.ok_or(Error::MissingLeaderKey)?;
         self.check_write_size(key.len() + value.len(), &caller)?;
         let txn = Place { key: key.clone(), created: rev }.guard(put(&key, value, lease));
-        // An absent key has the revision 0.
+        // An absent key has create revision 0, and would pass the guard.
         match if rev > 0 { Some(self.run(txn, Freshness::Local, &caller).await?) } else { None } {
             Some((header, EtcdReply::Txn { succeeded: true, .. })) => {
                 Ok(Response::new(election::ProclaimResponse { header: Some(header) }))

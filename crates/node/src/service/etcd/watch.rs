@@ -24,19 +24,20 @@ use crate::{
     watch::{Permit, Ticks},
 };
 
-/// How often quiet watches get progress if they have asked for it, and how soon an expired token is noticed.
+/// Interval of progress notifications for idle watches that requested them. Also bounds how late an
+/// expired token is noticed.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
 struct Stream {
     etcd: Etcd,
     identity: Identity,
     share: Share,
-    /// None: the client has sent its last one. The watches go on.
+    /// `None` once the client has closed its side of the stream. The watches continue.
     requests: Option<Streaming<pb::WatchRequest>>,
     watches: Watches<Permit>,
     ticks: Ticks,
     progress: Interval,
-    /// The change of roles and accounts as of which the watches are authorized.
+    /// The revision of roles and accounts against which the watches were last authorized.
     authorized_at: Revision,
 }
 
@@ -51,7 +52,7 @@ impl Watch for Etcd {
         let requires_leader = request.metadata().get("hasleader").is_some_and(|it| it == "true");
         let (requests, caller) = self.reader.open(request);
         if requires_leader && !*self.context.coordinator.in_contact().borrow() {
-            // It waits for an election, and fails with "no leader".
+            // Waits for an election, and fails with "no leader" if there is none.
             self.view(Freshness::Linearizable, &caller, &[]).await?;
         }
         let mut progress = interval_at(Instant::now() + PROGRESS_EVERY, PROGRESS_EVERY);
@@ -74,7 +75,8 @@ impl Watch for Etcd {
 }
 
 impl Stream {
-    /// None: there is no watch, and no request can come.
+    /// Returns the next response, or `None` once there is no watch and no further request can
+    /// arrive.
     async fn next(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
         loop {
             let due = self.ticks.revision()?;
@@ -90,7 +92,7 @@ impl Stream {
             }
             match step {
                 Step::Send(response) => {
-                    // Only the first fragment of a revision has its memory already.
+                    // Only the first fragment of a revision already has its memory reserved.
                     self.share.reserve_next(response.encoded_len(), &self.identity).await;
                     return Ok(Some(response));
                 }
@@ -110,7 +112,7 @@ impl Stream {
         }
     }
 
-    /// Also returns the size of events that must wait for memory.
+    /// Advances the watches by one step. Also returns the size of events that must wait for memory.
     fn step(&mut self, due: Revision) -> Result<(Step, Option<usize>), Status> {
         let view = self.etcd.context.coordinator.view();
         self.authorize(&view.state)?;
@@ -132,7 +134,8 @@ impl Stream {
         Ok((step, lacking))
     }
 
-    /// Ends the stream of a caller who is no longer authenticated, and the watches that it may no longer have.
+    /// Ends the stream if the caller is no longer authenticated, and cancels the watches it may no
+    /// longer read.
     fn authorize(&mut self, state: &State) -> Result<(), Status> {
         self.identity.attribution(state)?;
         if std::mem::replace(&mut self.authorized_at, state.access_changed())
@@ -167,7 +170,8 @@ impl Stream {
                     Ok(view) => (view, etcd.watches.admit()),
                     Err(refused) => (view, Err(refused)),
                 };
-                // It was authorized in that view, and is checked again in the next.
+                // The watch was authorized in that view, so check it again if access has changed
+                // since.
                 self.authorized_at = self.authorized_at.min(view.state.access_changed());
                 if let Err(refused) = &place {
                     etcd.audit.answered(&self.identity, "/etcdserverpb.Watch/Watch", refused);
@@ -184,7 +188,7 @@ impl Stream {
     }
 }
 
-/// Go's text for a status, which its client compares.
+/// Formats a status as Go does, because etcd's Go client compares the text.
 fn cancel_reason(status: Status) -> String {
     let status = translate(status);
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
