@@ -32,7 +32,8 @@ impl MessageId {
         Self(self.0 & !SCHEME_MASK | STABLE)
     }
 
-    /// The id of a source's message; `salt` is random, and never used with another sequence of messages.
+    /// Derives the id of a source's message. `salt` is random, and never reused for another
+    /// sequence of messages.
     pub(crate) fn salted(salt: u64, number: u64, position: &[u8]) -> Self {
         let parts = [u128::from(salt) << 64 | u128::from(number), xxh3_128(position)];
         Self(xxh3_128(parts.map(u128::to_le_bytes).as_flattened()))
@@ -44,7 +45,8 @@ impl MessageId {
 }
 
 impl Origin {
-    /// The origin of a dead letter that a caller retries. It settles nothing: the same id may be retried again.
+    /// Returns the origin of a dead letter that a caller retries. It settles nothing: the same id
+    /// may be retried again.
     pub(crate) fn of_retry(caller: u64, number: u64) -> Self {
         Self::of_caller(caller | RETRIED, number, 0)
     }

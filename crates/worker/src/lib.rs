@@ -1,13 +1,14 @@
-//! Workers of Quorate: run the processes of networks, and carry the messages between them.
+//! Quorate's workers: they run the processes of networks, and carry the messages between them.
 //!
 //! ```text
 //!   Worker: what it owns, as the cluster says --> processes, sources --> Flow --> links to other workers
 //! ```
 //!
-//! A message that came into a network ends there: finished, or failed with a reason. Its sender keeps it until everything that
-//! came of it is finished, and sends it again only when the process that receives it began anew. [`flow`] has the rules.
+//! Every message submitted to a network is either fully processed or reported as failed, with a
+//! reason. Its sender retains it until all its downstream messages are finished, and redelivers it
+//! only if the receiving process has restarted. [`flow`] describes the protocol.
 //!
-//! Must not know the coordinators beyond what the client library says.
+//! This crate must know the coordinators only through the client library.
 
 mod caller;
 mod command;

@@ -1,4 +1,4 @@
-//! Messages: what processes send each other, and what comes of it.
+//! The messages that processes exchange, with their ids and origins.
 
 use std::{fmt, sync::Arc};
 
@@ -6,39 +6,40 @@ use bytes::Bytes;
 use quorate_core::internal::deployment::source_id;
 use xxhash_rust::xxh3::Xxh3;
 
-/// What a message takes beside its key and its data, about.
+/// The approximate size of a message beyond its key and data.
 const OVERHEAD_BYTES: u64 = 64;
 
-/// A message on its way through a network. Cheap to clone.
+/// A message in flight through a network. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Tells it from all others. A message that is sent again has the same.
+    /// The unique id, which a redelivery keeps.
     pub id: MessageId,
     /// Messages with equal keys stay in order, and go to the same instance of a process. May be empty.
     pub key: Bytes,
-    /// What it says.
+    /// The payload.
     pub data: Bytes,
-    /// Where it came into the network.
+    /// Where the message, or its first ancestor, entered the network.
     pub origin: Origin,
-    /// Over how many edges it and what it came of have gone.
+    /// The number of edges that the message and its ancestors have traversed.
     pub hops: u32,
 }
 
 impl Message {
-    /// About how much memory it takes.
+    /// Returns the approximate size in memory, in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
         (self.key.len() + self.data.len()) as u64 + OVERHEAD_BYTES
     }
 }
 
-/// Identifies a message. It follows from what the message came of, so that a process which handles a
-/// message again sends messages with the same ids.
+/// The id of a message. It is derived from the parent message, so a process that handles a
+/// redelivered message emits outputs with the same ids.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageId(pub u128);
 
 impl MessageId {
-    /// The id of what a process sends for a message. `repeats`: how many equal messages it has sent for it before.
+    /// Derives the id of an output of `parent`. `repeats` is the number of identical outputs
+    /// already emitted for it.
     #[must_use]
     pub fn of_output(
         parent: Self,
@@ -58,7 +59,7 @@ impl MessageId {
         Self(hash.digest128())
     }
 
-    /// The id of a message that comes from outside.
+    /// Derives the id of a message submitted by a source or caller.
     #[must_use]
     pub fn of_origin(origin: Origin) -> Self {
         let mut hash = Xxh3::new();
@@ -74,40 +75,41 @@ impl fmt::Display for MessageId {
     }
 }
 
-/// Where a message came into the network: what a source or a caller handed in.
+/// The submission by a source or caller that a message descends from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Origin {
-    /// The source or the caller.
+    /// The id of the source or caller.
     pub source: u64,
-    /// The number of what it handed in, from 1.
+    /// The sequence number of the submission, starting at 1.
     pub number: u64,
-    /// Everything up to this number is finished, and never comes again.
+    /// Low watermark: all submissions up to this number are finished, and will never be
+    /// redelivered.
     pub settled: u64,
 }
 
-/// Set in the numbers of callers, not in those of sources.
+/// A bit that is set in the ids of callers, and clear in those of sources.
 const OF_CALLER: u64 = 1 << 63;
 
 impl Origin {
-    /// What a source hands in, by the name of its process.
+    /// Returns the origin of a source's submission. The source is identified by its process name.
     #[must_use]
     pub fn of_source(network: &str, process: &str, number: u64, settled: u64) -> Self {
         Self { source: source_id(network, process), number, settled }
     }
 
-    /// What a caller hands in, by a number that is of it alone.
+    /// Returns the origin of a caller's submission. `caller` must be unique to the caller.
     #[must_use]
     pub fn of_caller(caller: u64, number: u64, settled: u64) -> Self {
         Self { source: caller | OF_CALLER, number, settled }
     }
 
-    /// Whether a source is a caller from outside the network.
+    /// Returns whether an origin's `source` is a caller outside the network.
     pub(crate) fn is_of_caller(source: u64) -> bool {
         source & OF_CALLER != 0
     }
 }
 
-/// Why a message failed, for a person.
+/// The human-readable reason why a message failed.
 pub type Cause = Arc<str>;
 
 #[cfg(test)]

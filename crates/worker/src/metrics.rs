@@ -1,6 +1,7 @@
-//! What a worker shows to Prometheus: read from its flow when somebody asks.
+//! A worker's Prometheus metrics, read from its flow on each scrape.
 //!
-//! Labels are bounded: beyond [`SERIES_MAX`] processes or connections, the others are summed up as one.
+//! Label cardinality is bounded: beyond [`SERIES_MAX`] processes or connections, the rest are
+//! aggregated into one series.
 
 use std::{
     collections::BTreeMap,
@@ -27,12 +28,12 @@ use crate::{
 
 /// How many processes, and how many connections, have labels of their own.
 const SERIES_MAX: usize = 500;
-/// The label of all others.
+/// The label value of the aggregated series.
 const OTHERS: &str = "(others)";
-/// Prometheus's text format.
+/// The content type of Prometheus's text format.
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// See the module. A clone shows the same.
+/// The source of a worker's metrics. Clones share their state.
 #[derive(Debug, Clone)]
 pub(crate) struct WorkerMetrics(Arc<Inner>);
 
@@ -44,9 +45,9 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct Current {
-    /// None: the worker has not registered yet.
+    /// `None` until the worker has registered.
     flow: Option<SharedFlow>,
-    /// How long each process was busy, in microseconds, and its keyed state.
+    /// Each process's busy time, in microseconds, and its keyed state.
     processes: BTreeMap<ProcessName, (Arc<AtomicU64>, Arc<StateHandle>)>,
 }
 
@@ -57,7 +58,7 @@ impl Default for WorkerMetrics {
 }
 
 impl WorkerMetrics {
-    /// The worker has this flow from now on, and nothing runs yet.
+    /// Switches to the flow of a new session, which has no processes yet.
     pub(crate) fn begin(&self, flow: &SharedFlow) {
         *self.0.current.lock() = Current { flow: Some(flow.clone()), processes: BTreeMap::new() };
         self.set_time();
@@ -71,7 +72,7 @@ impl WorkerMetrics {
         self.0.current.lock().processes.remove(name);
     }
 
-    /// Tells the flow what time it is.
+    /// Updates the flow's clock.
     pub(crate) fn set_time(&self) {
         let now_ms = u64::try_from(self.0.began.elapsed().as_millis()).unwrap_or(u64::MAX);
         if let Some(flow) = &self.0.current.lock().flow {
@@ -137,7 +138,7 @@ impl WorkerMetrics {
     }
 }
 
-/// The first ones, and all others as one.
+/// Keeps the first `SERIES_MAX` series, and aggregates the rest into one.
 fn bounded<T>(
     all: impl Iterator<Item = (String, T)>,
     others: &str,
@@ -150,7 +151,7 @@ fn bounded<T>(
     shown
 }
 
-/// Prometheus's text format. Names of networks and processes need no quoting.
+/// A writer of Prometheus's text format. Names of networks and processes need no escaping.
 #[derive(Default)]
 struct Exposition(String, &'static str);
 

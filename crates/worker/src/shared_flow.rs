@@ -1,4 +1,4 @@
-//! A flow that many tasks use: each waits for what concerns it.
+//! Shares a flow among tasks, and turns its wakers into futures.
 
 use std::{
     future::poll_fn,
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::flow::{Flow, FlowLimits, Frame, LinkId, ProcessId, RootEvent, Undeliverable, Work};
 
-/// See the module. Cheap to clone.
+/// A flow behind a mutex, with async methods that wait for work. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct SharedFlow(Arc<Mutex<Flow>>);
 
@@ -20,7 +20,7 @@ impl SharedFlow {
         Self(Arc::new(Mutex::new(Flow::new(limits))))
     }
 
-    /// Does something with it, and wakes those who can go on.
+    /// Runs `act` under the lock, then wakes the tasks that can proceed.
     pub(crate) fn with<T>(&self, act: impl FnOnce(&mut Flow) -> T) -> T {
         let mut flow = self.0.lock();
         let result = act(&mut flow);
@@ -30,7 +30,7 @@ impl SharedFlow {
         result
     }
 
-    /// The next messages for an instance of a process. None: it is one no more.
+    /// Waits for an instance's next messages. Returns `None` once the instance is removed.
     pub(crate) async fn work(
         &self,
         process: ProcessId,
@@ -41,7 +41,8 @@ impl SharedFlow {
         self.next(process, instance, |flow| begin(flow).filter(|work| !work.is_empty())).await
     }
 
-    /// The oldest message for an instance whose key `claim` accepts. None: it is an instance no more.
+    /// Waits for an instance's oldest message whose key `claim` accepts. Returns `None` once the
+    /// instance is removed.
     pub(crate) async fn claim(
         &self,
         process: ProcessId,
@@ -78,7 +79,7 @@ impl SharedFlow {
         poll_fn(|context| self.with(|flow| flow.poll_undeliverable(process, context.waker()))).await
     }
 
-    /// The next frame for a link. None: the link is down.
+    /// Waits for a link's next frame. Returns `None` once the link is down.
     pub(crate) async fn frame(&self, link: LinkId, bytes_max: u64) -> Option<Frame> {
         poll_fn(|context| {
             self.with(|flow| {
@@ -97,8 +98,8 @@ impl SharedFlow {
         .await
     }
 
-    /// Waits until messages may come in from outside through a process, or something happened to earlier ones. None: it
-    /// runs no more.
+    /// Waits for events about submitted messages or, if `wants_room`, for capacity to submit
+    /// another. Returns `None` once the process has stopped.
     pub(crate) async fn root(&self, process: ProcessId, wants_room: bool) -> Option<RootNews> {
         poll_fn(|context| {
             self.with(|flow| {
@@ -117,7 +118,7 @@ impl SharedFlow {
         .await
     }
 
-    /// Waits until something holds of processes that are about to move.
+    /// Waits until the condition `holds` is true for processes that are about to move.
     pub(crate) async fn moving(&self, holds: impl Fn(&mut Flow) -> bool) {
         poll_fn(|context| {
             self.with(|flow| {
@@ -132,11 +133,11 @@ impl SharedFlow {
     }
 }
 
-/// What there is to know for whoever hands messages in.
+/// An update for a submitter of messages, such as a source or caller.
 #[derive(Debug)]
 pub(crate) struct RootNews {
-    /// What happened to earlier messages, by number.
+    /// Responses and results of submitted messages, by sequence number.
     pub(crate) events: Vec<(u64, RootEvent)>,
-    /// Whether another one may come in.
+    /// Whether another message may be submitted.
     pub(crate) has_room: bool,
 }

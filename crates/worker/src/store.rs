@@ -1,7 +1,7 @@
 //! How a process reads and writes its entries in the store, below `networks/NETWORK/`.
 //!
-//! Invariants: a write is fenced by the partition's epoch. An error that a retry cannot fix is returned; any other is
-//! retried, and reported when it lasts.
+//! Invariants: a write is fenced by the partition's epoch. An error that a retry cannot fix is
+//! returned; any other is retried, and reported if it persists.
 //!
 //! The shards of a process share its entries. A reshard ends the epochs of all former shards at one revision, and they learn
 //! no later one, since no partition has their names any more. So nothing that they write lands after a successor has loaded.
@@ -30,16 +30,16 @@ pub(crate) const PART_BYTES: usize = 256 << 10;
 const PART_BYTES_MIN: usize = 256;
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
-/// The store, as one process uses it.
+/// One process's handle to the store.
 #[derive(Debug, Clone)]
 pub(crate) struct ProcessStore {
     pub(crate) client: Client,
     pub(crate) name: ProcessName,
     pub(crate) problems: ProcessProblems,
     pub(crate) fence: Fence,
-    /// The worker's.
+    /// The worker's session.
     pub(crate) session: SessionId,
-    /// Whether its writes may exceed a quota by the reserve. For those that lead to free space.
+    /// Whether writes may use the reserve beyond a quota. For writes that lead to freeing space.
     pub(crate) uses_reserve: bool,
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct StoredEntry {
 }
 
 impl ProcessStore {
-    /// `networks/NETWORK/AREA/PROCESS`, with the logical process.
+    /// Returns `networks/NETWORK/AREA/PROCESS`, with the logical process.
     pub(crate) fn key(&self, area: &str) -> String {
         format!("networks/{}/{area}/{}", self.name.network, logical_id(&self.name.process))
     }
@@ -84,7 +84,7 @@ impl ProcessStore {
         self.shard().owns(key)
     }
 
-    /// The same store, with or without the reserve of quotas.
+    /// Returns a copy that does or does not use the reserve of quotas.
     pub(crate) fn with_reserve(&self, uses_reserve: bool) -> Self {
         Self { uses_reserve, ..self.clone() }
     }
@@ -106,7 +106,7 @@ impl ProcessStore {
         }
     }
 
-    /// The value of `networks/NETWORK/AREA/PROCESS`.
+    /// Reads the value of `networks/NETWORK/AREA/PROCESS`.
     pub(crate) async fn get(&self, area: &str) -> Option<Bytes> {
         let key = self.key(area);
         match &self.read(&key, || self.client.get(key.clone())).await.value?.value {
@@ -115,7 +115,7 @@ impl ProcessStore {
         }
     }
 
-    /// The entries below `networks/NETWORK/AREA/PROCESS/`.
+    /// Lists the entries below `networks/NETWORK/AREA/PROCESS/`.
     pub(crate) async fn list(&self, area: &str) -> Listing {
         let prefix = self.key(area) + "/";
         self.read(&prefix, || read_prefix(&self.client, &prefix)).await
@@ -125,7 +125,7 @@ impl ProcessStore {
     /// partition is lost: the caller is then cancelled.
     ///
     /// # Errors
-    /// When the transaction exceeds a limit of the cluster. Nothing was written.
+    /// Fails if the transaction exceeds a limit of the cluster. Nothing was written then.
     pub(crate) async fn write(
         &self,
         what: &str,
@@ -168,7 +168,8 @@ impl ProcessStore {
                 }
                 Fence::Session => self.client.transaction(),
             };
-            // With both guards, the cluster opens its reserve.
+            // With both the partition and the session guard, the cluster allows the quota's
+            // reserve.
             let transaction = match self.uses_reserve || matches!(fence, Fence::Session) {
                 true => transaction.guard_session(self.session),
                 false => transaction,
@@ -215,7 +216,8 @@ impl ProcessStore {
         Ok(())
     }
 
-    /// The values that [`Self::write_parts`] wrote below `networks/NETWORK/AREA/PROCESS/`, by their keys.
+    /// Reads the values that [`Self::write_parts`] wrote below `networks/NETWORK/AREA/PROCESS/`, by
+    /// their keys.
     pub(crate) async fn list_parts(&self, area: &str) -> BTreeMap<String, Vec<u8>> {
         let mut values: BTreeMap<String, Vec<u8>> = BTreeMap::new();
         for entry in self.list(area).await.entries {
@@ -258,13 +260,15 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     encoded.expect("numbers and bytes can be encoded").into()
 }
 
-/// None: the bytes are corrupt or incomplete. A corrupt length allocates at most a small multiple of the input.
+/// Decodes a value, or returns `None` if it is corrupt or incomplete. A corrupt length allocates at
+/// most a small multiple of the input.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     fn within<T: DeserializeOwned, const MAX: usize>(bytes: &[u8]) -> Option<T> {
         let config = bincode::config::standard().with_limit::<MAX>();
         Some(bincode::serde::decode_from_slice(bytes, config).ok()?.0)
     }
-    // The limit is a constant, and counts decoded sizes: a byte can stand for a number of 8.
+    // The limit must be a constant, and counts decoded sizes: one byte can decode to an 8-byte
+    // number.
     match bytes.len() >> 20 {
         0 => within::<T, { 8 << 20 }>(bytes),
         1..16 => within::<T, { 128 << 20 }>(bytes),

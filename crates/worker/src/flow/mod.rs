@@ -81,7 +81,6 @@ pub struct Flow {
     peers: BTreeMap<PeerId, usize>,
     steps: VecDeque<Step>,
     generations: u64,
-    /// The time last passed to [`Flow::set_time`].
     now_ms: u64,
     /// The total size of the messages that outlets retain.
     kept_bytes: u64,
@@ -513,7 +512,6 @@ impl Flow {
             let Some(outlet) = self.outlets.get_mut(next) else { continue };
             outlet.is_in_line = false;
             self.send_waiting(next);
-            // The outlet is still blocked, and has rejoined the end of the line.
             if self.outlets[next].is_in_line {
                 return;
             }

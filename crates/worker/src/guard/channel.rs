@@ -1,8 +1,9 @@
-//! The connection of a guard and its owner: a pair of sockets that keep messages apart.
+//! The socket pair between a guard and its owner.
 //!
-//! The guard's end is its standard input; the command's own standard input comes over it first. They
-//! are of the kind SEQPACKET: like datagrams, but whoever reads is told when the other end is gone.
-//! Invariant: sending never waits, so that neither can hold the other up.
+//! The guard's end is its standard input, and the first thing sent over it is the command's own
+//! standard input. The sockets are SEQPACKET: they keep message boundaries like datagrams, but a
+//! reader sees when the peer has closed. Invariant: sending never blocks, so neither side can stall
+//! the other.
 
 use std::{
     io::{self, IoSlice, IoSliceMut},
@@ -19,80 +20,80 @@ use rustix::net::{
 };
 use tokio::{io::Interest, net::UnixDatagram};
 
-/// The longest message. What is longer is cut off.
+/// Maximum message size. Longer messages are truncated.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// One end.
+/// One end of the socket pair.
 #[derive(Debug)]
 pub(super) struct Channel(UnixDatagram);
 
 impl Channel {
-    /// One end to keep, one to hand to a process. Call within a runtime.
+    /// Creates a pair: one end to keep, and one to pass to a child process. Call within a runtime.
     ///
     /// # Errors
-    /// When the operating system refuses.
+    /// Fails if the sockets cannot be created or registered.
     pub(super) fn pair() -> io::Result<(Self, OwnedFd)> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
         Ok((Self::new(ours)?, theirs))
     }
 
-    /// An end that was handed over.
+    /// Wraps an inherited end.
     ///
     /// # Errors
-    /// When it is none.
+    /// Fails if `end` cannot be registered with the runtime.
     pub(super) fn new(end: OwnedFd) -> io::Result<Self> {
         UnixDatagram::from_std(StdUnixDatagram::from(end)).map(Self)
     }
 
-    /// Sends a message.
+    /// Sends a message without blocking.
     ///
     /// # Errors
-    /// When the other end is gone, or has not read for very long.
+    /// Fails if the peer has closed, or has not read for so long that the buffer is full.
     pub(super) fn send(&self, text: &str) -> io::Result<()> {
         let bytes = text.as_bytes();
         let bytes = &bytes[..bytes.len().min(MESSAGE_BYTES_MAX)];
-        // Past the runtime, which would first wait to hear that there is room.
+        // Bypasses the runtime, which would first wait for a writability event.
         send(&self.0, bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT)?;
         Ok(())
     }
 
-    /// The next message; None when the other end is gone. May be given up and called again.
+    /// Returns the next message, or `None` once the peer has closed. Cancel safe.
     pub(super) async fn receive(&self) -> Option<String> {
         let mut bytes = [0; MESSAGE_BYTES_MAX];
         let received = match self.0.recv(&mut bytes).await {
-            // The other end was closed with something unread. That is told once, and before the
-            // messages that it had sent.
+            // The peer closed with unread data. The reset is reported once, before the messages
+            // that the peer had sent.
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {
                 self.0.recv(&mut bytes).await
             }
             received => received,
         };
         match received {
-            // A connection with an error is as good as none.
+            // Treat an error like a closed connection.
             Ok(0) | Err(_) => None,
             Ok(length) => Some(String::from_utf8_lossy(&bytes[..length]).into_owned()),
         }
     }
 
-    /// Sends an open file.
+    /// Sends a file descriptor.
     ///
     /// # Errors
-    /// When the operating system refuses.
+    /// Fails if `sendmsg` fails.
     pub(super) fn send_file(&self, file: BorrowedFd<'_>) -> io::Result<()> {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         let files = [file];
-        // The space was made for it.
+        // Cannot fail: the buffer is sized for one descriptor.
         control.push(SendAncillaryMessage::ScmRights(&files));
         sendmsg(&self.0, &[IoSlice::new(b"file")], &mut control, SendFlags::NOSIGNAL)?;
         Ok(())
     }
 
-    /// Takes the open file that was sent; None when none was.
+    /// Receives a file descriptor. Returns `None` if the message carries none.
     ///
     /// # Errors
-    /// When there is no other end.
+    /// Fails if `recvmsg` fails, such as when there is no peer.
     pub(super) async fn receive_file(&self) -> io::Result<Option<OwnedFd>> {
         let receive = || {
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

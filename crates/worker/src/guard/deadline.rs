@@ -1,4 +1,4 @@
-//! When a command is asked to end, and when it is killed. Pure: times in, signals out.
+//! Decides when a command gets SIGTERM and SIGKILL. Pure: times in, signals out.
 //!
 //! ```text
 //!   start              until - grace                 until
@@ -8,19 +8,19 @@
 //!            nobody extends it any more: at once ->|  | (grace from then, at most)
 //! ```
 //!
-//! Invariants: the deadline grows only by an extension; a signal is due once; after KILL there is
-//! nothing left to do. Times are those of one clock that runs while the machine sleeps.
+//! Invariants: the deadline grows only by an extension; each signal is due once; SIGKILL is final.
+//! All times are on one clock that keeps running while the machine is suspended.
 
 use std::time::Duration;
 
 use rustix::process::Signal;
 
-/// See the module.
+/// A command's deadline, and the signals already sent for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Deadline {
-    /// Nothing of the command may run at this time.
+    /// The time by which the whole command must be dead.
     until: Duration,
-    /// How long before that it is asked to end.
+    /// How long before `until` SIGTERM is sent.
     grace: Duration,
     stage: Stage,
 }
@@ -33,27 +33,28 @@ enum Stage {
 }
 
 impl Deadline {
-    /// A command that has not been started.
+    /// Creates the deadline of a command that has not started yet.
     pub(super) fn new(until: Duration, grace: Duration) -> Self {
         Self { until, grace, stage: Stage::Running }
     }
 
-    /// Whether a command may be started at all.
+    /// Returns whether the deadline is still ahead, so that the command may start.
     pub(super) fn may_start(&self, now: Duration) -> bool {
         now < self.until
     }
 
-    /// It may run until then. An earlier time than before changes nothing.
+    /// Extends the deadline to `until`. An earlier time is ignored.
     pub(super) fn extend(&mut self, until: Duration) {
         self.until = self.until.max(until);
     }
 
-    /// Nobody will extend it: it is asked to end now, and has no longer than the grace for that.
+    /// Shortens the deadline when the owner is gone: SIGTERM is due now, and SIGKILL within the
+    /// grace period.
     pub(super) fn abandon(&mut self, now: Duration) {
         self.until = self.until.min(now + self.grace);
     }
 
-    /// What is to be sent to the command by now.
+    /// Returns the signal that has become due, if any.
     pub(super) fn due(&mut self, now: Duration) -> Option<Signal> {
         let stage = if now >= self.until {
             Stage::Killed
@@ -73,7 +74,7 @@ impl Deadline {
         }
     }
 
-    /// When something is due next, if nothing is extended.
+    /// Returns when the next signal is due, unless the deadline is extended.
     pub(super) fn next(&self) -> Option<Duration> {
         match self.stage {
             Stage::Running => Some(self.until.saturating_sub(self.grace)),
@@ -82,7 +83,7 @@ impl Deadline {
         }
     }
 
-    /// Whether the command was asked to end, or killed, because its time was over.
+    /// Returns whether the deadline has caused a SIGTERM or SIGKILL.
     pub(super) fn ran_out(&self) -> bool {
         self.stage > Stage::Running
     }

@@ -18,64 +18,67 @@ use super::{
     process::Arguments,
 };
 
-/// This binary, also when another one is at its path by now.
+/// The running binary, even if the file at its path has been replaced.
 const THIS: &str = "/proc/self/exe";
 
-/// What is to be run, and for how long.
+/// The specification of a supervised command and its deadline.
 #[derive(Debug)]
 pub struct Guarded<'a> {
-    /// A program that begins with [`serve_if_guard`](super::serve_if_guard). None: this one.
+    /// The guard's program, whose `main` must begin with [`serve_if_guard`](super::serve_if_guard).
+    /// `None` means this program.
     pub binary: Option<&'a Path>,
     /// The program and its arguments.
     pub command: &'a [OsString],
-    /// What it finds in its environment, besides that of this process.
+    /// Environment variables to add to those of this process.
     pub environment: &'a [(&'a str, String)],
-    /// The control groups that it is to be in: their folders. It does not start if it cannot.
+    /// The directories of the control groups to join. The command does not start if joining fails.
     pub groups: &'a [PathBuf],
-    /// Until when it may run, by the boot clock, if that is not extended.
+    /// The initial deadline, on the boot clock. It can be extended.
     pub until: Duration,
-    /// How long before that it is asked to end.
+    /// How long before the deadline the command gets SIGTERM.
     pub grace: Duration,
-    /// Its standard input.
+    /// The command's standard input.
     pub stdin: BorrowedFd<'a>,
-    /// Its standard output.
+    /// The command's standard output.
     pub stdout: Stdio,
 }
 
-/// Times that suit a command whose owner holds something under a session.
+/// The timing for a command whose owner holds a lease (session).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// How long before the session's end the command is asked to end.
+    /// How long before the session expires the command gets SIGTERM.
     pub grace: Duration,
-    /// How often the guard is to be told until when the command may run.
+    /// How often the owner should extend the guard's deadline.
     pub told_every: Duration,
 }
 
 impl Pace {
-    /// For a session with this time to live.
+    /// Derives the timing from a session's TTL.
     #[must_use]
     pub fn of(ttl: Duration) -> Self {
         Self { grace: ttl / 4, told_every: (ttl / 20).max(Duration::from_millis(10)) }
     }
 }
 
-/// A command that runs under a guard. When this is dropped, or this process ends, the command is
-/// asked to end and killed within the grace.
+/// A handle to a supervised command. When it is dropped, or this process exits, the command gets
+/// SIGTERM, then SIGKILL within the grace period.
 #[derive(Debug)]
 pub struct Guard {
     process: Child,
     channel: Channel,
-    /// The command's process group, as long as the guard keeps its id from others.
+    /// The command's process group, for as long as the guard keeps its id from being reused.
     group: Option<Pid>,
-    /// What it said and nobody was told yet; the inner None: that it is gone.
+    /// An event that was received but not yet returned. An inner `None` means that the guard is
+    /// gone.
     heard: Option<Option<News>>,
 }
 
 impl Guard {
-    /// Starts a guard, which starts the command. Its standard error is that of this process.
+    /// Starts a guard, which starts the command. Standard error is inherited from this process.
     ///
     /// # Errors
-    /// When the guard cannot be started. That the command cannot is told by [`Guard::news`].
+    /// Fails if the guard cannot be started. A failure to start the command is reported by
+    /// [`Guard::news`].
     pub fn start(guarded: Guarded<'_>) -> io::Result<Self> {
         let (channel, theirs) = Channel::pair()?;
         channel.send_file(guarded.stdin)?;
@@ -95,7 +98,7 @@ impl Guard {
         Ok(Self { process, channel, group: None, heard: None })
     }
 
-    /// Lets the command run until then, by the boot clock.
+    /// Extends the command's deadline to `until`, on the boot clock.
     pub fn extend(&self, until: Duration) {
         self.tell(Order::Until(until));
     }
@@ -103,20 +106,20 @@ impl Guard {
     /// Sends a signal to the command's process group.
     pub fn signal(&self, signal: Signal) {
         self.tell(Order::Signal(signal));
-        // Not even a guard that was stopped is in the way of this one.
+        // Send SIGKILL directly too, in case the guard itself is stopped.
         if let (Signal::KILL, Some(group)) = (signal, self.group) {
             let _ = kill_process_group(group, signal);
         }
     }
 
     fn tell(&self, order: Order) {
-        // A guard that is gone is noticed by its news; one that does not read has been stopped, and
-        // kills at its deadline when it goes on.
+        // `news` detects a dead guard. A guard that does not read is stopped, and enforces its
+        // deadline when it resumes.
         let _ = self.channel.send(&order.to_string());
     }
 
-    /// What the guard says next. None: somebody has killed it; the command was killed, too. May be
-    /// given up and called again: what was heard is kept until it has been told.
+    /// Returns the guard's next event, or `None` if the guard was killed, in which case the command
+    /// has been killed too. Cancel safe: a received event is kept until it is returned.
     pub async fn news(&mut self) -> Option<News> {
         if self.heard.is_none() {
             let news = self.channel.receive().await.as_deref().and_then(News::parse);
@@ -131,25 +134,24 @@ impl Guard {
             None | Some(Some(News::Started(_) | News::Stopped(_))) => {}
             Some(None) => self.orphaned().await,
             Some(Some(News::Late | News::Failed(_) | News::Ended(_))) => {
-                // It has nothing left to do.
+                // The guard exits after a final event: reap it.
                 let _ = self.process.wait().await;
             }
         }
         self.heard.take().flatten()
     }
 
-    /// What the command writes to its standard output, if that was piped. The first time.
+    /// Takes the command's standard output, if it was piped. Later calls return `None`.
     pub fn stdout(&mut self) -> Option<ChildStdout> {
         self.process.stdout.take()
     }
 
-    /// The command's process group, from when the guard says that it was started until it says that
-    /// it has ended.
+    /// Returns the command's process group, between the guard's `Started` and `Ended` events.
     pub fn group(&self) -> Option<Pid> {
         self.group
     }
 
-    /// Kills a command without a guard, and waits until it is gone.
+    /// Kills a command whose guard has died, and waits until it is gone.
     async fn orphaned(&mut self) {
         let Some(group) = self.group else { return };
         while kill_process_group(group, Signal::KILL).is_ok()

@@ -1,55 +1,55 @@
-//! What a guard and its owner tell each other: one short text a message.
+//! The protocol between a guard and its owner: one short text per message.
 //!
-//! Pure. Both ends are the same binary, so there is no version.
+//! Pure. Both ends are the same binary, so the protocol is not versioned.
 
 use std::{fmt, process::ExitCode, time::Duration};
 
 use rustix::process::{Pid, Signal};
 
-/// From the owner.
+/// A message from the owner to the guard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
     /// The command may run until this time on the boot clock.
     Until(Duration),
-    /// Send this to the command's process group.
+    /// Send this signal to the command's process group.
     Signal(Signal),
 }
 
-/// From the guard.
+/// An event that the guard reports to its owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum News {
-    /// The command runs, in a process group of this id.
+    /// The command is running, in the process group with this id.
     Started(Pid),
-    /// It was stopped by this signal, and has not ended.
+    /// The command was stopped (suspended) by this signal, and has not exited.
     Stopped(Signal),
-    /// It was not started: its time was over before.
+    /// The command was not started, because its deadline had already passed.
     Late,
-    /// It could not be started.
+    /// The command could not be started, for this reason.
     Failed(String),
-    /// It has ended, and all of its process group with it.
+    /// The command has exited, and so has its whole process group.
     Ended(Ended),
 }
 
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ended {
-    /// By its own exit, or by a signal.
+    /// The exit code or the terminating signal.
     pub how: How,
-    /// Whether it was asked to end, or killed, because its time was over.
+    /// Whether the deadline caused a SIGTERM or SIGKILL.
     pub ran_out: bool,
 }
 
-/// How a process ended.
+/// The exit status of an OS process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum How {
-    /// With this exit code.
+    /// The process exited with this code.
     Exit(i32),
-    /// By this signal.
+    /// The process was terminated by this signal.
     Signal(i32),
 }
 
 impl How {
-    /// The exit code, as shells tell it.
+    /// Returns the exit code as shells report it: 128 plus the number for a signal.
     pub fn exit_code(self) -> ExitCode {
         let code = match self {
             Self::Exit(code) => code,
@@ -69,7 +69,7 @@ impl fmt::Display for Order {
 }
 
 impl Order {
-    /// Reads one; None: it is none.
+    /// Parses an order. Returns `None` if `text` is malformed.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (word, number) = text.split_once(' ')?;
         match word {
@@ -100,7 +100,7 @@ impl fmt::Display for News {
 }
 
 impl News {
-    /// Reads one; None: it is none.
+    /// Parses an event. Returns `None` if `text` is malformed.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (word, rest) = text.split_once(' ').unwrap_or((text, ""));
         match word {

@@ -1,4 +1,4 @@
-//! Commands of the operating system that must not run longer than something is held.
+//! Supervises OS commands that must not outlive a lease.
 //!
 //! ```text
 //!   owner (lease) -- until T, signals --> guard (deadline) -- TERM, KILL --> command
@@ -6,16 +6,17 @@
 //!                    end of the owner  -> TERM at once, KILL within the grace
 //! ```
 //!
-//! The owner holds the lease and says until when the command may run, by the boot clock; the guard
-//! is this binary, started again, and keeps that time whatever becomes of the owner: killed,
-//! stopped, starved, or asleep with the machine. So `main` begins with [`serve_if_guard`]; a program that does not do
-//! so gives the path of one that does, such as `quorate` ([`Guarded::binary`]).
+//! The owner holds the lease and sets the command's deadline, on the boot clock. The guard is a
+//! supervisor process, a second instance of this binary, that enforces the deadline even if the
+//! owner is killed, stopped, starved of CPU, or suspended with the machine. So `main` must begin
+//! with `serve_if_guard`; a program that does not do so gives the path of one that does, such as
+//! `quorate` ([`Guarded::binary`]).
 //!
-//! Invariants: nothing of the command's process group runs after the last time that the owner
-//! named, as long as the guard runs; and nothing of it is there any more when the guard says that
-//! the command has ended. A process that leaves the group on purpose (`setsid`) is not guarded.
+//! Invariants: as long as the guard runs, no member of the command's process group runs after the
+//! owner's last deadline; and none is left when the guard reports that the command has ended. A
+//! process that deliberately leaves the group (`setsid`) is not supervised.
 //!
-//! Must not know what is held: a lock, a partition.
+//! This module must not know what the lease is for, such as a lock or a partition.
 
 mod channel;
 mod deadline;

@@ -1,7 +1,7 @@
-//! The guard itself: a small process that does nothing but this.
+//! The guard itself: a small process that only supervises one command.
 //!
-//! One thread, no locks, nothing that waits for the owner: whatever becomes of the owner, the
-//! deadline is kept.
+//! It has one thread and no locks, and never blocks on the owner, so the deadline is enforced
+//! whatever happens to the owner.
 
 use std::{
     env,
@@ -36,17 +36,17 @@ use super::{
     message::{Ended, How, News, Order},
 };
 
-/// The first argument that makes a program a guard. Nobody types it.
+/// The internal first argument that makes a program run as a guard.
 const GUARD: &str = "__guard";
 
-/// What a guard is started with.
+/// The command-line arguments of a guard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Arguments {
-    /// Until when the command may run, by the boot clock.
+    /// The initial deadline, on the boot clock.
     pub(super) until: Duration,
-    /// How long before that it is asked to end.
+    /// How long before the deadline the command gets SIGTERM.
     pub(super) grace: Duration,
-    /// The control groups that the command is to be in.
+    /// The control groups that the command must join.
     pub(super) groups: Vec<PathBuf>,
     /// The command and its arguments.
     pub(super) command: Vec<OsString>,
@@ -62,7 +62,7 @@ impl Arguments {
         own.chain(self.command.iter().cloned()).collect()
     }
 
-    /// None: this is no guard.
+    /// Parses the arguments. Returns `None` if they are not those of a guard.
     fn parse(mut args: impl Iterator<Item = OsString>) -> Option<Self> {
         if args.next()? != GUARD {
             return None;
@@ -75,17 +75,18 @@ impl Arguments {
     }
 }
 
-/// Guards a command, if this program was started for that, and gives the code to exit with then. Call it first in `main`.
+/// Runs as a guard if this program was started as one, and returns the code to exit with. Otherwise
+/// returns `None`. Call it first in `main`.
 #[must_use]
 pub fn serve_if_guard() -> Option<ExitCode> {
     let arguments = Arguments::parse(env::args_os().skip(1))?;
-    // In one thread: it waits for few things, and there may be many of it.
+    // Single-threaded: a guard waits for few things, and there may be many guards.
     let runtime = Builder::new_current_thread().enable_all().build();
     let ran = runtime.and_then(|runtime| runtime.block_on(run(arguments)));
     Some(match ran {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // There is nobody else to tell.
+            // Standard error is the only place left to report this.
             let _ = writeln!(io::stderr(), "the supervisor process of a command failed: {error}");
             ExitCode::FAILURE
         }
@@ -94,7 +95,7 @@ pub fn serve_if_guard() -> Option<ExitCode> {
 
 /// Runs a command under a deadline.
 async fn run(arguments: Arguments) -> io::Result<()> {
-    // What is sent to everybody, such as by a service manager, is the owner's to pass on.
+    // Ignore broadcast signals, such as a service manager's. The owner decides what to forward.
     let _ignored = [
         signal(SignalKind::interrupt()),
         signal(SignalKind::terminate()),
@@ -112,7 +113,7 @@ async fn run(arguments: Arguments) -> io::Result<()> {
         tell(&owner, &News::Late);
         return Ok(());
     }
-    // What it starts is where it is itself.
+    // The guard joins the control groups itself, and the command inherits them.
     let join = |group: &PathBuf| fs::write(group.join("cgroup.procs"), "0");
     let joined = arguments.groups.iter().try_for_each(join);
     let started = joined.and_then(|()| Group::start(&arguments.command, stdin));
@@ -130,7 +131,7 @@ async fn run(arguments: Arguments) -> io::Result<()> {
     Ok(())
 }
 
-/// Until the command has ended.
+/// Enforces the deadline and the owner's orders until the command exits.
 async fn guard(
     group: &Group,
     deadline: &mut Deadline,
@@ -169,14 +170,14 @@ async fn guard(
     }
 }
 
-/// An owner that is gone, or does not read, is not told.
+/// Sends an event, best effort: the owner may be gone, or not reading.
 fn tell(owner: &Channel, news: &News) {
     let _ = owner.send(&news.to_string());
 }
 
-/// Fires at a time of the boot clock, also when the machine slept meanwhile.
+/// A `timerfd` on the boot clock, which also counts the time that the machine is suspended.
 ///
-/// Read like a pipe, which is what the runtime has for files that are waited for.
+/// It is wrapped as a pipe, which is the runtime's type for pollable file descriptors.
 struct Timer(pipe::Receiver);
 
 impl Timer {
@@ -186,9 +187,9 @@ impl Timer {
         pipe::Receiver::from_owned_fd_unchecked(timer).map(Self)
     }
 
-    /// Sets it to a time, or stops it.
+    /// Arms the timer for an absolute time, or disarms it.
     fn set(&self, at: Option<Duration>) {
-        // Zero would stop it.
+        // Zero would disarm the timer.
         let at = at.map_or(Duration::ZERO, |at| at.max(Duration::from_nanos(1)));
         let it_value = Timespec::try_from(at).unwrap_or(Timespec { tv_sec: i64::MAX, tv_nsec: 0 });
         let it_interval = Timespec { tv_sec: 0, tv_nsec: 0 };
@@ -198,7 +199,7 @@ impl Timer {
     }
 
     async fn fired(&mut self) {
-        // However it ends, the deadline is looked at.
+        // The deadline is rechecked whatever the result.
         let _ = self.0.read(&mut [0; 8]).await;
     }
 }

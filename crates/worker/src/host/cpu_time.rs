@@ -1,15 +1,15 @@
-//! How much this program computes.
+//! Measures the CPU time of this program.
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The time that all threads of this program have used of the cores, since it was asked for last.
+/// A meter of the CPU time used by all threads of this program.
 #[derive(Debug, Default)]
 pub(super) struct CpuTime {
     told_us: u64,
 }
 
 impl CpuTime {
-    /// In microseconds.
+    /// Returns the CPU time since the last call, in microseconds.
     pub(super) fn take(&mut self) -> u64 {
         let now = clock_gettime(ClockId::ProcessCPUTime);
         let parts = [(now.tv_sec, 1_000_000), (now.tv_nsec / 1_000, 1)];

@@ -1,8 +1,9 @@
-//! Lets processes finish their messages before they move or the worker stops.
+//! Drains processes before they move or the worker stops.
 //!
-//! When `move_max` is over, the processes are paused: calls that can be cancelled are, and every result that exists is
-//! committed and acknowledged, so that it is not produced again. A call that cannot be cancelled is waited for, and its
-//! downstream messages get more time. Its process stays paused, which bounds the number of such rounds.
+//! When `move_max` has elapsed, the processes are paused: cancellable calls are cancelled, and
+//! every existing result is committed and acknowledged, so that it is not produced again. A call
+//! that cannot be cancelled is awaited, and its downstream messages get more time. Its process
+//! stays paused, which bounds the number of such rounds.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -21,7 +22,7 @@ use crate::{
 
 /// How often paused processes are checked.
 const POLL: Duration = Duration::from_millis(10);
-/// How long committing the last results may take, and acknowledging them.
+/// The time allowed for committing the last results, and for acknowledging them.
 const REPORT_MAX: Duration = Duration::from_secs(1);
 /// A call that returns this long after the pause is late: its downstream messages get more time.
 const LATE: Duration = Duration::from_millis(100);
@@ -33,12 +34,13 @@ struct Draining {
     name: ProcessName,
     pause: Arc<Pause>,
     partition: watch::Receiver<OwnedPartition>,
-    /// How long after the last pause it was still in a call.
+    /// How long after the last pause the process was still in a call.
     overrun: Duration,
     stays_paused: bool,
 }
 
-/// Lets processes take nothing new. The future waits until they have finished the rest, or have had their time.
+/// Stops the sources among `running`. The returned future closes the inlets, and waits until the
+/// in-flight messages are finished or time runs out.
 pub(super) fn drain(
     running: &[&Running],
     flow: SharedFlow,
@@ -73,7 +75,7 @@ pub(super) fn drain(
             }
             time = overrun.min(max) + REPORT_MAX;
         }
-        // A sender that does not confirm redelivers what it has not heard of.
+        // A sender that does not confirm redelivers the messages whose acknowledgement it missed.
         if timeout(REPORT_MAX, confirm(&flow, &ids, Flow::is_confirmed)).await.is_err() {
             // A caller that has not reconnected by now has most likely ended.
             let others = confirm(&flow, &ids, Flow::is_confirmed_except_by_lost_callers);
@@ -115,7 +117,7 @@ async fn finish(
 ) {
     let mut sources_end = pin!(async move {
         for mut source in sources {
-            // An error: it has ended.
+            // An error means that the source has ended.
             while source.changed().await.is_ok() {}
         }
     });
@@ -128,7 +130,8 @@ async fn finish(
     flow.moving(|flow| flow.is_idle(ids)).await;
 }
 
-/// Asks the senders to confirm that they have heard what is finished, and waits until enough of them have.
+/// Asks the senders to confirm that they have received all acknowledgements, and waits until
+/// `is_enough` holds.
 async fn confirm(flow: &SharedFlow, ids: &[ProcessId], is_enough: fn(&Flow, &[ProcessId]) -> bool) {
     let is_confirmed = |flow: &mut Flow| {
         flow.confirm(ids);

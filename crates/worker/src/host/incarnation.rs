@@ -1,4 +1,4 @@
-//! A worker under one session: what it owns runs, what it loses stops.
+//! A worker under one session: runs the partitions that it owns, and stops those that it loses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,22 +43,22 @@ use crate::{
     suspension::Suspensions,
 };
 
-/// How many events of watches may wait.
+/// Capacity of the event queues.
 const EVENTS_MAX: usize = 64;
-/// How often callers are looked for that are gone.
+/// How often disconnected callers are cleaned up.
 const CALLERS_EVERY: Duration = Duration::from_secs(30);
-/// How often the flow is told what time it is: so exactly the age of messages is known.
+/// How often the flow's clock is updated, which is the resolution of message ages.
 const CLOCK_EVERY: Duration = Duration::from_millis(100);
 /// How often processes and links are checked for problems.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long messages may wait for an edge to open: longer than a failover with the default session.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(18);
-/// How soon the cluster is asked again after an error.
+/// Delay before a request to the cluster is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// How long the cluster may deny this worker before it exits: a rotated token file is read within 5 s.
 const DENIED_MAX: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// The state of a worker for the lifetime of one session.
 pub(super) struct Incarnation {
     own: PeerId,
     client: Client,
@@ -68,12 +68,11 @@ pub(super) struct Incarnation {
     directory: Directory,
     /// By network. Computed only when a definition changes, since it traverses the whole network.
     placements: BTreeMap<Name, Placements>,
-    /// What this worker owns.
     owned: BTreeMap<PartitionId, Owned>,
     running: BTreeMap<ProcessName, Running>,
-    /// Components that were asked for and are not known here.
+    /// Processes already reported as having a component that this worker lacks.
     unknown: BTreeSet<ProcessName>,
-    /// Partitions that wait for what their pool is to grant them.
+    /// Partitions that wait for a grant from their pool.
     waiting: BTreeSet<PartitionId>,
     suspensions: Suspensions,
     peers: Peers,
@@ -90,11 +89,11 @@ pub(super) struct Incarnation {
 /// A partition that this worker owns.
 struct Owned {
     partition: OwnedPartition,
-    /// While it is about to move: waits until what it has begun is finished.
+    /// The task that drains the partition before a move.
     move_task: Option<AbortOnDropHandle<()>>,
 }
 
-/// A partition has finished what it had begun, or has had enough time for it.
+/// A partition that has drained, or has run out of time for it.
 type Drained = (PartitionId, Epoch);
 
 impl Incarnation {
@@ -169,10 +168,11 @@ impl Incarnation {
         Ok(incarnation)
     }
 
-    /// Runs until the session is lost (false), or the worker is to end (true) and has let go of everything.
+    /// Runs until the session is lost (false), or `end` completes and all processes have stopped
+    /// (true).
     ///
     /// # Errors
-    /// When its access was revoked. Everything has stopped.
+    /// Fails if the worker's access was revoked. All processes have stopped by then.
     pub(super) async fn run(
         &mut self,
         ownership: &mut Ownership,
@@ -242,7 +242,7 @@ impl Incarnation {
                 Feed::of_network(&id.network).into_iter().for_each(|feed| self.watch(feed));
                 let before = self.owned.insert(id.clone(), Owned { partition, move_task: None });
                 if let Some(task) = before.and_then(|before| before.move_task) {
-                    // It must not close inlets after they were reopened.
+                    // The drain must not close inlets after they were reopened.
                     task.abort();
                     let _ = task.await;
                     self.stay(&id).await;
@@ -304,7 +304,7 @@ impl Incarnation {
         self.reports.send(&self.directory, &self.own, &self.peers);
     }
 
-    /// Stops what has finished and moves, and releases it.
+    /// Stops the processes of a drained partition, and releases it.
     async fn let_go(
         &mut self,
         (id, epoch): Drained,
@@ -318,7 +318,7 @@ impl Incarnation {
         ownership.release(&partition);
     }
 
-    /// Makes what runs of a network what is to run.
+    /// Reconciles the running processes of a network with those that should run here.
     async fn sync(&mut self, network: &Name, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
         let mut wanted: BTreeMap<ProcessName, OwnedPartition> = BTreeMap::new();
         for owned in self.owned.values().filter(|it| it.partition.id().network == *network) {
@@ -329,9 +329,9 @@ impl Incarnation {
         }
         wanted.retain(|name, _| self.suspensions.allows(name));
         let is_over = |name: &ProcessName, running: &Running| {
-            // What a pool has taken back does not go on.
+            // A partition whose grant was revoked must stop.
             let is_taken_back = self.directory.lost_grant(&running.partition());
-            // A component that is configured otherwise begins anew.
+            // A process whose setup has changed restarts.
             let is_other = self.directory.setup(name).is_some_and(|now| now != running.setup);
             !wanted.contains_key(name) || is_other || is_taken_back || running.has_crashed()
         };
@@ -359,7 +359,7 @@ impl Incarnation {
         self.call_peers();
     }
 
-    /// A network's suspension has begun, advanced or ended.
+    /// Reacts to a network's suspension beginning, advancing or ending.
     async fn obey(
         &mut self,
         network: &Name,
@@ -367,7 +367,7 @@ impl Incarnation {
         tell: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
         if has_ended {
-            // Something runs only after a pause, or a drain that was cancelled.
+            // Processes are still running only after a pause, or a cancelled drain.
             let rest = self.running.keys().filter(|name| name.network == *network).cloned();
             self.stop(rest.collect(), tell).await;
             // The definition may have changed, and the old watches may not have reported that yet.
@@ -383,7 +383,7 @@ impl Incarnation {
         self.placements.remove(network);
     }
 
-    /// Starts a process that is to run here, or connects it anew.
+    /// Starts a process that should run here, or rewires it if it is running.
     fn run_process(
         &mut self,
         name: &ProcessName,
@@ -394,7 +394,7 @@ impl Incarnation {
         let Some(placements) = self.placements.get(&name.network) else { return };
         let mut wiring = view.wiring;
         if view.partition != *partition.id() {
-            // One of the two has not heard of a change yet.
+            // Either the directory or the ownership watch is lagging.
             return;
         }
         wiring.epoch = partition.epoch();
@@ -446,7 +446,8 @@ impl Incarnation {
         tell(WorkerEvent::Started { network, process, component });
     }
 
-    /// Whether the process still runs here as it was before a reshard: the events of its partitions come one by one.
+    /// Returns whether a shard from before a reshard still runs here: partition events arrive one
+    /// by one.
     fn runs_former_shard(&self, name: &ProcessName) -> bool {
         let (logical, is_replaced) = (name.logical(), replaced_by(&name.process));
         let ids = self.running.range(&logical..).take_while(|(it, _)| {
@@ -497,14 +498,14 @@ impl Incarnation {
         }
     }
 
-    /// A partition is to go to another worker: what it has begun may be finished first.
+    /// Starts to drain a partition that will move to another worker.
     fn prepare_move(&mut self, partition: OwnedPartition) {
         let id = partition.id().clone();
         let drain = self.drain(self.running.values().filter(|it| it.partition() == id).collect());
         let (drained, tell) = ((id.clone(), partition.epoch()), self.drained.0.clone());
         let task = tokio::spawn(async move {
             drain.await;
-            // Nobody listens: the worker is over.
+            // Fails only if the worker has stopped.
             let _ = tell.send(drained).await;
         });
         let move_task = Some(AbortOnDropHandle::new(task));
@@ -515,7 +516,7 @@ impl Incarnation {
         drain(&running, self.surroundings.flow.clone(), self.limits.move_max)
     }
 
-    /// A partition that was about to move stays.
+    /// Cancels the move of a partition.
     async fn stay(&mut self, id: &PartitionId) {
         let of_it = self.running.iter().filter(|(_, it)| it.partition() == *id);
         let (sources, others): (Vec<_>, Vec<_>) = of_it.partition(|(_, it)| it.is_source);
@@ -523,11 +524,11 @@ impl Incarnation {
         let others: Vec<ProcessId> = others.into_iter().map(|(_, it)| it.id).collect();
         let sources: Vec<ProcessName> = sources.into_iter().map(|(name, _)| name.clone()).collect();
         self.surroundings.flow.with(|flow| flow.cancel_move(&others));
-        // They have stopped, and begin anew where they are.
+        // The sources have stopped reading. They restart from their stored offsets.
         self.stop(sources, &mut |_| {}).await;
     }
 
-    /// Calls those who own what processes of this worker send to.
+    /// Maintains links to the workers that own the receivers of local processes.
     fn call_peers(&mut self) {
         let mut wanted = BTreeMap::new();
         for name in self.running.keys() {
@@ -548,7 +549,7 @@ impl Incarnation {
         self.watches.entry(feed).or_insert_with_key(|feed| follow(client, feed, tell));
     }
 
-    /// The worker ends: what it has begun may be finished, then everything stops.
+    /// Shuts down gracefully: drains all processes, then stops them.
     async fn leave(&mut self, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
         self.owned.values_mut().for_each(|owned| owned.move_task = None);
         // As one group, so that messages still pass between its own partitions.
@@ -564,7 +565,8 @@ impl Incarnation {
     }
 }
 
-/// Retries: an outage or a pause right after registering must not end the worker.
+/// Fetches the cluster id. Retries, since an outage or pause right after registering must not end
+/// the worker.
 async fn cluster_id(client: &Client) -> Result<ClusterId, Error> {
     loop {
         match client.list_workers().await {

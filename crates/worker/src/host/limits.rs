@@ -1,4 +1,4 @@
-//! The bounds of a worker, each with its name, its default and what it stands for.
+//! The limits of a worker, each with its name, default and description.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use quorate_core::{amount, duration};
 
 use crate::flow::{FlowLimits, WindowLimits};
 
-/// How a limit is written.
+/// The syntax of a limit's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unit {
     Number,
@@ -16,7 +16,7 @@ enum Unit {
 
 macro_rules! define_limits {
     ($($(#[doc = $doc:literal])+ $name:ident: $type:ty = $default:expr, $text:literal, $unit:ident, $min:literal..=$max:literal, $to:expr;)+) => {
-        /// Bounds of a worker.
+        /// The configurable limits of a worker.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub struct WorkerLimits {
             $($(#[doc = $doc])+ pub $name: $type,)+
@@ -29,14 +29,16 @@ macro_rules! define_limits {
         }
 
         impl WorkerLimits {
-            /// The limits: each with its default and what it bounds.
+            /// All limits, as name, default and description.
             pub const ALL: &[(&str, &str, &str)] =
                 &[$((stringify!($name), $text, concat!($($doc),+)),)+];
 
-            /// Sets a limit to what a person has written: a number, bytes as `64MiB`, a time as `5s`.
+            /// Sets a limit from text: a number, a size such as `64MiB`, or a duration such as
+            /// `5s`.
             ///
             /// # Errors
-            /// What is wrong with the name or the value.
+            /// Fails with an explanation if the name is unknown, or the value is malformed or out
+            /// of range.
             pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
                 match name {
                     $(stringify!($name) => {
@@ -109,8 +111,8 @@ fn read(unit: Unit, text: &str, min: u64, max: u64) -> Result<u64, String> {
 }
 
 impl WorkerLimits {
-    /// The largest message that a source or process may emit. Release 0.1 did not check this, and its links carried 16 MiB
-    /// by default, so the default does not refuse those.
+    /// Returns the largest message size that a source or process may emit. Release 0.1 did not
+    /// check this, and its links carried 16 MiB by default, so the default still allows that.
     pub(super) fn emitted_bytes_max(&self) -> usize {
         let is_default = self.message_bytes_max == Self::default().message_bytes_max;
         if is_default { 16 << 20 } else { self.message_bytes_max }

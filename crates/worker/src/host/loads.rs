@@ -12,10 +12,10 @@ use crate::{
     shared_flow::SharedFlow,
 };
 
-/// Of how many processes one call reports, unless one partition has more.
+/// Maximum number of processes in one throughput report, unless a single partition has more.
 const REPORTED_MAX: usize = 1_000;
 
-/// See the module.
+/// The periodic reporter of loads and throughput.
 pub(super) struct Loads {
     client: Client,
     own: PeerId,
@@ -31,7 +31,8 @@ impl Loads {
         Self { client, own, flow, loads_at: Instant::now(), cpu, measured }
     }
 
-    /// Reports how busy processes and partitions are: a partition is as busy as its busiest process.
+    /// Reports the utilization of the worker, its partitions and its connections. A partition is as
+    /// busy as its busiest process.
     pub(super) fn report(&mut self, running: &mut BTreeMap<ProcessName, Running>) {
         let took = std::mem::replace(&mut self.loads_at, Instant::now()).elapsed();
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
@@ -44,14 +45,14 @@ impl Loads {
             *known = load.max(*known);
             *(if running.is_command { &mut commands_us } else { &mut own_us }) += busy_us;
         }
-        // Who waits for others while it works leaves the cores free.
+        // A handler that awaits counts as busy but uses no CPU, so cap the sum at the CPU time.
         let all_us = own_us.min(self.cpu.take()) + commands_us;
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
         let mut loads: Vec<_> =
             partitions.into_iter().map(|(id, load)| (LoadId::Partition(id), load)).collect();
         let own = LoadId::Worker(self.own.worker.clone());
         loads.push((own, ppm(all_us, took_us.saturating_mul(cores))));
-        // Apart from the others: coordinators of an older release refuse those of connections.
+        // Sent separately: coordinators of an older release reject connection loads.
         for loads in [loads, self.connection_loads()].into_iter().filter(|it| !it.is_empty()) {
             let report = self.client.report_loads(self.own.session, loads);
             tokio::spawn(async move {
@@ -63,7 +64,6 @@ impl Loads {
         self.report_throughput(running);
     }
 
-    /// Reports what went through processes.
     fn report_throughput(&mut self, running: &BTreeMap<ProcessName, Running>) {
         let stats = self.flow.with(|flow| flow.process_stats().collect::<Vec<_>>());
         let sample = |stats: ProcessStats| {
@@ -90,7 +90,7 @@ impl Loads {
         }
     }
 
-    /// How much of their windows connections have taken that go to other partitions.
+    /// Returns the window utilization of the connections between different partitions, in ppm.
     fn connection_loads(&self) -> Vec<(LoadId, u64)> {
         let connections = self.flow.with(|flow| flow.connection_stats());
         let across = connections.into_iter().filter(|(name, _)| name.from != name.to);

@@ -6,8 +6,8 @@
 //!   directory (who has what) --+
 //! ```
 //!
-//! An [`Incarnation`] is the worker under one session. When the session is lost everything of it stops, and the next one begins
-//! with nothing.
+//! An [`Incarnation`] is the worker under one session. When the session is lost, all its processes
+//! stop, and the next incarnation starts empty.
 
 mod cpu_time;
 mod drain;
@@ -49,38 +49,41 @@ use crate::{
     process::Watchdog,
 };
 
-/// How soon it is tried again after an error.
+/// Delay before registration is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// How a worker runs.
+/// The configuration of a worker.
 #[derive(Debug, Clone)]
 pub struct WorkerOptions {
-    /// Where it listens for other workers and callers.
+    /// The address on which to listen for other workers and callers.
     pub listen: SocketAddr,
-    /// Where they reach it, `host:port`. None: where it listens.
+    /// The advertised address, `host:port`. `None` means the listening address.
     pub address: Option<String>,
-    /// What it can give. What it does not name is not limited.
+    /// The resources that the worker offers. Unlisted resources are unlimited.
     pub capacity: Resources,
-    /// What placement may ask for.
+    /// Labels that placement rules can select.
     pub labels: BTreeMap<String, String>,
-    /// Its session: after how long others get its partitions when it is lost.
+    /// The worker's session (lease). Its TTL is how long after a failure other workers get the
+    /// partitions.
     pub session: SessionOptions,
-    /// Its bounds.
+    /// The worker's limits.
     pub limits: WorkerLimits,
-    /// Whether this program ends when a process does not stop whose partition others may have: its code goes on without ever
-    /// waiting. False: it is only logged, and may act beside its successor.
+    /// Whether to abort this program if a handler that never yields keeps running after other
+    /// workers may own its partition. If false, this is only logged, and the handler may run
+    /// concurrently with its successor.
     pub aborts_when_stuck: bool,
-    /// Where `/metrics` is, for Prometheus. None: nowhere.
+    /// The address on which to serve `/metrics` for Prometheus. `None` disables it.
     pub metrics: Option<SocketAddr>,
-    /// The control group in which groups are made that limit the CPU and memory of commands, such as
-    /// `system.slice/quorate-worker.service`. None: they are not limited.
+    /// The parent of the control groups that limit the CPU and memory of commands, such as
+    /// `system.slice/quorate-worker.service`. `None` means no limits.
     pub control_group: Option<PathBuf>,
-    /// Whether others must connect with TLS. None: if the client's certificate is one to serve with.
+    /// Whether inbound links require TLS. If `None`, they do if the client has a server
+    /// certificate.
     pub secures_links: Option<bool>,
 }
 
 impl WorkerOptions {
-    /// One that listens there, with the defaults.
+    /// Returns the default options, listening on `listen`.
     #[must_use]
     pub fn new(listen: SocketAddr) -> Self {
         Self {
@@ -98,84 +101,84 @@ impl WorkerOptions {
     }
 }
 
-/// What a worker tells while it runs.
+/// An event that a running worker reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WorkerEvent {
-    /// Its metrics are there, under `/metrics`.
+    /// The worker is serving its metrics at `/metrics`.
     ShowsMetrics {
-        /// Where.
+        /// The bound address of the metrics server.
         address: SocketAddr,
     },
-    /// It is registered, and reached at this address.
+    /// The worker has registered with the cluster.
     Registered {
-        /// Where others reach it.
+        /// The advertised address.
         address: String,
     },
-    /// Its session is lost: everything has stopped, and it registers anew.
+    /// The session is lost: all processes have stopped, and the worker registers again.
     SessionLost,
-    /// A process runs here from now on.
+    /// A process has started on this worker.
     Started {
-        /// The network.
+        /// The network of the process.
         network: Name,
-        /// The process.
+        /// The name of the process.
         process: Name,
-        /// What runs.
+        /// The component that the process runs.
         component: String,
     },
-    /// A process runs here no more.
+    /// A process has stopped on this worker.
     Stopped {
-        /// The network.
+        /// The network of the process.
         network: Name,
-        /// The process.
+        /// The name of the process.
         process: Name,
     },
-    /// A partition starts once its pool has granted what it needs.
+    /// A partition cannot start until its pool has granted the resources that it needs.
     WaitsForGrant {
-        /// The partition.
+        /// The waiting partition.
         partition: PartitionId,
     },
     /// A process cannot run here: the worker does not know its component.
     UnknownComponent {
-        /// The network.
+        /// The network of the process.
         network: Name,
-        /// The process.
+        /// The name of the process.
         process: Name,
-        /// What would run.
+        /// The missing component.
         component: String,
     },
 }
 
-/// A worker cannot go on.
+/// A fatal error of a worker.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkerError {
-    /// It cannot listen.
+    /// The worker cannot listen on an address.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Where.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// It cannot start the thread that watches over its processes.
+    /// The watchdog thread cannot be started.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
-    /// The commands of processes cannot be limited.
+    /// The control groups that limit commands cannot be set up.
     #[error(transparent)]
     ControlGroup(#[from] ControlGroupError),
-    /// Its links cannot be secured.
+    /// TLS cannot be set up for links.
     #[error(transparent)]
     Security(#[from] TlsError),
-    /// Its links are to be secured, and it has nothing to do that with.
+    /// Links require TLS, but the worker has no server certificate.
     #[error("links with TLS require a server certificate")]
     NoCertificate,
-    /// The cluster refuses it.
+    /// The cluster rejects the worker.
     #[error(transparent)]
     Cluster(#[from] Error),
 }
 
-/// Runs processes of networks. See the module.
+/// A worker: registers with a cluster, and runs the processes of the partitions that it owns.
 #[derive(Debug)]
 pub struct Worker {
     client: Client,
@@ -185,18 +188,20 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// A worker that runs these components under a name of its own.
+    /// Creates a worker that can run `components`. `name` must be unique in the cluster.
     #[must_use]
     pub fn new(client: Client, name: Name, options: WorkerOptions, components: Components) -> Self {
         Self { client, name, options, components }
     }
 
-    /// Runs until `end`. Then its partitions move to others, and it leaves. `tell` hears what happens. If the cluster is
-    /// restored or recovered, it stops its processes and registers there.
+    /// Runs until `end` completes, then hands its partitions to other workers and leaves the
+    /// cluster. Reports events to `tell`. If the cluster is restored or recovered, stops its
+    /// processes and registers there again.
     ///
     /// # Errors
-    /// When it cannot listen, or the cluster refuses it: another worker with this name lives, or its access was revoked.
-    /// With reason `WRONG_CLUSTER` when a cluster that is not a restored one responds at its endpoints.
+    /// Fails if the worker cannot listen, or the cluster rejects it: another live worker has this
+    /// name, or its access was revoked. Fails with reason `WRONG_CLUSTER` if another cluster, not a
+    /// restored one, responds at its endpoints.
     pub async fn run(
         self,
         end: impl Future<Output = ()> + Send,
@@ -214,7 +219,8 @@ impl Worker {
         let own = |it: &Client| it.own_partitions(&name, profile.clone(), options.session.clone());
         let mut ownership = own(&client);
         let mut end = std::pin::pin!(end);
-        // A name is free when its last session has ended, which may be this worker's own.
+        // A name is free once its last session has ended, which may be that of this worker's
+        // previous run.
         let mut refused_since = None;
         loop {
             let event = tokio::select! {
@@ -274,21 +280,23 @@ async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, std::net::TcpListe
     Ok((listener.local_addr()?, listener.into_std()?))
 }
 
-/// A client of the restored cluster that has responded to `client`. None: the other cluster is not a restored one.
+/// Returns a client for the restored cluster that responded to `client`, or `None` if the other
+/// cluster is not a restored one.
 fn follow_restore(client: &Client) -> Option<Client> {
     let successor = Successor::seen_by(client)?;
     tracing::warn!("the cluster was restored; registering again");
     Some(successor.client(client))
 }
 
-/// Whether an outage caused the error. One that outlasts the TTL also ends the session that was to be registered.
+/// Returns whether an outage caused the error. An outage longer than the TTL also expires the
+/// session being registered.
 fn may_register_later(error: &quorate_client::Error) -> bool {
     error.is_retryable()
         || error.kind() == quorate_client::ErrorKind::OutcomeUnknown
         || error.reason() == Some(Reason::SessionExpired)
 }
 
-/// What it registers with.
+/// Builds the profile with which the worker registers.
 fn profile(
     options: &WorkerOptions,
     components: &Components,
@@ -304,7 +312,7 @@ fn profile(
     }
 }
 
-/// Its own labels, and those that say what it can do.
+/// Returns the configured labels, plus those that advertise the protocol and the components.
 fn labels(options: &WorkerOptions, components: &Components) -> BTreeMap<String, String> {
     let mut labels = options.labels.clone();
     if labels.len() < quorate_core::label::LABELS_MAX {
@@ -315,7 +323,7 @@ fn labels(options: &WorkerOptions, components: &Components) -> BTreeMap<String, 
     labels
 }
 
-/// What limits its commands, if anything is to.
+/// Opens the control groups for commands, if configured.
 fn control_groups(
     options: &WorkerOptions,
     worker: &Name,
@@ -325,7 +333,7 @@ fn control_groups(
     opened.transpose()
 }
 
-/// How links to a worker are accepted.
+/// Builds the acceptor for inbound links, with or without TLS.
 fn acceptor(security: &Security, secures: Option<bool>) -> Result<Acceptor, WorkerError> {
     let certificates =
         security.certificates().filter(|it| secures.unwrap_or_else(|| can_serve(it)));
@@ -347,7 +355,7 @@ fn acceptor(security: &Security, secures: Option<bool>) -> Result<Acceptor, Work
     }
 }
 
-/// Serves metrics where somebody wants them.
+/// Serves metrics, if an address is configured.
 async fn show(
     metrics: &WorkerMetrics,
     address: Option<SocketAddr>,

@@ -1,4 +1,4 @@
-//! Links to the workers that own what processes of this worker send to.
+//! Outbound links to the workers that own the receivers of this worker's processes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,31 +20,31 @@ use crate::{
     shared_flow::SharedFlow,
 };
 
-/// The first pause before a peer is called again, and the longest. A worker that has just been granted a partition may not
-/// listen yet.
+/// The minimum and maximum reconnect backoff. A worker that has just been granted a partition may
+/// not be listening yet.
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// The longest pause after a refusal, which may concern only one of the link's networks.
+/// The maximum backoff after a refusal, which may concern only one of the link's networks.
 const REFUSED_RETRY_MAX: Duration = Duration::from_secs(1);
-/// A sender is denied when all its attempts were for this long.
+/// A sender counts as denied once all its attempts have been denied for this long.
 const DENIED_AFTER: Duration = Duration::from_secs(2);
-/// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A link is failing when it has kept breaking for this long, and has recovered when it has held for the second time.
+/// A link is failing once it has kept breaking for `FAILING_AFTER`, and has recovered once it has
+/// stayed up for `RECOVERED_AFTER`.
 const FAILING_AFTER: Duration = Duration::from_secs(10);
 const RECOVERED_AFTER: Duration = Duration::from_secs(12);
 
-/// How a link is doing.
+/// The state of an outbound link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LinkState {
-    /// It carries messages.
+    /// The link carries messages.
     Up,
-    /// It does not, for this reason.
+    /// The link is down, for this reason.
     Broken(String),
 }
 
-/// See the module.
+/// The outbound links of a worker or caller, each kept up by a reconnecting task.
 #[derive(Debug)]
 pub(crate) struct Peers {
     flow: SharedFlow,
@@ -57,7 +57,7 @@ pub(crate) struct Peers {
 struct States {
     all: Mutex<BTreeMap<PeerId, LinkState>>,
     outages: Mutex<BTreeMap<PeerId, Outage>>,
-    /// With the latest cause.
+    /// The recent denials by each peer, with the latest cause.
     denials: Mutex<BTreeMap<PeerId, (Denials, String)>>,
     changed: Notify,
 }
@@ -70,12 +70,12 @@ struct Outage {
     why: String,
 }
 
-/// What is wrong with the links.
+/// A view of the links' failures.
 #[derive(Debug, Clone)]
 pub(crate) struct LinkHealth(Arc<States>);
 
 impl LinkHealth {
-    /// Why a link is down at this moment.
+    /// Returns why a link is currently down, if one is.
     pub(crate) fn broken(&self) -> Option<String> {
         self.0.all.lock().iter().find_map(|(peer, state)| match state {
             LinkState::Up => None,
@@ -83,14 +83,14 @@ impl LinkHealth {
         })
     }
 
-    /// Why a worker keeps denying this sender, if one does.
+    /// Returns why a worker keeps denying this sender, if one does.
     pub(crate) fn denied(&self) -> Option<String> {
         let all = self.0.denials.lock();
         let (peer, (_, why)) = all.iter().find(|(_, (it, _))| it.have_lasted(DENIED_AFTER))?;
         Some(format!("cannot send to worker {}: {why}", peer.worker))
     }
 
-    /// The links that stay down or keep breaking, with the latest cause.
+    /// Returns the links that stay down or keep breaking, with the latest cause.
     pub(crate) fn failing(&self) -> BTreeMap<PeerId, String> {
         let mut outages = self.0.outages.lock();
         outages.retain(|_, it| it.last.elapsed() < RECOVERED_AFTER);
@@ -123,7 +123,7 @@ impl Peers {
         Self { flow, identity, tasks: BTreeMap::new(), states: Arc::default() }
     }
 
-    /// Keeps links to these, with their addresses, and to no others.
+    /// Keeps links to exactly the peers in `wanted`, at the given addresses.
     pub(crate) fn set(&mut self, wanted: BTreeMap<PeerId, String>) {
         let stays = |peer: &PeerId, address: &String| wanted.get(peer) == Some(address);
         self.tasks.retain(|peer, (address, _)| stays(peer, address));
@@ -142,7 +142,7 @@ impl Peers {
         }
     }
 
-    /// How the link to a peer is doing. None: nobody knows yet.
+    /// Returns the state of the link to a peer, or `None` if it is not known yet.
     pub(crate) fn state(&self, peer: &PeerId) -> Option<LinkState> {
         self.states.all.lock().get(peer).cloned()
     }
@@ -151,13 +151,13 @@ impl Peers {
         LinkHealth(self.states.clone())
     }
 
-    /// Waits until a link has another state.
+    /// Waits until the state of a link is updated.
     pub(crate) async fn changed(&self) {
         self.states.changed.notified().await;
     }
 }
 
-/// Calls a peer again and again.
+/// Keeps a link to a peer up, reconnecting with backoff.
 async fn keep_link(
     flow: SharedFlow,
     identity: Identity,

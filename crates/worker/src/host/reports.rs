@@ -1,4 +1,4 @@
-//! Tells the cluster how the connections that leave this worker are doing.
+//! Reports the state of this worker's outgoing connections to the cluster.
 
 use std::{
     collections::BTreeMap,
@@ -19,17 +19,17 @@ use tokio::{sync::Notify, time::sleep};
 use super::peers::{LinkState, Peers};
 use crate::{directory::Directory, flow::PeerId};
 
-/// How long there is between two reports, at least.
+/// The minimum interval between two reports.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// See the module.
+/// The rate-limited reporter of connection states.
 #[derive(Debug)]
 pub(super) struct Reports {
     client: Client,
     session: SessionId,
-    /// For which status a connection was reported last.
+    /// The stored status against which each connection was last reported.
     reported: BTreeMap<ConnectionId, Arc<ConnectionStatus>>,
-    /// Whether a report is under way.
+    /// Whether a report is in flight, or the pause after it is running.
     is_busy: Arc<AtomicBool>,
     done: Arc<Notify>,
 }
@@ -40,23 +40,23 @@ impl Reports {
         Self { client, session, reported: BTreeMap::new(), is_busy, done }
     }
 
-    /// Waits until another report may be sent, after one that was.
+    /// Waits until the previous report and the pause after it are over.
     pub(super) async fn is_due(&self) {
         self.done.notified().await;
     }
 
-    /// Reports every connection of which the cluster knows something else.
+    /// Reports every connection whose observed state differs from its stored status.
     pub(super) fn send(&mut self, directory: &Directory, own: &PeerId, peers: &Peers) {
         if self.is_busy.load(Ordering::Acquire) {
             return;
         }
         let mut reports = Vec::new();
         for outbound in directory.outbound(own) {
-            // What stays in this worker needs no link.
+            // A connection within this worker needs no link.
             let here = (outbound.peer == *own).then_some(LinkState::Up);
             let Some(seen) = here.or_else(|| peers.state(&outbound.peer)) else { continue };
             let status = outbound.status;
-            // What was said for this very status and changed nothing is not said again.
+            // Do not repeat a report that left this same status unchanged.
             let is_said =
                 self.reported.get(&outbound.id).is_some_and(|it| Arc::ptr_eq(it, &status));
             if is_said || !is_news(status.state, &seen) {

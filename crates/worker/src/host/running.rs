@@ -32,11 +32,12 @@ use crate::{
     store::{Fence, ProcessStore},
 };
 
-/// For this long after its start, a draining process takes messages from callers: they redeliver what its last run left.
+/// For this long after its start, a draining process still accepts messages from callers, which
+/// redeliver what its last run left unfinished.
 const REDELIVERY_MAX: Duration = Duration::from_secs(2);
 const HOT_KEY_LOOKS: u32 = 5;
 
-/// What every process of a worker uses.
+/// The context shared by all processes of a worker.
 #[derive(Debug, Clone)]
 pub(super) struct Surroundings {
     pub(super) client: Client,
@@ -47,9 +48,9 @@ pub(super) struct Surroundings {
     pub(super) watchdog: Watchdog,
     /// Whether the cluster is known to have no worker of release 0.1.
     pub(super) workers_are_current: Arc<AtomicBool>,
-    /// How long partitions stay the worker's after a sign of life.
+    /// How long the worker's lease on its partitions lasts after a keep-alive.
     pub(super) session_ttl: Duration,
-    /// What limits commands. None: nothing.
+    /// The control groups that limit commands, if configured.
     pub(super) groups: Option<Arc<ControlGroups>>,
 }
 
@@ -149,7 +150,8 @@ impl Surroundings {
     }
 }
 
-/// A source has one offset, so only its first shard reads. Coordinators cannot refuse this: they do not know components.
+/// Runs a source's surplus shard, which only raises an alert: a source has one offset, so only its
+/// first shard reads. Coordinators cannot reject this, since they do not know components.
 async fn idle(
     problems: ProcessProblems,
     mut stop: watch::Receiver<bool>,
@@ -168,7 +170,7 @@ async fn idle(
     }
 }
 
-/// See the module. When it is dropped the tasks end.
+/// A handle to the tasks of a running process. Dropping it aborts them.
 #[derive(Debug)]
 pub(super) struct Running {
     pub(super) id: ProcessId,
@@ -177,33 +179,33 @@ pub(super) struct Running {
     pub(super) state: Arc<StateHandle>,
     pub(super) setup: Setup,
     pub(super) problems: ProcessProblems,
-    /// Since when it has messages for a receiver to which no edge is open.
+    /// Since when the process has had messages for a receiver without an open edge.
     pub(super) unreachable_since: Option<Instant>,
     started_at: Instant,
-    /// The key of most waiting messages, and at how many looks in a row.
+    /// The key of most queued messages, and the number of consecutive checks that found it.
     hot_key: Option<(Bytes, u32)>,
     partition: watch::Sender<OwnedPartition>,
     placement: watch::Sender<Placement>,
-    /// True: a source is to hand in nothing more.
+    /// Set to true to stop a source from submitting more messages.
     stop: watch::Sender<bool>,
     pub(super) is_source: bool,
-    /// Whether commands do its work.
+    /// Whether the process runs OS commands.
     pub(super) is_command: bool,
     task: Option<AbortOnDropHandle<()>>,
-    /// What must have ended before the process has: its commands.
+    /// Tasks, such as those of commands, that must end before the process counts as stopped.
     tasks: TaskTracker,
-    /// Closed when its task has ended.
+    /// Closed when `task` has ended.
     pub(super) ended: watch::Receiver<()>,
-    /// How long its instances were busy, in microseconds.
+    /// The total busy time of all instances, in microseconds.
     busy_us: Arc<AtomicU64>,
-    /// How long it had something to hand in and no room for it, if it is a source.
+    /// For a source: the total time that it was blocked by backpressure, in microseconds.
     held_us: Arc<AtomicU64>,
-    /// How much of that was asked for.
+    /// The value of `busy_us` at the last `take_busy_us`.
     told_us: u64,
 }
 
 impl Running {
-    /// Starts the tasks of a process that has begun in the flow.
+    /// Spawns the tasks of a process that has been started in the flow.
     pub(super) fn start(
         surroundings: &Surroundings,
         id: ProcessId,
@@ -240,13 +242,13 @@ impl Running {
         running
     }
 
-    /// Whether its task has ended without being asked to.
+    /// Returns whether the process's task has exited unexpectedly.
     pub(super) fn has_crashed(&self) -> bool {
         let is_held = self.is_source && self.state.hold.is_cancelled();
         self.ended.has_changed().is_err() && !*self.stop.borrow() && !is_held
     }
 
-    /// The process is in this partition, in this epoch, and placed like this.
+    /// Publishes the current partition, epoch and placement to the process's tasks.
     pub(super) fn update(&self, partition: &OwnedPartition, placement: Placement) {
         self.partition.send_if_modified(|known| {
             let differs = (known.id(), known.epoch()) != (partition.id(), partition.epoch());
@@ -266,12 +268,13 @@ impl Running {
         self.partition.subscribe()
     }
 
-    /// A source is to hand in nothing more.
+    /// Stops a source from submitting more messages.
     pub(super) fn stop_source(&self) {
         self.stop.send_replace(true);
     }
 
-    /// Stops what starts messages here: the source, or timers and callers. The future waits until their messages are finished.
+    /// Stops whatever originates messages here: the source, or timers and callers. The future waits
+    /// until their messages are finished.
     pub(super) fn quiesce(&self, flow: &SharedFlow, is_drained: bool) -> BoxFuture<'static, ()> {
         self.state.hold.cancel();
         if self.is_source {
@@ -291,7 +294,7 @@ impl Running {
         quiet.boxed()
     }
 
-    /// Reports a key that most waiting messages have had for a while. Called every second.
+    /// Reports a key that has dominated the queue for several checks in a row. Called every second.
     pub(super) fn look_for_hot_key(&mut self, flow: &SharedFlow) {
         let found = flow.with(|flow| flow.hot_key(self.id));
         let count =
@@ -305,18 +308,18 @@ impl Running {
         self.problems.set_status("hot_key", text);
     }
 
-    /// How long it was busy since this was asked last, in microseconds, summed over its instances.
+    /// Returns the busy time since the last call, in microseconds, summed over the instances.
     pub(super) fn take_busy_us(&mut self) -> u64 {
         let all = self.busy_us.load(Ordering::Relaxed);
         all - std::mem::replace(&mut self.told_us, all)
     }
 
-    /// The same since it began, as it grows.
+    /// Returns the live counter of the total busy time, in microseconds.
     pub(super) fn busy_us(&self) -> Arc<AtomicU64> {
         self.busy_us.clone()
     }
 
-    /// Its counters now.
+    /// Returns a snapshot of the process's counters.
     pub(super) fn sample(&self, stats: ProcessStats) -> Sample {
         let held_us = self.is_source.then(|| self.held_us.load(Ordering::Relaxed));
         Sample {
@@ -332,12 +335,12 @@ impl Running {
         self.placement.borrow().instances
     }
 
-    /// Ends the tasks, and waits until nothing of them runs.
+    /// Stops the tasks, and waits until all have ended.
     pub(super) async fn end(self) {
         let Self { task, tasks, placement, .. } = self;
         drop(placement);
         if let Some(task) = task {
-            // How it ended does not matter.
+            // The task's result does not matter.
             let _ = task.await;
         }
         tasks.close();

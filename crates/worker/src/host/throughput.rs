@@ -1,6 +1,7 @@
-//! What went through the processes of a worker lately, from counters that only grow.
+//! Computes the recent throughput of a worker's processes from monotonic counters.
 //!
-//! Invariant: what is told of a process is of an interval in which it ran here with the same number of instances.
+//! Invariant: a process's report covers an interval in which it ran here with a constant number of
+//! instances.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,14 +14,17 @@ use tokio::time::Instant;
 
 use crate::flow::{ProcessName, ProcessStats};
 
-/// The length of the interval in looks, if a process has run for so long.
+/// The length of the sliding window, in sampling intervals. Shorter until a process has run that
+/// long.
 const LOOKS: u32 = 5;
-/// What has not changed much is told again after this time: a coordinator that was lost may not have written it.
+/// An unchanged throughput is reported again after this time: a lost coordinator may not have
+/// written it.
 const AGAIN_AFTER: Duration = Duration::from_secs(30);
-/// How much more may come than was taken, at most: a source that waits for room does not know how much there is.
+/// Caps estimated demand at this multiple of the accepted messages: a source under backpressure
+/// cannot know the real demand.
 const MORE_MAX: u64 = 2;
 
-/// See the module.
+/// The recent samples of each process, and the last report of each partition.
 #[derive(Debug)]
 pub(super) struct Measured {
     span: Duration,
@@ -28,23 +32,24 @@ pub(super) struct Measured {
     told: BTreeMap<PartitionId, Told>,
 }
 
-/// What was told of a partition last.
+/// The last report of a partition.
 #[derive(Debug)]
 struct Told {
     seen: Arc<Throughput>,
     at: Instant,
-    /// Whether it was told twice: a coordinator drops what it hears before it knows how the partition is now.
+    /// Whether it was sent twice: a coordinator drops reports that arrive before it knows the
+    /// partition's current state.
     is_repeated: bool,
 }
 
-/// What is counted of a process.
+/// A snapshot of a process's counters.
 #[derive(Debug, Clone)]
 pub(super) struct Sample {
     pub(super) partition: PartitionId,
     pub(super) instances: u32,
-    /// How long its instances have worked.
+    /// The total busy time of the instances.
     pub(super) busy_us: u64,
-    /// How long it had something to hand in and no room for it. None: it is no source.
+    /// The total time blocked by backpressure. `None` unless the process is a source.
     pub(super) held_us: Option<u64>,
     pub(super) stats: ProcessStats,
 }
@@ -56,12 +61,13 @@ impl Sample {
 }
 
 impl Measured {
-    /// Processes are looked at this often.
+    /// Creates a tracker for processes that are sampled at the interval `every`.
     pub(super) fn new(every: Duration) -> Self {
         Self { span: every * LOOKS, samples: BTreeMap::new(), told: BTreeMap::new() }
     }
 
-    /// Takes the counters of all processes that run. Gives what is news of partitions.
+    /// Records a sample of every running process. Returns the partitions that are due to be
+    /// reported.
     pub(super) fn take(
         &mut self,
         now: Instant,
@@ -92,7 +98,8 @@ impl Measured {
     }
 }
 
-/// Adds a sample, and forgets those that are too old or of something else. Gives what happened since the first that is left.
+/// Adds a sample, and drops those that are too old or from another run or configuration. Returns
+/// the throughput since the oldest remaining one.
 fn add(
     samples: &mut VecDeque<(Instant, Sample)>,
     span: Duration,
@@ -135,7 +142,7 @@ fn add(
         handled,
         arrived: match (first.held_us, last.held_us) {
             (Some(before), Some(now)) => offered(handled, now.saturating_sub(before), interval_us),
-            // What waits comes on top of what came.
+            // The backlog counts as additional demand.
             _ => {
                 let arrived = last.stats.arrived - first.stats.arrived;
                 arrived.saturating_add(last.stats.waiting.min(arrived * (MORE_MAX - 1)))
@@ -146,12 +153,12 @@ fn add(
     })
 }
 
-/// What a source would have handed in if it had never waited for room.
+/// Estimates how many messages a source would have submitted without backpressure.
 fn offered(handled: u64, held_us: u64, interval_us: u64) -> u64 {
     let free_us = interval_us.saturating_sub(held_us).max(interval_us / MORE_MAX).max(1);
     let offered = u128::from(handled) * u128::from(interval_us) / u128::from(free_us);
     let offered = u64::try_from(offered).unwrap_or(u64::MAX);
-    // One that got nothing in has something all the same.
+    // A mostly blocked source has demand even if it submitted nothing.
     offered.max(u64::from(held_us > interval_us / 2))
 }
 

@@ -12,7 +12,7 @@ use crate::{
     shared_flow::SharedFlow,
 };
 
-/// See the module.
+/// The task that collects a process's undeliverable messages.
 pub(super) struct Undelivered {
     pub(super) flow: SharedFlow,
     pub(super) process: ProcessId,
@@ -26,7 +26,8 @@ impl Undelivered {
         tokio::join!(self.keep_outputs(), self.report_ports(), self.refuse_input(is_source));
     }
 
-    /// Each goes to the queue of its receiver, which is where a retry must send it.
+    /// Stores each undeliverable output in its receiver's dead-letter queue, since a retry must
+    /// send it there.
     async fn keep_outputs(&self) {
         loop {
             let mut all = self.flow.undeliverable(self.process).await;

@@ -1,4 +1,5 @@
-//! Whether the sender on a link may send into a network. Coordinators decide, since a worker cannot read accounts.
+//! Authorizes the sender on a link for each network. Coordinators decide, since a worker cannot
+//! read accounts.
 //!
 //! Invariants: no edge opens before a coordinator has allowed its network. All open links are checked again every
 //! [`RECHECK_EVERY`]. Only a verdict ends a link, so messages keep flowing while no coordinator responds.
@@ -26,12 +27,12 @@ use super::CHECK_TIMEOUT;
 const RECHECK_EVERY: Duration = Duration::from_secs(1);
 /// The most senders that a coordinator checks in one call.
 const BATCH_MAX: usize = 64;
-/// Networks on one link.
+/// Maximum number of networks on one link.
 const NETWORKS_MAX: usize = 4_096;
-/// In place of a network: the sender is only authenticated.
+/// Passed in place of a network to only authenticate the sender.
 const NO_NETWORK: &str = "";
 
-/// Authorizes the links to one worker. A clone is a handle to the same.
+/// The authorizer of a worker's inbound links. Clones share their state.
 #[derive(Debug, Clone)]
 pub(crate) struct Authorizer {
     checker: Arc<Checker>,
@@ -47,7 +48,7 @@ struct Checker {
     is_unenforced: AtomicBool,
 }
 
-/// The sender of one link, and the networks that it was allowed.
+/// The credentials of one link's sender, and the networks that it is authorized for.
 #[derive(Debug, Default)]
 struct Grant {
     certificate: Bytes,
@@ -139,7 +140,7 @@ impl Grant {
         sender
     }
 
-    /// What must stay allowed. A check for a network includes authentication.
+    /// Returns the checks that must keep passing. A check for a network includes authentication.
     fn senders(&self) -> Vec<v1::LinkSender> {
         let networks = self.networks.lock();
         let needed = networks.iter().filter(|it| *it != NO_NETWORK || networks.len() == 1);

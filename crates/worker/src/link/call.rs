@@ -1,4 +1,4 @@
-//! The side that calls.
+//! The client side of a link.
 
 use std::{error::Error as _, sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ const OLD_COORDINATOR: &str =
 const CLOSED_WITHOUT_CERTIFICATE: &str =
     "it closed the connection; a worker of release 0.1 requires a client certificate, not a token";
 
-/// Why a link could not be used, or not any more.
+/// The reason why a link could not be established, or has ended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
     #[error("{0:?} is not a valid address")]
@@ -42,7 +42,7 @@ pub(crate) enum CallError {
 }
 
 impl CallError {
-    /// Of the status with which the receiver ended a link.
+    /// Converts the status with which the receiver ended a link.
     fn of_status(status: &Status, otherwise: fn(String) -> Self) -> Self {
         let why = status.message().to_owned();
         match status.code() {
@@ -53,7 +53,7 @@ impl CallError {
     }
 }
 
-/// A link that works, until this is dropped.
+/// An established outbound link. Dropping it closes the link.
 #[derive(Debug)]
 pub(crate) struct CalledLink {
     link: Arc<OpenLink>,
@@ -77,17 +77,18 @@ impl CalledLink {
     }
 }
 
-/// The connection keeps what sends frames, and nobody would hear an answer any more.
+/// Closes the link explicitly: the connection keeps the outgoing stream alive, but responses would
+/// no longer be read.
 impl Drop for CalledLink {
     fn drop(&mut self) {
         self.link.close();
     }
 }
 
-/// Calls a worker.
+/// Connects to a worker and exchanges greetings.
 ///
 /// # Errors
-/// When it cannot be reached, or is not the one that is meant.
+/// Fails if the worker is unreachable, is not `peer`, or denies this sender.
 pub(crate) async fn call(
     flow: SharedFlow,
     identity: &Identity,
@@ -138,12 +139,13 @@ pub(crate) async fn call(
         }
     };
     let link = Arc::new(OpenLink::new(flow, Some(peer)));
-    // Whoever sends frames has waited for it.
+    // Releases the outgoing stream, which waits for the link.
     let _ = open.send(link.clone());
     Ok(CalledLink { link, incoming })
 }
 
-/// What stands for this side's token on a link with TLS. Empty: it needs none, or has only its certificate.
+/// Gets the ticket that replaces this side's token on a link with TLS. Empty if none is needed, or
+/// this side has only a certificate.
 async fn ticket(identity: &Identity, peer: &PeerId, address: &str) -> Result<Bytes, CallError> {
     let issue = senders::issue_ticket(&identity.client, peer.session);
     let Some(issue) = issue.filter(|_| address.starts_with(SECURED)) else {
@@ -167,7 +169,7 @@ fn lacks_certificate(identity: &Identity, address: &str) -> bool {
     address.starts_with(SECURED) && certificates.is_none_or(|it| it.now().certificate().is_none())
 }
 
-/// Connects as the address says.
+/// Builds a connector, with TLS if the address's scheme requires it.
 fn connector(
     identity: &Identity,
     address: &str,
@@ -185,7 +187,7 @@ fn connector(
     connector.map(Connector::monitored).map_err(|error| CallError::Connect(error.to_string()))
 }
 
-/// What is sent: who this is, then, once the other side has said who it is, frames.
+/// The state of the outgoing stream: it sends a greeting, waits for the peer's, then sends frames.
 enum Outgoing {
     Greeting(Box<v1::LinkFrame>, oneshot::Receiver<Arc<OpenLink>>),
     Waiting(oneshot::Receiver<Arc<OpenLink>>),

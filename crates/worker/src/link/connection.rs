@@ -1,4 +1,4 @@
-//! An accepted connection, which tells its links who has connected.
+//! An accepted connection, which exposes the peer's identity to its links.
 //!
 //! Invariant: a TLS connection without a certificate is closed unless it presents a valid ticket within [`ANONYMOUS_MAX`].
 
@@ -23,7 +23,7 @@ use tonic::transport::server::Connected;
 
 const ANONYMOUS_MAX: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// An accepted stream with a deadline for authentication.
 pub(super) struct Connection {
     stream: Stream,
     remote: Remote,
@@ -33,7 +33,7 @@ pub(super) struct Connection {
 /// The other side of a connection.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Remote {
-    /// Its verified certificate, DER. Empty: it has none.
+    /// The peer's verified certificate, in DER. Empty if it has none.
     pub(super) certificate: Bytes,
     is_authenticated: Arc<AtomicBool>,
 }

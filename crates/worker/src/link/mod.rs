@@ -1,8 +1,8 @@
 //! Links between workers: one stream each, which carries the messages of all edges from one worker to another.
 //!
-//! The side that sends messages calls. Both sides say who they are first, so that nobody talks to a worker that has started
-//! anew, or to one of another cluster. With TLS, the receiver authorizes the sender for each network. Owns
-//! the transport; must not know what frames mean.
+//! The side that sends messages is the client. Both sides first exchange greetings, so that a link
+//! never reaches a restarted worker, or one of another cluster. With TLS, the receiver authorizes
+//! the sender for each network. This module owns the transport, and must not know what frames mean.
 
 mod authorize;
 mod call;
@@ -26,41 +26,39 @@ use crate::{
     shared_flow::SharedFlow,
 };
 
-/// What the address of a worker begins with whose links are secured.
+/// The address prefix of a worker whose links require TLS.
 pub(crate) const SECURED: &str = "https://";
 /// How long coordinators may take to authorize a sender: enough for an election.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
-/// The metadata with a sender's ticket.
+/// The gRPC metadata key of a sender's ticket.
 const TICKET: &str = "quorate-ticket-bin";
-/// How much is sent at once.
+/// The target size of a frame.
 const FRAME_BYTES_MAX: u64 = 64 << 10;
-/// What a frame may have beside one message of the largest size: numbers of edges, mostly.
+/// A frame's allowance beyond one message of the maximum size, mostly for the numbers of edges.
 const FRAME_OVERHEAD_BYTES: usize = 16 << 20;
-/// How much may be on its way: enough for fast networks with some delay.
+/// The HTTP/2 flow-control window: enough for fast networks with some latency.
 const WINDOW_BYTES: u32 = 4 << 20;
-/// How long the other side may take to say who it is.
+/// Timeout for the peer's greeting.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
-/// Callers that have yet to say who they are: of more, the oldest is closed.
+/// Maximum number of pending handshakes. Beyond it, the oldest is closed.
 const HANDSHAKES_MAX: usize = 1_024;
-/// How often a quiet link is tested.
+/// The interval of keep-alive pings on an idle link.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the answer to a test may take before the link counts as broken.
+/// Timeout of a keep-alive ping, after which the link counts as broken.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Who this side is.
+/// The identity and credentials of this side of a link.
 #[derive(Debug, Clone)]
 pub(crate) struct Identity {
-    /// The cluster.
     pub(crate) cluster_id: u64,
-    /// This worker. None: a caller from outside the network.
+    /// This worker, or `None` for a caller outside the network.
     pub(crate) own: Option<PeerId>,
-    /// The largest message.
     pub(crate) message_bytes_max: usize,
-    /// Has this side's credentials, and gets its tickets.
+    /// The client that holds this side's credentials and gets its tickets.
     pub(crate) client: Client,
 }
 
-/// Whether these include a server certificate.
+/// Returns whether `certificates` include a server certificate.
 pub(crate) fn can_serve(certificates: &Certificates) -> bool {
     certificates.now().certificate().is_some_and(|certificate| certificate.is_server)
 }
@@ -84,7 +82,7 @@ impl Identity {
     }
 }
 
-/// A link that is up, until it is closed or this is dropped.
+/// A link that is registered with the flow, until it is closed or dropped.
 #[derive(Debug)]
 struct OpenLink {
     flow: SharedFlow,
@@ -97,10 +95,10 @@ impl OpenLink {
         Self { flow, id }
     }
 
-    /// A frame has arrived.
+    /// Decodes a received frame and applies it to the flow.
     ///
     /// # Errors
-    /// When the other side does not keep to the rules.
+    /// Fails if the peer violates the protocol.
     fn take_in(&self, frame: v1::LinkFrame) -> Result<(), String> {
         let frame = wire::from_wire(frame).map_err(|error| error.to_string())?;
         self.flow.with(|flow| flow.take_in(self.id, frame)).map_err(|error| error.to_string())
@@ -110,7 +108,7 @@ impl OpenLink {
         self.flow.with(|flow| flow.link_down(self.id));
     }
 
-    /// The next frame to send. None: the link is closed.
+    /// Waits for the next frame to send. Returns `None` once the link is closed.
     async fn next_frame(&self) -> Option<v1::LinkFrame> {
         self.flow.frame(self.id, FRAME_BYTES_MAX).await.map(wire::to_wire)
     }

@@ -1,4 +1,4 @@
-//! The side that is called.
+//! The server side of a link.
 
 use std::{
     future::{Future, pending},
@@ -24,20 +24,20 @@ use super::{
 };
 use crate::shared_flow::SharedFlow;
 
-/// Takes calls for the processes of a worker.
+/// The gRPC service that accepts links to a worker's processes.
 #[derive(Debug, Clone)]
 pub(crate) struct LinkServer {
     pub(crate) flow: SharedFlow,
     pub(crate) identity: Identity,
-    /// None: links have no TLS, so senders cannot be authenticated.
+    /// `None` if links have no TLS, so that senders cannot be authenticated.
     pub(crate) authorizer: Option<Authorizer>,
 }
 
 impl LinkServer {
-    /// Serves until it is to end.
+    /// Serves until `end` completes.
     ///
     /// # Errors
-    /// When the socket fails.
+    /// Fails if the listening socket fails.
     pub(crate) async fn serve(
         self,
         (listener, acceptor): (TcpListener, Acceptor),
@@ -48,12 +48,12 @@ impl LinkServer {
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max);
         let incoming = TcpListenerStream::new(listener).map_ok(|socket| {
-            // Without it small frames wait; nothing is lost if it fails.
+            // Best effort: without `TCP_NODELAY`, small frames are only delayed.
             let _ = socket.set_nodelay(true);
             (socket, ())
         });
         let accepted = acceptor.accept_all(incoming, HANDSHAKES_MAX);
-        // Who should have used TLS knows from the address that it must.
+        // Drop plaintext connections to a TLS port: the address tells senders that TLS is required.
         let accepted = accepted.try_filter(|(it, ())| std::future::ready(!it.is_refused));
         let incoming = accepted.map_ok(|(accepted, ())| Connection::new(accepted.stream));
         let served = Server::builder()
@@ -65,7 +65,7 @@ impl LinkServer {
             .serve_with_incoming(incoming);
         tokio::select! {
             served = served => served.map_err(io::Error::other),
-            // Streams end with their connections: nobody has to agree.
+            // No graceful shutdown: streams end with their connections.
             () = end => Ok(()),
         }
     }
@@ -132,7 +132,7 @@ impl LinkService for LinkServer {
     }
 }
 
-/// Reads frames until there is one to send. None: the caller has ended the link.
+/// Reads frames until there is one to send. Returns `None` once the peer has ended the link.
 async fn next(
     link: &OpenLink,
     permit: Option<&Permit>,

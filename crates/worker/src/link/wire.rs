@@ -1,4 +1,4 @@
-//! Frames on the wire.
+//! Converts frames to and from protobuf.
 
 use quorate_core::{Name, name::InvalidName};
 use quorate_proto::v1;
@@ -22,7 +22,7 @@ pub(super) fn to_wire(frame: Frame) -> v1::LinkFrame {
 }
 
 /// # Errors
-/// When a name is none.
+/// Fails if the frame contains an invalid name.
 pub(super) fn from_wire(frame: v1::LinkFrame) -> Result<Frame, InvalidName> {
     let v1::LinkFrame { greeting: _, accepted, progress, closing, closed, opening, batches } =
         frame;

@@ -1,4 +1,4 @@
-//! The servers of a NATS component and its credentials, as its table gives them.
+//! The servers and credentials of a NATS component, from its table.
 //!
 //! Invariant: no error text and no address that reaches the client library contains a credential.
 
@@ -24,11 +24,11 @@ pub(crate) struct BrokerOptions {
     pub(super) domain: Option<String>,
 }
 
-/// See the module. Displays as the hosts and ports.
+/// Validated NATS servers and credentials. Displays as the hosts and ports.
 pub(super) struct Broker {
     pub(super) servers: Vec<ServerAddr>,
     pub(super) options: BrokerOptions,
-    /// From a URL: user and password, or a token alone.
+    /// Credentials from a URL: user and password, or a token alone.
     user_info: Option<(String, Option<String>)>,
 }
 
@@ -124,7 +124,7 @@ impl fmt::Display for Broker {
 
 pub(super) const NAME_RULE: &str = "must be a name without whitespace, `.`, `*` and `>`";
 
-/// Whether a text is one token of a subject, and no wildcard.
+/// Returns whether `text` is a single subject token and not a wildcard.
 pub(super) fn is_name(text: &str) -> bool {
     !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || ".*>".contains(c))
 }

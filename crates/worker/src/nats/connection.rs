@@ -1,4 +1,4 @@
-//! One connection to a NATS server, which is of no more use after its first fault.
+//! One connection to a NATS server, which is discarded after its first fault.
 
 use std::{fmt::Display, sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const LOST: &str = "the connection was lost";
 
-/// See the module.
+/// A NATS client that records its first fault.
 pub(super) struct Connection {
     pub(super) client: Client,
     /// The first fault. A server reports a missing permission here, and never responds to the request.
@@ -58,7 +58,7 @@ impl Connection {
         self.fault.borrow().is_some()
     }
 
-    /// Waits for something from the server, unless the connection breaks first.
+    /// Waits up to `limit` for `response`, unless the connection breaks first.
     pub(super) async fn wait<T>(
         &self,
         limit: Duration,
@@ -76,7 +76,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request that JetStream responds to. None: nothing listens on the subject.
+    /// Sends a JetStream request. Returns `None` if the subject has no responders.
     pub(super) async fn request<T: DeserializeOwned>(
         &self,
         subject: String,

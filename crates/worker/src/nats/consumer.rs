@@ -1,7 +1,8 @@
 //! An ephemeral pull consumer without acknowledgements: the offset is in Quorate's store, not on the server.
 //!
-//! Invariants: messages are yielded in stream order, and one that is lost in transit is an error. One bounded pull request is
-//! outstanding at most, and the next is sent only when its messages were taken.
+//! Invariants: messages are yielded in stream order, and one that is lost in transit is an error.
+//! At most one bounded pull request is outstanding, and the next is sent only after its messages
+//! have been taken.
 
 use std::time::Duration;
 
@@ -22,18 +23,19 @@ const PULL_MESSAGES_MAX: usize = 4096;
 const PULL_BYTES_MAX: usize = 8 << 20;
 /// How long a pull request waits for messages. Its expiry is the consumer's heartbeat.
 const PULL_WAIT: Duration = Duration::from_secs(2);
-/// After how long the server deletes the consumer of a worker that was killed, or is held up by backpressure.
+/// The inactivity after which the server deletes the consumer, such as when its worker was killed
+/// or is blocked by backpressure.
 const INACTIVE_MAX: Duration = Duration::from_secs(30);
 
-/// See the module.
+/// A pull consumer of one stream.
 pub(super) struct Consumer<'a> {
     stream: &'a Stream,
     name: &'a str,
     inbox: String,
     messages: Subscriber,
-    /// The sequence number before the first one that it may deliver.
+    /// The sequence number before the first one that the consumer may deliver.
     pub(super) starts_after: u64,
-    /// How many messages it has delivered.
+    /// How many messages the consumer has delivered.
     delivered: u64,
     /// Whether no message was waiting behind the last one.
     pub(super) is_caught_up: bool,
@@ -48,7 +50,7 @@ struct Pull {
     number: u64,
     messages_left: usize,
     bytes_left: usize,
-    /// Whether it ended because the next message is larger than a whole request.
+    /// Whether the request ended because the next message exceeds a whole request's byte limit.
     is_blocked: bool,
 }
 
@@ -98,13 +100,13 @@ impl<'a> Consumer<'a> {
         Ok(Self { stream, name, inbox, messages, starts_after, delivered, is_caught_up, pull })
     }
 
-    /// Best effort: the server also deletes an inactive consumer.
+    /// Deletes a consumer, best effort: the server also deletes inactive ones.
     pub(super) async fn delete(stream: &Stream, name: &str) {
         let subject = stream.subject("CONSUMER.DELETE", &format!(".{name}"));
         let _ = stream.connection.request::<Value>(subject, None, "".into()).await;
     }
 
-    /// Asks for more messages.
+    /// Sends the next pull request.
     pub(super) async fn pull(&mut self) -> Result<(), String> {
         // 0 is no limit.
         let (batch, bytes) =
@@ -122,7 +124,7 @@ impl<'a> Consumer<'a> {
         Ok(())
     }
 
-    /// The next message of the latest pull request. None: that request has ended.
+    /// Returns the next message of the latest pull request, or `None` once that request has ended.
     pub(super) async fn next(&mut self) -> Result<Option<Stored>, String> {
         while self.pull.messages_left > 0 && self.pull.bytes_left > 0 {
             let next = self.stream.connection.wait(PULL_WAIT + TIMEOUT, self.messages.next());
@@ -164,7 +166,8 @@ impl<'a> Consumer<'a> {
     }
 }
 
-/// Stream sequence, consumer sequence, timestamp and pending count, from a reply subject in either of its formats.
+/// Parses stream sequence, consumer sequence, timestamp and pending count from a reply subject, in
+/// either of its formats.
 fn metadata(reply: &str) -> Option<[u64; 4]> {
     let before = if reply.split('.').count() == 9 { 5 } else { 7 };
     let mut numbers = reply.split('.').skip(before).map(|token| token.parse().ok());

@@ -1,18 +1,20 @@
 //! How far a source has read a stream, and whether the stream is still the one that it read. No IO.
 //!
-//! Sequence numbers are reused when a stream is recreated, restored, or loses its tail in a power failure. The creation time of
-//! a stream shows only the first, and some servers change it when they restart. So a message is identified by its sequence
-//! number and its timestamp, in message ids too.
+//! Sequence numbers are reused when a stream is recreated, restored, or loses its tail in a power
+//! failure. The stream's creation time reveals only the first case, and some servers change it when
+//! they restart. So a message is identified by its sequence number and its timestamp, in message
+//! ids too.
 
 use bytes::Bytes;
 
 use crate::source::Resume;
 
-/// The last message that was read, or passed over by a filter.
+/// The last message that was read, or skipped by a filter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Cursor {
     pub(super) sequence: u64,
-    /// Its timestamp in nanoseconds, or that of an earlier message if it was deleted. 0: unknown.
+    /// The message's timestamp in nanoseconds, or that of an earlier message if it was deleted. 0
+    /// if unknown.
     pub(super) time: u64,
 }
 
@@ -24,7 +26,7 @@ pub(super) enum Start {
     AfterTime(u64),
 }
 
-/// What a stream holds.
+/// The range of messages in a stream.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Extent {
     pub(super) first: Cursor,
@@ -32,7 +34,7 @@ pub(super) struct Extent {
 }
 
 impl Cursor {
-    /// None: the source has not read this stream.
+    /// Decodes the stored cursor. Returns `None` if the source has not read this stream.
     pub(super) fn of(resume: &Resume, stream: &str) -> Result<Option<Self>, String> {
         let Some(position) = resume.position.as_deref().filter(|it| !it.is_empty()) else {
             return Ok(None);
@@ -54,13 +56,14 @@ impl Cursor {
         Ok((sequence > 0).then_some(Self { sequence, time }))
     }
 
-    /// The position and the detail to store.
+    /// Returns the position and the detail to store.
     pub(super) fn stored(self, stream: &str) -> (Bytes, Bytes) {
         let Self { sequence, time } = self;
         (sequence.to_string().into(), format!("{sequence} {time} {stream}").into())
     }
 
-    /// Where to continue. `found` is the timestamp of the message that now has this sequence number.
+    /// Decides where to resume. `found` is the timestamp of the message that now has this sequence
+    /// number.
     pub(super) fn start(self, extent: Extent, found: Option<u64>) -> Result<Start, String> {
         let Self { sequence, time } = self;
         let (first, last) = (extent.first, extent.last_sequence);

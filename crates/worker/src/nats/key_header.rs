@@ -22,7 +22,7 @@ pub(super) fn get(headers: &HeaderMap) -> Bytes {
     find(|name| headers.get(name).map(|value| value.as_str().as_bytes()))
 }
 
-/// Parses a header block. Lines that are no header are left out.
+/// Parses a header block, skipping malformed lines.
 pub(super) fn parse(block: &[u8]) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for line in String::from_utf8_lossy(block).lines().skip(1) {

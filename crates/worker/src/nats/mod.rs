@@ -5,8 +5,9 @@
 //!                                                 -> sink
 //! ```
 //!
-//! The client library's reconnects and ordered consumers are not relied on: after any fault, source and sink start over on a
-//! new connection, from what they know to be done. Without the cargo feature `nats`, such components are refused.
+//! The client library's reconnects and ordered consumers are not relied on: after any fault, source
+//! and sink resume on a new connection from their last confirmed progress. Without the cargo
+//! feature `nats`, such components are rejected.
 
 #[cfg(feature = "nats")]
 mod broker;

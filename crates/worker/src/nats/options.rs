@@ -1,8 +1,8 @@
-//! What a source reads of a stream, as its table says. No IO.
+//! The options that select what a source reads from a stream. No IO.
 
 use serde::Deserialize;
 
-/// The keys of `source` beside `nats` and `stream`.
+/// The keys of `source` other than `nats` and `stream`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ReadOptions {
     pub(crate) subject: Option<Subjects>,

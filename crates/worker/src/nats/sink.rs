@@ -3,9 +3,10 @@
 //! Invariant: a message is published only when the previous one with its key is acknowledged. A server can reject a message
 //! and accept the next, so the order on one connection is not enough. Different keys are in flight concurrently.
 //!
-//! Clustered servers from 2.10.14 to 2.10.29 remember the id of a message before they store it, even if they then reject it.
-//! They answer its retry as a duplicate with sequence 0, which stores nothing. Such an id is replaced by the next of a fixed
-//! series, so that a redelivery arrives at the id that was stored.
+//! Clustered servers from 2.10.14 to 2.10.29 remember the id of a message before they store it,
+//! even if they then reject it. They acknowledge its retry as a duplicate with sequence 0, and
+//! store nothing. Such an id is replaced by the next of a fixed series, so that a redelivery
+//! reaches the id that was stored.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +35,7 @@ use crate::{
     process::{BatchOptions, BatchProcess, Failure, FailureKind, Output, ProcessMaker},
 };
 
-/// A batch is whatever arrived during the previous one.
+/// A batch is what arrived while the previous one was being published.
 const BATCH: BatchOptions = BatchOptions { messages_max: 1024, wait: Duration::ZERO };
 /// Bounds what is queued behind a request, whose timeout is running.
 const IN_FLIGHT_BYTES_MAX: u32 = 4 << 20;
@@ -66,17 +67,18 @@ struct NatsSink {
     subject: String,
     name: ProcessName,
     connection: Option<Connection>,
-    /// Messages of a failed batch that are stored. Its retries may outlast the stream's duplicate window.
+    /// The messages of a failed batch that the stream has stored. The batch's retries may outlast
+    /// the stream's duplicate window.
     acknowledged: BTreeSet<MessageId>,
     attempts: Mutex<BTreeMap<MessageId, Attempts>>,
 }
 
-/// What is known of a message whose publication has failed.
+/// The retry state of a message whose publication has failed.
 #[derive(Debug, Clone, Copy, Default)]
 struct Attempts {
-    /// How many of its ids the server remembers without having stored it.
+    /// How many of the message's ids the server remembers without having stored it.
     spent_ids: u32,
-    /// From when on no earlier attempt can still be stored. None: not known yet.
+    /// The time after which no earlier attempt can still be stored. `None` if not known yet.
     settled_at: Option<Instant>,
 }
 
@@ -144,7 +146,7 @@ impl Publisher<'_> {
         while let Some((ids, result)) = running.next().await {
             stored.extend(ids);
             if let Err(failure) = result {
-                // Nothing more is sent, but the responses that are due still count.
+                // Send nothing more, but still collect the outstanding responses.
                 self.capacity.close();
                 first_failure.get_or_insert(failure);
             }
@@ -196,7 +198,7 @@ impl Publisher<'_> {
         format!("cannot publish to NATS subject {}: {why}", self.subject)
     }
 
-    /// False: the server knows the id, and has no such message.
+    /// Publishes once. Returns false if the server knows the id but has not stored the message.
     async fn attempt(&self, message: &Message, attempts: &mut Attempts) -> Result<bool, Failure> {
         let Self { connection, subject, .. } = self;
         let explain = |why: &str| self.explain(why);

@@ -33,7 +33,7 @@ use crate::{
 const AHEAD_MAX: usize = 32;
 /// How long deleting the consumer may delay a stop.
 const DELETE_TIMEOUT: Duration = Duration::from_millis(500);
-/// A reader that backpressure has delayed for longer is not caught up any more.
+/// A reader that backpressure has delayed for longer than this no longer counts as caught up.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 /// How often the end of the stream is looked up, for the lag.
 const END_EVERY: Duration = Duration::from_secs(2);
@@ -41,20 +41,20 @@ const END_EVERY: Duration = Duration::from_secs(2);
 struct Settings {
     broker: Arc<Broker>,
     stream: String,
-    /// Empty: all subjects.
+    /// Subject filters. Empty means all subjects.
     filters: Vec<String>,
     begin: Begin,
     has_envelope: bool,
 }
 
-/// Where a source begins that has no stored offset.
+/// Where a source without a stored offset begins.
 #[derive(Debug, Clone, Copy)]
 enum Begin {
     At(Start),
     AfterLast,
 }
 
-/// What a reader has seen of the stream, for its source.
+/// The stream status that a reader shares with its source.
 #[derive(Debug, Default)]
 struct Seen {
     /// The stream's last sequence number.
@@ -62,7 +62,7 @@ struct Seen {
     has_caught_up: bool,
 }
 
-/// An error is the last thing that a task sends.
+/// An item from the reader task. After an error, the task sends nothing more.
 type Read = Result<(Cursor, Item), String>;
 
 /// `source = { nats = URLS, stream = STREAM, subject = FILTERS, start = START, envelope = BOOL }`
@@ -126,9 +126,9 @@ fn begin(start: Option<StartOption>) -> Result<Begin, String> {
 struct NatsSource {
     settings: Arc<Settings>,
     context: ProcessContext,
-    /// Of the last item that was yielded.
+    /// The cursor of the last yielded item.
     cursor: Option<Cursor>,
-    /// Whether its start has yet to be stored.
+    /// Whether the start offset has yet to be stored.
     is_new: bool,
     seen: Arc<Mutex<Seen>>,
     reads: Option<mpsc::Receiver<Read>>,
@@ -188,7 +188,7 @@ impl AnySource for NatsSource {
     }
 }
 
-/// The task of a source.
+/// The background task that reads the stream for a source.
 struct Reader {
     settings: Arc<Settings>,
     context: ProcessContext,
@@ -198,7 +198,7 @@ struct Reader {
     sender: mpsc::Sender<Read>,
     /// How many connections failed since the last progress.
     faults: u32,
-    /// Whether the last one failed because it was lost.
+    /// Whether the last connection failed because it was lost.
     was_disconnected: bool,
 }
 
@@ -313,7 +313,7 @@ impl Reader {
         let settings = self.settings.clone();
         let (filter, start) = (&settings.filters, self.start(stream).await?);
         let consumer = Consumer::create(stream, name, filter, start).await?;
-        // A consumer ends with its stream, so what holds now holds as long as it delivers.
+        // A consumer dies with its stream, so this check stays valid for as long as it delivers.
         if self.start(stream).await? != start {
             return Err("it changed while the source was connecting".into());
         }
@@ -352,8 +352,8 @@ impl Reader {
         cursor.start(extent, stream.time_of(cursor.sequence).await?)
     }
 
-    /// Moves the offset to the end of the stream, so that the expiry of messages which the filter excludes is not taken for a
-    /// loss. False: a message is waiting to be read.
+    /// Moves the offset to the end of the stream, so that the expiry of filtered-out messages is
+    /// not mistaken for a loss. Returns false if a message is waiting to be read.
     async fn pass_over_the_rest(
         &mut self,
         stream: &Stream,
@@ -391,7 +391,7 @@ impl Reader {
         let _ = self.sender.send(Ok((cursor, item))).await;
     }
 
-    /// Reports the messages between two sequence numbers.
+    /// Reports the messages strictly between two sequence numbers as lost.
     fn report_deleted(&self, after: u64, before: u64) {
         let (first, last) = (after + 1, before - 1);
         let filters = Some(&self.settings.filters).filter(|it| !it.is_empty());
@@ -411,7 +411,7 @@ impl Reader {
 /// Keeps the stream's last sequence number current, also while backpressure holds up the reader. Never returns.
 async fn follow_end<T>(stream: &Stream, seen: &Mutex<Seen>) -> T {
     loop {
-        // The reader meets the same faults, and reports them.
+        // The reader hits the same faults, and reports them.
         let extent = stream.extent().await.ok();
         seen.lock().last = extent.map(|it| it.last_sequence);
         sleep(END_EVERY).await;

@@ -45,12 +45,12 @@ impl Stream {
         Self { connection, name: name.into(), api }
     }
 
-    /// `$JS.API.VERB.STREAM`, followed by `rest`.
+    /// Returns `$JS.API.VERB.STREAM`, followed by `rest`.
     pub(super) fn subject(&self, verb: &str, rest: &str) -> String {
         format!("{}.{verb}.{}{rest}", self.api, self.name)
     }
 
-    /// None: there is no such message.
+    /// Calls the JetStream API. Returns `None` if there is no such message.
     pub(super) async fn call<T: DeserializeOwned>(
         &self,
         subject: String,
@@ -66,7 +66,7 @@ impl Stream {
         }
     }
 
-    /// Fails for a stream that deletes what is consumed.
+    /// Returns the stream's range of messages. Fails for a stream that deletes consumed messages.
     pub(super) async fn extent(&self) -> Result<Extent, String> {
         let info = self.call(self.subject("STREAM.INFO", ""), &json!({})).await?;
         let Info { config, state, .. } = info.ok_or("the server did not describe it")?;
@@ -77,12 +77,13 @@ impl Stream {
         Ok(Extent { first, last_sequence: state.last_sequence })
     }
 
-    /// The timestamp of a message, unless it is deleted.
+    /// Returns the timestamp of a message, unless it is deleted.
     pub(super) async fn time_of(&self, sequence: u64) -> Result<Option<u64>, String> {
         Ok(self.get(json!({ "seq": sequence })).await?.map(|it| it.cursor.time))
     }
 
-    /// The first message after a sequence number that matches one of the filters; without any, the next message.
+    /// Returns the first message after `sequence` that matches one of the filters; without filters,
+    /// the next message.
     pub(super) async fn next_after(
         &self,
         sequence: u64,
@@ -112,7 +113,7 @@ impl Stream {
     }
 }
 
-/// 0 for the zero time of an empty stream.
+/// Converts to nanoseconds since the Unix epoch; 0 for the zero time of an empty stream.
 pub(super) fn nanos(time: DateTime) -> u64 {
     let since = SystemTime::from(time).duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)

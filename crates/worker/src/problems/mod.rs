@@ -23,7 +23,7 @@ use crate::flow::ProcessName;
 const RETRY_GRACE: Duration = Duration::from_secs(10);
 /// How often a recurring problem is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// Leaves room for the names of network, process and worker in an alert.
+/// Leaves space for the names of network, process and worker in an alert.
 const TEXT_BYTES_MAX: usize = 400;
 
 /// Each kind has a health check of the same name in `node/src/health/builtin/pipeline.rs`.
@@ -55,7 +55,7 @@ impl ProblemKind {
         }
     }
 
-    /// How long a problem is reported after it was last noted.
+    /// Returns how long a problem stays reported after it was last noted.
     fn lifetime(self) -> Duration {
         Duration::from_secs(match self {
             // Noted every second while they last.
@@ -72,7 +72,7 @@ impl ProblemKind {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Problems(Arc<Mutex<Vec<Weak<Registry>>>>);
 
-/// The problems of one process. They end with its last clone.
+/// The problems of one process. They are cleared when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub(crate) struct ProcessProblems(Arc<Registry>);
 
@@ -92,7 +92,8 @@ struct Note {
     logged_at: Instant,
 }
 
-/// An operation that is being retried. Its process counts as stuck from [`RETRY_GRACE`] on, until this is dropped.
+/// An operation that is being retried. After [`RETRY_GRACE`] its process counts as stuck, until
+/// this is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Retrying(Option<Arc<RetryState>>);
 
@@ -131,7 +132,8 @@ impl Problems {
         current
     }
 
-    /// The entries that mirror all problems and observations, without the worker's name that ends each key.
+    /// Returns the entries that mirror all problems and observations, without the worker name that
+    /// ends each key.
     fn entries(&self) -> Vec<(String, String)> {
         let key = |name: &ProcessName, area, kind| {
             format!("networks/{}/{area}/{kind}/{}/", name.network, name.process)

@@ -18,18 +18,18 @@ const INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReportedProblem {
-    /// The process that has it.
+    /// The affected process.
     pub process: String,
-    /// Its cause.
+    /// The cause, as human-readable text.
     pub cause: String,
-    /// Whether it holds messages up.
+    /// Whether the problem blocks messages.
     pub is_blocking: bool,
 }
 
 /// Reads the current problems of a network.
 ///
 /// # Errors
-/// When the cluster is unreachable or denies the read.
+/// Fails if the cluster is unreachable or denies the read.
 pub async fn reported_problems(
     client: &Client,
     network: &Name,
@@ -49,7 +49,7 @@ pub async fn reported_problems(
 /// Reads the lag of a network's sources, by process.
 ///
 /// # Errors
-/// When the cluster is unreachable or denies the read.
+/// Fails if the cluster is unreachable or denies the read.
 pub async fn reported_lag(client: &Client, network: &Name) -> Result<BTreeMap<String, Lag>, Error> {
     let found = read_prefix(client, &format!("networks/{network}/status/lag/")).await?;
     let all = found.entries.iter().filter_map(|entry| {
@@ -59,7 +59,7 @@ pub async fn reported_lag(client: &Client, network: &Name) -> Result<BTreeMap<St
     Ok(all.collect())
 }
 
-/// Keeps the store's entries equal to the current problems. Never returns.
+/// Reconciles the store's entries with the current problems. Never returns.
 pub(crate) async fn publish(problems: Problems, client: Client, own: PeerId) {
     // None: the outcome of the last write is unknown.
     let mut published: BTreeMap<String, Option<String>> = BTreeMap::new();

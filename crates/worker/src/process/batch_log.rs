@@ -1,11 +1,13 @@
-//! Recorded batches: what makes the outputs of an opaque batch safe to redeliver.
+//! Records batches, so that the outputs of an opaque batch are safe to redeliver.
 //!
-//! Batch boundaries depend on timing, and nobody knows which output came from which input. So the members and outputs of a
-//! batch are stored before any output leaves. A redelivered member is not handled again: all outputs of its batch are
-//! resent with the same ids. Boundaries alone would not do, since only some members may be redelivered.
+//! Batch boundaries depend on timing, and it is unknown which output came from which input. So the
+//! members and outputs of a batch are stored before any output is sent. A redelivered member is not
+//! handled again: all outputs of its batch are resent with the same ids. Storing boundaries alone
+//! would not suffice, since only some members may be redelivered.
 //!
-//! The outputs carry the origin of the batch's *newest* member, so that downstream marks outlive every member. A recorded
-//! batch therefore has members of one origin only. `tests/cluster/batch_model.rs` checks these rules exhaustively.
+//! The outputs carry the origin of the batch's *newest* member, so that downstream deduplication
+//! records outlive every member. A recorded batch therefore has members of one origin only.
+//! `tests/cluster/batch_model.rs` checks these rules exhaustively.
 //!
 //! Keys: `networks/NETWORK/batches/PROCESS/NAME/OFFSET`.
 
@@ -34,10 +36,10 @@ use crate::{
 const DELETES_MAX: usize = 16;
 const WHAT: &str = "the record of a batch";
 
-/// See the module.
+/// The recorded batches of a process, indexed by member.
 #[derive(Debug, Default)]
 pub(crate) struct BatchLog {
-    /// By the random name in their key.
+    /// The batches, by the random name in their key.
     batches: Ledger<Arc<Batch>>,
     /// The name of each member's batch.
     members: BTreeMap<MessageId, MessageId>,
@@ -74,7 +76,7 @@ impl Batch {
         }
     }
 
-    /// Its outputs, as they are sent for one of its members.
+    /// Returns the batch's outputs as they are sent on behalf of `member`.
     pub(super) fn outgoing(&self, process: &str, member: &Message) -> Vec<Outgoing> {
         let settled = if member.origin.source == self.source { member.origin.settled } else { 0 };
         let id = self.members.first().map_or(member.id, |id| MessageId(*id));
@@ -161,7 +163,7 @@ impl BatchLog {
     /// Stores a batch, and deletes those that are settled.
     ///
     /// # Errors
-    /// When the cluster refuses it permanently.
+    /// Fails if the cluster rejects the record permanently.
     pub(super) async fn record(
         &mut self,
         store: &ProcessStore,

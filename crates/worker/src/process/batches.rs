@@ -14,14 +14,14 @@ use super::{
 };
 use crate::{failed::Letter, flow::Work, message::Message, problems::ProblemKind};
 
-/// See the module.
+/// An instance that collects messages into batches and calls its component once per batch.
 pub(super) struct BatchInstance {
     pub(super) options: InstanceOptions,
     pub(super) handler: Handler,
 }
 
 impl BatchInstance {
-    /// Works until the process is over, or has fewer instances.
+    /// Runs until the process stops, or this instance is scaled away.
     pub(super) async fn run(mut self, BatchOptions { messages_max, wait }: BatchOptions) {
         let InstanceOptions { flow, process, number, pause, .. } = self.options.clone();
         while let Some(mut work) = flow.work(process, number, messages_max).await {
@@ -97,7 +97,8 @@ impl BatchInstance {
         })
     }
 
-    /// Handles a new batch. None: another instance has recorded a copy of one of its messages meanwhile.
+    /// Handles a new batch. Returns `None` if another instance has meanwhile recorded a copy of one
+    /// of its messages.
     async fn handle(
         &mut self,
         work: &[Work],

@@ -1,6 +1,7 @@
-//! Calls a component's code for one instance, and contains whatever it does: panics, hangs, oversized outputs.
+//! Calls a component's code for one instance, and contains its faults: panics, hangs, oversized
+//! outputs.
 //!
-//! Invariant: no call begins while the worker may not act for the partition.
+//! Invariant: no call begins unless the worker holds the lease on the partition.
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -18,15 +19,15 @@ use crate::{
 
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// The wrapper around one instance's component, which recreates it after a fault.
 pub(super) struct Handler {
     maker: ProcessMaker,
     context: ProcessContext,
     timeout: Option<Duration>,
-    /// None after a panic or a timeout: the next call starts a new one.
+    /// `None` after a panic or a timeout: the next call creates a new one.
     process: Option<Box<dyn AnyProcess>>,
     calls: CallCounter,
-    /// What cancels a call. None: it is waited for.
+    /// The pause that cancels a call in progress. If `None`, calls run to completion.
     cancelled_by: Option<Arc<Pause>>,
     pipeline: Pipeline,
 }
@@ -48,17 +49,18 @@ impl Handler {
         Self { maker, context, timeout: options.timeout, process, calls, cancelled_by, pipeline }
     }
 
-    /// Announces the remainder of a batch, before the calls for its first message, and an empty one at its end.
+    /// Pipelines messages from `rest`, the remainder of a batch. Call it before handling the first
+    /// of them, and with an empty slice at the end.
     pub(super) fn send_ahead(&mut self, rest: &[Work], state: Option<&SavedState>) {
         self.pipeline.advance(rest, |message| {
             let (counted, value) = state.map(|state| state.read(message)).unwrap_or_default();
-            // Whether a timer still fires is decided at its turn.
+            // Whether a timer still fires is decided only when its turn comes.
             let process = self.process.as_mut().filter(|_| counted.is_none() && message.hops > 0);
             process.map(|process| process.send_ahead(message, value.as_ref())).is_some()
         });
     }
 
-    /// Handles a batch or, for other components, the one message.
+    /// Handles a batch or, for other components, a single message.
     pub(super) async fn call(
         &mut self,
         messages: &[&Message],
@@ -137,7 +139,7 @@ impl Attempts {
         Self { crashes: 0, backoff: Backoff::up_to(RETRY_MAX), retrying: Retrying::default() }
     }
 
-    /// Counts a failure, and says whether it was the last attempt.
+    /// Counts a failure, and returns whether it was the last attempt.
     pub(super) fn is_final(&mut self, failure: &Failure, attempts_max: u32) -> bool {
         self.crashes += u32::from(failure.kind == FailureKind::Crash);
         match failure.kind {

@@ -14,17 +14,19 @@ type Enter = fn(&mut dyn FnMut());
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Hosting {
-    /// Runs an instance to its end on a new thread, within the context of the Tokio runtime. The component's processes are
-    /// created, called and dropped there.
+    /// Runs an instance to completion on a new thread, within the context of the Tokio runtime. The
+    /// component's processes are created, called and dropped there.
     pub spawn: fn(BoxFuture<'static, ()>) -> io::Result<()>,
-    /// Maximum number of concurrent calls of one instance, each with another key and another process. Not for batches.
+    /// Maximum number of concurrent calls of one instance, each with a different key and its own
+    /// process object. Ignored for batches.
     pub concurrency: NonZeroUsize,
-    /// Calls its argument once, within the interpreter. Consecutive calls of a process share one entry, until one of them awaits.
+    /// Calls its argument once, inside the interpreter. Consecutive calls of a process share one
+    /// entry, until one of them awaits.
     pub enter: Enter,
 }
 
 impl Hosting {
-    /// See the fields.
+    /// Creates a hosting whose `enter` calls its argument directly.
     #[must_use]
     pub fn new(
         spawn: fn(BoxFuture<'static, ()>) -> io::Result<()>,
@@ -54,7 +56,7 @@ impl Hosting {
     ) -> io::Result<()> {
         let (stop, (end, ended)) = (CancellationToken::new(), oneshot::channel());
         let _stop = stop.clone().drop_guard();
-        // Cancelled under the watchdog's eyes: dropping a process may wait for its calls.
+        // Cancel while the watchdog is watching: dropping a process may block on its calls.
         let instance = async move {
             tokio::select! {
                 biased;

@@ -1,8 +1,9 @@
-//! One instance of a process: takes messages, has them handled, and reports what came of them.
+//! One instance of a process: takes messages, calls the handler, and reports the results.
 //!
-//! Messages are taken and reported several at a time, as many as take about a millisecond, so that fast processes do not pay for
-//! each one and slow ones hold up nobody. Saved state and dead letters are committed before their messages are reported;
-//! the instance goes on while a [`Committer`] commits its state.
+//! Messages are taken and reported in groups of about a millisecond of work, which amortizes the
+//! overhead for fast processes without delaying the results of slow ones. Saved state and dead
+//! letters are committed before their messages are reported; the instance continues while a
+//! [`Committer`] commits its state.
 
 use std::{
     io,
@@ -42,14 +43,14 @@ use crate::{
     store::ProcessStore,
 };
 
-/// How long the messages that are taken at once may take.
+/// The target processing time for one group of messages.
 const BATCH_TIME: Duration = Duration::from_millis(1);
-/// How many are taken at once at most.
+/// Maximum number of messages in one group.
 const BATCH_MAX: usize = 256;
-/// From how many bytes on results are passed on without waiting for the rest of their batch.
+/// The size at which results are passed on without waiting for the rest of their group.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// What an instance needs.
+/// The dependencies and settings of an instance.
 #[derive(Debug, Clone)]
 pub(crate) struct InstanceOptions {
     pub(crate) store: ProcessStore,
@@ -57,30 +58,31 @@ pub(crate) struct InstanceOptions {
     pub(crate) process: ProcessId,
     pub(crate) context: ProcessContext,
     pub(crate) placement: watch::Receiver<Placement>,
-    /// Which of the instances.
+    /// The index of this instance.
     pub(crate) number: usize,
     pub(crate) maker: ProcessMaker,
     pub(crate) state: Option<Arc<SavedState>>,
     pub(crate) state_handle: Arc<StateHandle>,
-    /// How long a saved value lives.
+    /// The time to live of a saved value.
     pub(crate) state_ttl: Option<Duration>,
     /// Whether the cluster is known to have no worker of release 0.1.
     pub(crate) workers_are_current: Arc<AtomicBool>,
-    /// Locked while a batch is recorded, so that no message gets into two.
+    /// Locked while a batch is recorded, so that no message is recorded in two batches.
     pub(crate) batches: Arc<Mutex<BatchLog>>,
     pub(crate) failed: Arc<DeadLetterQueue>,
-    /// How long instances of this process were busy, in microseconds.
+    /// The total busy time of this process's instances, in microseconds.
     pub(crate) busy_us: Arc<AtomicU64>,
-    /// How often a message that made the process crash is tried.
+    /// Maximum number of attempts for a message that crashes the process.
     pub(crate) attempts_max: u32,
-    /// How long one attempt may take.
+    /// The timeout of one attempt.
     pub(crate) timeout: Option<Duration>,
     pub(crate) watchdog: Watchdog,
     pub(crate) pause: Arc<Pause>,
 }
 
 impl InstanceOptions {
-    /// Runs an instance until the process is over, or has fewer instances. `calls` has a counter for each concurrent call.
+    /// Runs an instance until the process stops, or the instance is scaled away. `calls` has a
+    /// counter for each concurrent call.
     pub(super) async fn run(self, calls: Vec<CallCounter>) -> io::Result<()> {
         let ProcessContext { name, partition, tasks, .. } = self.context.clone();
         let watched = self.watchdog.watch(name, move || partition.borrow().may_act());
@@ -126,16 +128,16 @@ impl InstanceOptions {
     }
 }
 
-/// Handles one message after the other: an instance, or one of its lanes.
+/// A sequential message handler: an instance, or one of its lanes.
 pub(super) struct Instance {
     options: InstanceOptions,
     lane: Option<Lane>,
     handler: Handler,
     /// See [`Placement::role`]. Fixed at the start, like the ids of what is in flight.
     role: Arc<str>,
-    /// None: the process keeps no state.
+    /// `None` if the process keeps no state.
     committer: Option<Committer>,
-    /// How long a message took lately.
+    /// A moving average of the processing time per message.
     message_time: Duration,
     /// Results that are not passed on yet, and their size.
     done: Vec<Done>,
@@ -203,7 +205,8 @@ impl Instance {
     }
 
     async fn handle_batch(&mut self, work: Vec<Work>) {
-        // Without the wait for an interpreter, which would shrink batches just when they should be large.
+        // Excludes the wait for an interpreter, which would shrink batches just when they should be
+        // large.
         let (began, count) = (Instant::now(), u32::try_from(work.len()).unwrap_or(u32::MAX));
         let mut rest = work.into_iter();
         loop {
@@ -214,7 +217,7 @@ impl Instance {
         self.message_time = (self.message_time * 3 + began.elapsed() / count.max(1)) / 4;
     }
 
-    /// Handles one message, again and again until it is done or has failed for good.
+    /// Handles one message, retrying until it succeeds or fails permanently.
     async fn handle(&mut self, work: Work) {
         let mut attempts = Attempts::new();
         let (outcome, save) = loop {
@@ -281,7 +284,7 @@ impl Instance {
         committer.push(self.lane_number(), &mut self.done)
     }
 
-    /// Waits until all that was handled is committed and reported.
+    /// Waits until all results so far are committed and reported.
     fn flush(&mut self) -> BoxFuture<'_, ()> {
         let flush = async {
             self.pass_on();
@@ -311,7 +314,8 @@ impl Instance {
         self.pass_on();
     }
 
-    /// The cluster has refused the first of these results of one key. It fails; the others are handled again without it.
+    /// Recovers after the cluster has rejected the first of these results of one key. That message
+    /// fails; the others are rolled back and handled again.
     async fn recover(&mut self, why: Cause, mut refused: Vec<Done>) {
         for done in refused.iter_mut().rev() {
             if let Some((state, save)) = self.options.state.as_ref().zip(done.save.take()) {
@@ -322,7 +326,8 @@ impl Instance {
         work.next().into_iter().for_each(|first| self.add_failure(first, why.clone()));
         for one in work {
             self.handle(one).await;
-            // The cause may last, and would then have all others handled again for each.
+            // Flush after each: if the cause persists, every rejection would otherwise rerun all
+            // later messages.
             self.flush().await;
         }
     }
@@ -347,7 +352,7 @@ impl Instance {
     }
 }
 
-/// The time of day, milliseconds since 1970.
+/// Returns the wall-clock time, in milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)

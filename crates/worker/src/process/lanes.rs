@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 
 use super::{InstanceOptions, instance::Instance, pause::CallCounter, state::Committer};
 
-/// One lane's view of which lane has which key.
+/// One lane's handle to the shared table of claimed keys.
 #[derive(Debug, Clone)]
 pub(super) struct Lane {
     number: usize,
     keys: Arc<Mutex<BTreeMap<Bytes, usize>>>,
-    /// Whether messages without a key are ordered, too: they share a state.
+    /// Whether messages without a key are ordered too, because they share a state.
     orders_keyless: bool,
 }
 
@@ -25,7 +25,7 @@ impl Lane {
         self.number
     }
 
-    /// Takes a key for this lane, unless another one has it.
+    /// Claims a key for this lane. Returns false if another lane holds it.
     pub(super) fn claim(&self, key: &Bytes) -> bool {
         key.is_empty() && !self.orders_keyless
             || *self.keys.lock().entry(key.clone()).or_insert(self.number) == self.number
@@ -36,7 +36,7 @@ impl Lane {
     }
 }
 
-/// Works with one lane for each counter until the process is over, or has fewer instances.
+/// Runs one lane per counter until the process stops, or this instance is scaled away.
 pub(super) async fn run(options: InstanceOptions, calls: Vec<CallCounter>) {
     let (keys, orders_keyless) = (Arc::default(), options.maker.keeps_state);
     let committer = Committer::start(&options);

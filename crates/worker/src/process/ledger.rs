@@ -1,7 +1,7 @@
 //! Remembers messages for as long as they can be redelivered. Pure: the caller supplies the time.
 //!
-//! A message is forgotten when its origin has settled a later number. A caller may vanish before that, so its messages
-//! also expire, by a monotonic clock.
+//! A message is forgotten once its origin's `settled` watermark reaches its number. A caller may
+//! vanish before that, so its messages also expire, by a monotonic clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use crate::message::{MessageId, Origin};
 
-/// How long after its last message a caller is taken to be gone.
+/// How long after its last message a caller is presumed gone.
 const CALLER_LIFETIME: Duration = Duration::from_secs(600);
 
-/// See the module.
+/// Values by message id, retained until their origin is settled.
 #[derive(Debug)]
 pub(super) struct Ledger<T> {
     values: BTreeMap<MessageId, (Origin, T)>,
@@ -54,7 +54,7 @@ impl<T> Ledger<T> {
         Some(value)
     }
 
-    /// Forgets what a message's origin has settled, and shows it to `forget`.
+    /// Forgets the values that `origin` has settled, and passes each to `forget`.
     pub(super) fn settle(&mut self, origin: Origin, mut forget: impl FnMut(&T)) {
         let Origin { source, settled, .. } = origin;
         let range = (source, 0, MessageId(0))..=(source, settled, MessageId(u128::MAX));
@@ -65,7 +65,7 @@ impl<T> Ledger<T> {
         }
     }
 
-    /// The same for the messages of callers that are gone.
+    /// Like `settle`, for all messages of callers that are presumed gone.
     pub(super) fn expire(&mut self, now: Instant, mut forget: impl FnMut(&T)) {
         let gone = self.callers.iter().filter(|(_, at)| now - **at > CALLER_LIFETIME);
         for source in gone.map(|(source, _)| *source).collect::<Vec<_>>() {
@@ -74,12 +74,12 @@ impl<T> Ledger<T> {
         }
     }
 
-    /// Takes up to `max` of what can be deleted in the store.
+    /// Takes up to `max` forgotten values, to be deleted from the store.
     pub(super) fn take_forgotten(&mut self, max: usize) -> Vec<(MessageId, T)> {
         std::iter::from_fn(|| self.forgotten.pop_first()).take(max).collect()
     }
 
-    /// Puts back what could not be deleted.
+    /// Puts back values whose deletion failed.
     pub(super) fn restore_forgotten(&mut self, taken: Vec<(MessageId, T)>) {
         self.forgotten.extend(taken);
     }

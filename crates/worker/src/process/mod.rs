@@ -1,4 +1,4 @@
-//! What processes do with messages, as their authors write it.
+//! The API for writing processes: the traits that handle messages, and their errors.
 
 mod batch_log;
 mod batches;
@@ -43,10 +43,11 @@ use crate::{
     problems::{ProcessProblems, shortened},
 };
 
-/// The longest reason for a failure: it travels over links and into the dead-letter queue.
+/// Maximum size of a failure's reason, which is sent over links and stored in the dead-letter
+/// queue.
 const WHY_BYTES_MAX: usize = 16 << 10;
 
-/// What a process does with messages.
+/// A dataflow operator that handles one message at a time.
 ///
 /// ```
 /// use quorate_worker::{Failure, Message, Output, Process};
@@ -64,16 +65,19 @@ const WHY_BYTES_MAX: usize = 16 << 10;
 /// }
 /// ```
 pub trait Process: Send + 'static {
-    /// Whether it saves state ([`Output::save`]). Messages without a key go to one instance then.
+    /// Whether the process saves state ([`Output::save`]). If so, all messages without a key go to
+    /// one instance.
     ///
     /// Each message changes the state exactly once, provided that the stateless processes before it are deterministic: for a
     /// redelivered message they must send on the same ports, with the same keys.
     const KEEPS_STATE: bool = false;
 
-    /// Handles a message. What it sends leaves when this returns; after an error nothing does.
+    /// Handles a message. Its outputs are sent after this returns, and discarded if it returns an
+    /// error.
     ///
     /// # Errors
-    /// [`Failure`] says whether the message is to be tried again. Any error can be returned by `?`: it is tried again.
+    /// The [`Failure`] decides whether the message is retried. Any error propagated with `?` causes
+    /// a retry.
     fn handle(
         &mut self,
         message: &Message,
@@ -81,7 +85,7 @@ pub trait Process: Send + 'static {
     ) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
-/// A process that handles several messages as one, such as one insert into a database for a thousand rows.
+/// A process that handles messages in batches, such as one database insert for a thousand rows.
 ///
 /// ```
 /// use quorate_worker::{BatchProcess, Failure, Message, Output};
@@ -100,8 +104,8 @@ pub trait Process: Send + 'static {
 /// }
 /// ```
 pub trait BatchProcess: Send + 'static {
-    /// Handles messages. What it sends came of all of them; it can neither answer them nor save state. After an error each
-    /// half is tried for itself, until the message that cannot be handled is alone.
+    /// Handles a batch. The outputs descend from all its messages; the handler can neither respond
+    /// nor save state. A batch that fails permanently is bisected to isolate the failing message.
     ///
     /// # Errors
     /// As [`Process::handle`].
@@ -112,7 +116,7 @@ pub trait BatchProcess: Send + 'static {
     ) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
-/// Why a message was not handled.
+/// The reason why a message was not handled, and whether to retry it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     pub(crate) why: Arc<str>,
@@ -121,11 +125,11 @@ pub struct Failure {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailureKind {
-    /// Another try may succeed.
+    /// Transient: retried without limit.
     Retry,
-    /// None will.
+    /// Permanent: never retried.
     Final,
-    /// The process ended with it. After some tries it fails.
+    /// The process crashed: retried a limited number of times.
     Crash,
 }
 
@@ -134,19 +138,22 @@ impl Failure {
         Self { why: shortened(&why.to_string(), WHY_BYTES_MAX).into(), kind }
     }
 
-    /// The message can never be handled: it fails with this reason.
+    /// Reports a permanent failure: the message is not retried, and goes to the dead-letter queue
+    /// with this reason.
     #[must_use]
     pub fn refuse(why: impl fmt::Display) -> Self {
         Self::new(FailureKind::Final, &why)
     }
 
-    /// It cannot be handled now: it is tried again, after a pause that grows. What comes after it waits.
+    /// Reports a transient failure: the message is retried with backoff, and later messages wait
+    /// behind it.
     #[must_use]
     pub fn retry(why: impl fmt::Display) -> Self {
         Self::new(FailureKind::Retry, &why)
     }
 
-    /// The process broke on it: it is tried a few times ([`WorkerLimits::attempts_max`](crate::WorkerLimits)), and then fails.
+    /// Reports a crash: the message gets a limited number of attempts
+    /// ([`WorkerLimits::attempts_max`](crate::WorkerLimits)), and then fails permanently.
     #[must_use]
     pub fn crash(why: impl fmt::Display) -> Self {
         Self::new(FailureKind::Crash, &why)
@@ -165,7 +172,7 @@ impl<E: std::error::Error> From<E> for Failure {
     }
 }
 
-/// A process of any type.
+/// A type-erased process.
 pub(crate) trait AnyProcess: Send {
     fn handle<'a>(
         &'a mut self,
@@ -173,7 +180,7 @@ pub(crate) trait AnyProcess: Send {
         output: &'a mut Output,
     ) -> BoxFuture<'a, Result<(), Failure>>;
 
-    /// Handles several messages as one. Only for those who say that they do ([`BatchOptions`]).
+    /// Handles a batch. Called only for components that declare [`BatchOptions`].
     fn handle_together<'a>(
         &'a mut self,
         _: &'a [&'a Message],
@@ -186,33 +193,33 @@ pub(crate) trait AnyProcess: Send {
     fn send_ahead(&mut self, _: &Message, _state: Option<&Bytes>) {}
 }
 
-/// How many messages are handled as one.
+/// The limits on forming a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchOptions {
-    /// At most so many.
+    /// Maximum number of messages in a batch.
     pub messages_max: usize,
-    /// How long to wait for more.
+    /// How long to wait for more messages after the first.
     pub wait: Duration,
 }
 
-/// Where an instance runs.
+/// The environment in which an instance runs.
 #[derive(Debug, Clone)]
 pub(crate) struct ProcessContext {
     /// The logical process: the same for all its shards.
     pub(crate) name: ProcessName,
-    /// The shard, if there are several.
+    /// The name of this shard, or of the process if it is unsharded.
     pub(crate) stored_name: ProcessName,
-    /// What its network says for its component.
+    /// The process's `config` from the network definition.
     pub(crate) config: Arc<Value>,
     /// The partition in its newest epoch.
     pub(crate) partition: watch::Receiver<OwnedPartition>,
-    /// What must have ended before the process has.
+    /// Tasks that must end before the process counts as stopped.
     pub(crate) tasks: TaskTracker,
-    /// How long the partition stays the worker's after a sign of life.
+    /// How long the worker's lease on the partition lasts after a keep-alive.
     pub(crate) session_ttl: Duration,
-    /// What limits its commands. None: nothing.
+    /// The control groups that limit commands, if configured.
     pub(crate) groups: Option<Arc<ControlGroups>>,
-    /// The largest message that it may emit: key and data.
+    /// Maximum size of an emitted message: key and data.
     pub(crate) message_bytes_max: usize,
     pub(crate) problems: ProcessProblems,
     /// The worker's credentials.
@@ -229,7 +236,7 @@ impl<P: Process> AnyProcess for P {
     }
 }
 
-/// A [`BatchProcess`] as a process of any type.
+/// Adapts a [`BatchProcess`] to `AnyProcess`.
 struct Together<P>(P);
 
 impl<P: BatchProcess> AnyProcess for Together<P> {
@@ -252,18 +259,18 @@ impl<P: BatchProcess> AnyProcess for Together<P> {
 
 type MakeProcess = dyn Fn(&ProcessContext) -> Box<dyn AnyProcess> + Send + Sync;
 
-/// Makes instances of a component.
+/// The factory and properties of a component's instances.
 #[derive(Clone)]
 pub(crate) struct ProcessMaker {
     pub(crate) keeps_state: bool,
     pub(crate) batch: Option<BatchOptions>,
-    /// Whether others do the work: commands.
+    /// Whether the component runs OS commands.
     pub(crate) is_command: bool,
     /// Whether the component can see the ids of messages, and so may deduplicate by them.
     pub(crate) sees_ids: bool,
-    /// Whether it loses the keys of messages without its author having asked for that.
+    /// Whether the component drops message keys without its author having asked for that.
     pub(crate) drops_keys: bool,
-    /// None: its instances are tasks of the worker's runtime.
+    /// If `None`, instances are tasks of the worker's runtime.
     pub(crate) hosting: Option<Hosting>,
     /// Maximum number of messages that a process is given before it has finished the first.
     pipeline_depth: usize,
@@ -306,7 +313,7 @@ impl ProcessMaker {
         }
     }
 
-    /// The same for commands.
+    /// Marks the component as one that runs OS commands, which do not see message ids.
     pub(crate) fn of_commands(self) -> Self {
         Self { is_command: true, sees_ids: false, ..self }
     }
@@ -315,7 +322,7 @@ impl ProcessMaker {
         Self { pipeline_depth, ..self }
     }
 
-    /// Maximum number of concurrent calls of one instance.
+    /// Returns the maximum number of concurrent calls of one instance.
     pub(crate) fn concurrency(&self) -> usize {
         self.hosting.filter(|_| self.batch.is_none()).map_or(1, |it| it.concurrency.get())
     }

@@ -1,4 +1,4 @@
-//! What a process sends, answers and saves while it handles a message.
+//! The effects of handling a message: outputs, a response, state and timers.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +18,8 @@ use crate::{
     message::{Message, MessageId},
 };
 
-/// What comes of a message.
+/// Collects the effects of handling a message: outputs, a response, and changes to state and
+/// timers.
 #[derive(Debug, Default)]
 pub struct Output {
     sent: Vec<Sent>,
@@ -28,7 +29,7 @@ pub struct Output {
     pub(super) epoch: Epoch,
 }
 
-/// What a message changes for its key.
+/// The changes that a message makes to its key's state and timers.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     /// None: unchanged. `Some(None)`: deleted.
@@ -36,17 +37,17 @@ pub(crate) struct Changes {
     pub(crate) timers: TimerChanges,
 }
 
-/// A message that is to be sent.
+/// An output that is sent once the handler has succeeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sent {
     pub(super) port: Arc<str>,
     pub(super) key: Bytes,
     pub(super) data: Bytes,
-    /// What its id is derived from, if not `data`. Not stored.
+    /// The bytes from which the id is derived, if not `data`. Not stored.
     pub(crate) id_data: Option<Bytes>,
 }
 
-/// What leaves when a message was handled.
+/// The outputs and the response of a handled message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
     pub(super) sent: Vec<Sent>,
@@ -76,7 +77,7 @@ impl Changes {
 }
 
 impl Outcome {
-    /// Its size in a deduplication record, or a little more.
+    /// Returns an upper bound on the size in a deduplication record.
     pub(super) fn size(&self) -> usize {
         let sent = self.sent.iter().map(|it| it.port.len() + it.key.len() + it.data.len());
         let with_length = |bytes| bytes + if bytes < 251 { 3 } else { 11 };
@@ -85,7 +86,8 @@ impl Outcome {
 }
 
 impl Sent {
-    /// Messages with equal keys stay in order, and go to the same instance of the process that receives them.
+    /// Sets the key. Messages with equal keys stay in order, and go to the same instance of the
+    /// receiving process.
     pub fn key(&mut self, key: impl Into<Bytes>) -> &mut Self {
         self.key = key.into();
         self
@@ -93,13 +95,13 @@ impl Sent {
 }
 
 impl Output {
-    /// For a message whose key has this state.
+    /// Creates the output for a message whose key has `state`.
     pub(super) fn new(state: Option<Bytes>) -> Self {
         Self { state, ..Self::default() }
     }
 
-    /// Sends a message from a port; `"out"` is the port of edges that name none. Where no edge begins, it is dropped,
-    /// with an alert if the process has other outgoing edges.
+    /// Sends a message on `port`; `"out"` is the port of edges that name none. On a port without
+    /// edges the message is dropped, with an alert if the process has other outgoing edges.
     pub fn send(&mut self, port: &str, data: impl Into<Bytes>) -> &mut Sent {
         self.sent.push(Sent {
             port: port.into(),
@@ -110,40 +112,44 @@ impl Output {
         self.sent.last_mut().expect("it was pushed")
     }
 
-    /// Answers the request that the message came of. The first answer counts; where nobody asked, it is dropped.
+    /// Responds to the request that the message descends from. The first response wins; if no
+    /// caller is waiting, it is dropped.
     pub fn answer(&mut self, data: impl Into<Bytes>) {
         self.answer.get_or_insert_with(|| data.into());
     }
 
-    /// The epoch of the process's partition: a fencing token for outside systems. Each later owner of the message's key has a
-    /// higher one.
+    /// Returns the epoch of the process's partition: a fencing token for external systems. Each
+    /// later owner of the message's key has a higher one.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// What was saved last for the key of the message.
+    /// Returns the value last saved for the message's key.
     #[must_use]
     pub fn state(&self) -> Option<&Bytes> {
         self.changes.value.as_ref().unwrap_or(&self.state).as_ref()
     }
 
-    /// The same, read from text: a number, say.
+    /// Parses the saved value as text, such as a number.
     ///
     /// # Errors
-    /// When it is no such text.
+    /// Fails if the value is not UTF-8, or does not parse as `T`. Returning that error retries the
+    /// message.
     pub fn parsed_state<T: FromStr<Err: Error>>(&self) -> Result<Option<T>, Failure> {
         let text = self.state().map(|state| std::str::from_utf8(state)).transpose()?;
         Ok(text.map(str::parse).transpose()?)
     }
 
-    /// Saves a value for the key of the message. It is stored together with the message's id before what was sent leaves, so
-    /// that each message counts once. Only for processes that say that they keep state.
+    /// Saves a value for the message's key. It is committed together with the message id before any
+    /// output is sent, so that each message counts exactly once. Only for processes that set
+    /// `KEEPS_STATE`.
     pub fn save(&mut self, value: impl Into<Bytes>) {
         self.changes.value = Some(Some(value.into()));
     }
 
-    /// Deletes the state of the message's key from the store, exactly once like [`Self::save`]. The last of the two counts.
+    /// Deletes the state of the message's key from the store, exactly once like [`Self::save`]. If
+    /// both are called, the last call wins.
     pub fn forget(&mut self) {
         self.changes.value = Some(None);
     }
@@ -182,7 +188,8 @@ impl Output {
         self.set_timer_since_epoch(name, since_epoch(SystemTime::now()).saturating_add(after));
     }
 
-    /// The same for a time of the worker's clock. If that has passed, the timer fires as soon as possible.
+    /// Like `set_timer`, for an absolute time on the worker's clock. If that has passed, the timer
+    /// fires as soon as possible.
     pub fn set_timer_at(&mut self, name: &str, at: SystemTime) {
         self.set_timer_since_epoch(name, since_epoch(at));
     }
@@ -198,13 +205,13 @@ impl Output {
         self.changes.timers.insert(name.to_owned(), Some(at_ms));
     }
 
-    /// The size of the largest message or answer.
+    /// Returns the size of the largest output or response.
     pub(super) fn largest(&self) -> usize {
         let sent = self.sent.iter().map(|sent| sent.key.len() + sent.data.len());
         sent.chain(self.answer.as_ref().map(Bytes::len)).max().unwrap_or(0)
     }
 
-    /// What leaves, and what is saved.
+    /// Splits into what is sent and what is saved.
     pub(crate) fn into_parts(self) -> (Outcome, Changes) {
         (Outcome { sent: self.sent, answer: self.answer }, self.changes)
     }
@@ -214,7 +221,7 @@ fn since_epoch(time: SystemTime) -> Duration {
     time.duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Gives ids to what a process has sent for a message, in the scheme of that message's id.
+/// Assigns ids to the outputs of `parent`, in the scheme of its id.
 ///
 /// A stable id ignores the data of an output that is the only one with its port and key. Others are distinguished by their
 /// data, since they may come in another order next time.
@@ -234,7 +241,7 @@ pub(super) fn outgoing(
     with_ids(role, parent, sent, |one| is_shared.get(&(&one.port, &one.key)) == Some(&true))
 }
 
-/// Gives ids that depend on the data of every output.
+/// Assigns ids that depend on each output's data.
 pub(super) fn outgoing_by_content(process: &str, parent: &Message, sent: &[Sent]) -> Vec<Outgoing> {
     with_ids(process, parent, sent, |_| true)
 }
@@ -251,7 +258,7 @@ fn with_ids<'a>(
         let hashed = if hashes_data(one) { &id_data.as_ref().unwrap_or(data)[..] } else { &[] };
         let id = |repeats| MessageId::of_output(parent.id, name, port, key, hashed, repeats);
         let first = id(0);
-        // One message needs no count.
+        // A single output needs no repeat count.
         let before = if sent.len() == 1 {
             0
         } else {

@@ -10,16 +10,17 @@ use std::sync::{
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// See the module. Shared by the instances of one process.
+/// The pause flag and activity counters shared by the instances of one process.
 #[derive(Debug, Default)]
 pub(crate) struct Pause {
     is_set: watch::Sender<bool>,
-    /// How many instances have messages in hand and are not waiting for the pause to end.
+    /// How many instances hold messages and are not waiting for the pause to end.
     working: AtomicUsize,
     calls: Mutex<Vec<Weak<AtomicU64>>>,
 }
 
-/// Grows when a call begins and when it ends, so that a call which lasts can be seen without reading a clock per message.
+/// Incremented when a call begins and when it ends, so that a long call can be detected without
+/// reading a clock per message.
 #[derive(Debug, Clone)]
 pub(crate) struct CallCounter(Arc<AtomicU64>);
 
@@ -69,14 +70,16 @@ impl Pause {
         Working(self.clone())
     }
 
-    /// Counts an instance as working. It is cancelled only with its whole process, so that needs no cleanup.
+    /// Counts an instance as working during `work`. An instance is cancelled only with its whole
+    /// process, so cancellation needs no cleanup.
     pub(super) async fn working(&self, work: impl Future<Output = ()>) {
         self.working.fetch_add(1, Ordering::SeqCst);
         work.await;
         self.working.fetch_sub(1, Ordering::SeqCst);
     }
 
-    /// Waits while the process is paused. For an instance within [`Pause::working`] that has reported its results.
+    /// Waits while the process is paused. Call it inside [`Pause::working`], after reporting all
+    /// results.
     pub(super) async fn wait(&self) {
         while self.is_set() {
             self.working.fetch_sub(1, Ordering::SeqCst);
@@ -86,7 +89,7 @@ impl Pause {
     }
 
     async fn until(&self, wanted: bool) {
-        // It cannot fail: `self` has the sender.
+        // Cannot fail: `self` holds the sender.
         let _ = self.is_set.subscribe().wait_for(|is_set| *is_set == wanted).await;
     }
 }

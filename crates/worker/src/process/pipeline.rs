@@ -6,14 +6,14 @@
 
 use crate::{flow::Work, message::Message};
 
-/// Maximum size of what is sent ahead at once; a pipe holds no more.
+/// Maximum size of the messages sent ahead in one refill; a pipe holds no more.
 const BYTES_MAX: u64 = 64 << 10;
 
-/// See the module.
+/// The pipelining state of one process object.
 #[derive(Debug)]
 pub(super) struct Pipeline {
     depth: usize,
-    /// Whether messages without a key are ordered, too: they share a state.
+    /// Whether messages without a key are ordered too, because they share a state.
     orders_keyless: bool,
     /// How many messages the process has been given, beginning with the current one.
     sent: usize,
@@ -25,7 +25,8 @@ impl Pipeline {
         Self { depth, orders_keyless, sent: 0, has_crashed: false }
     }
 
-    /// The turn of the first of `rest`, the remainder of a batch, has come. `send` gives a message to the process, or declines.
+    /// Advances to the first message of `rest`, the remainder of a batch, and refills the pipeline.
+    /// `send` gives a message to the process, or declines.
     pub(super) fn advance(&mut self, rest: &[Work], mut send: impl FnMut(&Message) -> bool) {
         self.sent = self.sent.saturating_sub(1);
         self.has_crashed &= !rest.is_empty();
@@ -46,7 +47,7 @@ impl Pipeline {
         }
     }
 
-    /// The process has crashed or timed out. Returns whether the current message is to blame.
+    /// Records a crash or timeout. Returns whether it can be attributed to the current message.
     pub(super) fn crashed(&mut self) -> bool {
         self.has_crashed = true;
         std::mem::take(&mut self.sent) <= 1

@@ -10,7 +10,7 @@ use tokio::{
 use super::{BatchLog, InstanceOptions, SavedState, pause::CallCounter, timers};
 use crate::{flow::ProcessName, problems::ProblemKind};
 
-/// After how long one call counts as stuck, beyond the process's own timeout.
+/// How long a call may run, beyond the process's own timeout, before it counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(15);
 /// Callers do not expire while an output is this old: they are waiting for it, not gone.
 const STALLED_MS: u64 = 10_000;
@@ -21,10 +21,11 @@ struct Supervised {
     seen: (Option<u64>, Instant),
 }
 
-/// Returns when the sender of the placement is dropped and no instance runs any more.
+/// Runs the instances of a process. Returns when the placement's sender is dropped and all
+/// instances have stopped.
 pub(crate) async fn supervise(mut options: InstanceOptions) {
     let mut placement = options.placement.clone();
-    // Dropped at once without state, since there are no timers then.
+    // Dropped immediately for a stateless process, which has no timers.
     let _quiet =
         Some(options.state_handle.quiet.clone().drop_guard()).filter(|_| options.maker.keeps_state);
     tokio::select! {

@@ -1,7 +1,7 @@
-//! Ends this program when a process cannot be stopped that may not act any more.
+//! Aborts this program if a process that has lost its lease cannot be stopped.
 //!
-//! A task ends where it waits. One that computes without an end, or blocks its thread, does not: only the end of the program
-//! keeps it from acting beside whoever has its partition next.
+//! A task can be cancelled only at an `await`. If it computes forever or blocks its thread, only
+//! ending the program keeps it from running concurrently with the partition's next owner.
 
 use std::{
     fmt,
@@ -17,22 +17,22 @@ use parking_lot::Mutex;
 
 use crate::flow::ProcessName;
 
-/// How often it is looked whether all have stopped.
+/// How often the instances are checked.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How long one that waits may take to stop.
+/// How long a single poll may continue after the lease is lost.
 const STOP_WAIT: Duration = Duration::from_secs(1);
 
-/// See the module. A clone watches over the same; the thread ends with the last one.
+/// A handle to the watchdog thread. Clones share it; it ends with the last one.
 #[derive(Debug, Clone)]
 pub(crate) struct Watchdog(Arc<Mutex<Vec<Weak<Watched>>>>);
 
-/// An instance of a process.
+/// The watchdog's record of one instance.
 pub(crate) struct Watched {
     name: ProcessName,
     may_act: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Odd while it is polled; grows with each turn.
+    /// Incremented before and after each poll, so it is odd during one.
     turns: AtomicU64,
-    /// Since when it has been seen in a turn in which it may not act.
+    /// The poll that was seen running without a lease, and since when.
     late: Mutex<Option<(u64, Instant)>>,
 }
 
@@ -52,7 +52,8 @@ impl Drop for Turn<'_> {
 }
 
 impl Watched {
-    /// Watches each poll of an instance. One that waits is no danger: it can be cancelled.
+    /// Runs `instance`, and tracks each poll. A suspended future is harmless, since it can be
+    /// cancelled.
     pub(crate) async fn over(&self, instance: impl Future<Output = ()>) {
         let mut instance = std::pin::pin!(instance);
         std::future::poll_fn(|context| {
@@ -67,7 +68,7 @@ impl Watched {
         Turn(self)
     }
 
-    /// Whether it has gone on for too long.
+    /// Returns whether one poll has continued for too long without a lease.
     fn is_stuck(&self) -> bool {
         let turn = self.turns.load(Ordering::Acquire);
         let mut late = self.late.lock();
@@ -86,7 +87,7 @@ impl Watched {
 }
 
 impl Watchdog {
-    /// Watches, from a thread of its own. `end` is called for the first that is stuck.
+    /// Starts the watchdog thread. It calls `end` for the first stuck instance, and then exits.
     pub(crate) fn start(end: impl FnOnce(&ProcessName) + Send + 'static) -> std::io::Result<Self> {
         let all: Arc<Mutex<Vec<Weak<Watched>>>> = Arc::default();
         let watched = Arc::downgrade(&all);
@@ -108,7 +109,7 @@ impl Watchdog {
         Ok(Self(all))
     }
 
-    /// One that ends the program, if it is to.
+    /// Starts a watchdog that logs a stuck instance and, if `aborts`, aborts the program.
     pub(crate) fn of_program(aborts: bool) -> std::io::Result<Self> {
         Self::start(move |ProcessName { network, process }| {
             tracing::error!(%network, %process, "a process may not act any more and does not stop");
@@ -118,7 +119,7 @@ impl Watchdog {
         })
     }
 
-    /// Watches over one more.
+    /// Registers an instance. `may_act` returns whether its lease is still valid.
     pub(crate) fn watch(
         &self,
         name: ProcessName,

@@ -35,10 +35,10 @@ impl TryFrom<String> for KeyField {
 }
 
 impl KeyField {
-    /// A string without its quotes, or a number or boolean as it is written.
+    /// Extracts the key: a string without its quotes, or a number or boolean verbatim.
     ///
     /// # Errors
-    /// Why the payload has no key.
+    /// Fails with the reason if the payload has no usable key.
     pub(super) fn key(&self, data: &[u8]) -> Result<Bytes, String> {
         let failed = |why: &str| format!("key_field {:?}: {why}", self.text);
         let or_array = |why: &str| match data.trim_ascii() {

@@ -15,9 +15,9 @@ const GRACE_SAMPLES: usize = 3;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lag {
-    /// Of files.
+    /// The lag of a file source, in bytes.
     Bytes(u64),
-    /// Of a stream.
+    /// The lag of a stream source, in messages.
     Messages(u64),
 }
 

@@ -1,8 +1,9 @@
-//! Sources: where messages come into a network.
+//! Sources: where messages enter a network.
 //!
-//! A source tells with each message a position from which it can go on after it. The position of the last message up to which
-//! everything is finished is stored; whoever runs the source next begins there. So a source hands in a message again that was
-//! not finished when its worker was lost, and forgets none.
+//! With each message, a source gives an offset (position) from which it can resume after that
+//! message. The offset up to which all messages are finished is stored, and the source's next run
+//! starts there. So delivery is at least once: messages that were in flight when a worker was lost
+//! are submitted again, and none is skipped.
 
 mod key_field;
 mod lag;
@@ -34,7 +35,7 @@ use crate::{
     process::{Failure, ProcessContext},
 };
 
-/// Where messages come from.
+/// A producer of messages that can resume from a stored offset.
 ///
 /// ```
 /// use quorate_worker::{Failure, Record, Source};
@@ -57,14 +58,15 @@ use crate::{
 /// }
 /// ```
 pub trait Source: Send + 'static {
-    /// The next message. None: there will be no more. May be given up and called again.
+    /// Returns the next record, or `None` at the end of the input. Must be cancel safe.
     ///
     /// # Errors
-    /// Any error: it is asked again, after a pause that grows. After [`Failure::refuse`] it is opened anew.
+    /// After an error, `next` is called again with backoff. After [`Failure::refuse`], the source
+    /// is reopened.
     fn next(&mut self) -> impl Future<Output = Result<Option<Record>, Failure>> + Send;
 }
 
-/// A message that comes into a network.
+/// A message that a source emits, with its offset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Record {
     pub(crate) key: Bytes,
@@ -74,26 +76,27 @@ pub struct Record {
 }
 
 impl Record {
-    /// One without a key.
+    /// Creates a record without a key or an offset.
     #[must_use]
     pub fn new(data: impl Into<Bytes>) -> Self {
         Self { data: data.into(), ..Self::default() }
     }
 
-    /// Messages with equal keys stay in order.
+    /// Sets the key. Messages with equal keys stay in order.
     #[must_use]
     pub fn key(self, key: impl Into<Bytes>) -> Self {
         Self { key: key.into(), ..self }
     }
 
-    /// The offset at which to resume after this message. It is part of the message id, so a replay must give the same one.
-    /// In-flight messages without one survive a graceful stop, but not a lost worker.
+    /// Sets the offset at which to resume after this message. It is part of the message id, so a
+    /// replay must give the same one. In-flight messages without one survive a graceful stop, but
+    /// not a lost worker.
     #[must_use]
     pub fn position(self, position: impl Into<Bytes>) -> Self {
         Self { position: position.into(), ..self }
     }
 
-    /// The port that it leaves from, if not `"out"`.
+    /// Sets the output port. The default is `"out"`.
     #[must_use]
     pub fn port(self, port: &str) -> Self {
         Self { port: Some(port.into()), ..self }
@@ -104,24 +107,27 @@ impl Record {
     }
 }
 
-/// What a source yields. A `detail` is stored with the position, where workers of release 0.1 do not look.
+/// An item that a source yields. A `detail` is stored with the position, in an entry that workers
+/// of release 0.1 ignore.
 #[derive(Debug)]
 pub(crate) enum Item {
     /// `receipt` gets the result when the message is finished.
     Message { record: Record, detail: Bytes, receipt: Option<oneshot::Sender<Option<Cause>>> },
     /// Input that cannot be a message. Its beginning goes to the dead-letter queue, and the position moves past it.
     Rejected { record: Record, detail: Bytes, why: String },
-    /// Input that the source does not want. The position moves past it once everything before it is finished.
+    /// Input that the source filters out. The position moves past it once everything before it is
+    /// finished.
     #[cfg_attr(not(feature = "nats"), expect(dead_code, reason = "only NATS has filters"))]
     Progress { position: Bytes, detail: Bytes },
     /// Waits until everything in flight is finished, and stores a position before later messages depend on it.
     Commit { position: Bytes, detail: Bytes },
-    /// The same, and later messages get fresh ids: they may differ from what an earlier run read after the stored position.
+    /// Like `Commit`, but later messages get fresh ids: they may differ from what an earlier run
+    /// read after the stored position.
     Restart { position: Bytes, detail: Bytes },
 }
 
 impl Item {
-    /// Its size as a line of a file.
+    /// Returns the item's size as a line of a file.
     pub(crate) fn line_bytes(&self) -> u64 {
         match self {
             Self::Message { record, .. } | Self::Rejected { record, .. } => {
@@ -131,7 +137,7 @@ impl Item {
         }
     }
 
-    /// Whether neither the source nor its sender could repeat it.
+    /// Returns whether neither the source nor its sender could replay the item.
     fn is_only_copy(&self) -> bool {
         matches!(self, Self::Message { record, receipt: None, .. } if record.position.is_empty())
     }
@@ -147,16 +153,17 @@ impl From<Record> for Item {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Resume {
     pub(crate) position: Option<Bytes>,
-    /// Empty if unknown.
+    /// Source-specific data stored with the position. Empty if unknown.
     pub(crate) detail: Bytes,
 }
 
-/// A source of any type.
+/// A type-erased source.
 pub(crate) trait AnySource: Send {
-    /// Cancel safe.
+    /// Returns the next item, or `None` at the end of the input. Cancel safe.
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Item>, Failure>>;
 
-    /// Stops accepting input. True: `next` yields what was accepted, and then None.
+    /// Stops accepting input. If this returns true, `next` yields what was already accepted, and
+    /// then `None`.
     fn close(&mut self) -> bool {
         false
     }
@@ -167,12 +174,13 @@ pub(crate) trait AnySource: Send {
         false
     }
 
-    /// Whether it has yielded all that an earlier run can have read. None: it cannot tell.
+    /// Returns whether the source has yielded all that an earlier run can have read, or `None` if
+    /// unknown.
     fn has_caught_up(&self) -> Option<bool> {
         None
     }
 
-    /// About how much input it has not yielded. None: unknown. Must not block.
+    /// Estimates the input that is not yet yielded; `None` if unknown. Must not block.
     fn unread(&mut self) -> Option<Lag> {
         None
     }
@@ -192,7 +200,7 @@ fn panicked() -> Failure {
 type OpenSource =
     dyn Fn(&ProcessContext, &Resume) -> Result<Box<dyn AnySource>, Failure> + Send + Sync;
 
-/// Opens a component that is a source.
+/// The factory of a source component.
 #[derive(Clone)]
 pub(crate) struct SourceMaker {
     open: Arc<OpenSource>,

@@ -13,27 +13,28 @@ use crate::{message::MessageId, store::ProcessStore};
 /// More than a source can have in flight.
 const NUMBER_GAP: u64 = 1 << 32;
 
-/// How far a source is.
+/// A source's committed offset, with the data from which its message ids are derived.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct StoredPosition {
-    /// How many messages it has submitted up to there.
+    /// The number of messages submitted up to this offset.
     pub(super) number: u64,
-    /// How often somebody took it over since it moved last.
+    /// The number of runs that have started since the offset last advanced.
     pub(super) takeovers: u64,
-    /// What the source says of it. None: it has submitted nothing.
+    /// The source's own encoding of the offset. `None` if it has submitted nothing.
     pub(super) position: Option<Bytes>,
-    /// The salt of stable ids. 0: the ids are those of release 0.1.
+    /// The salt of stable ids. 0 selects the ids of release 0.1.
     pub(super) salt: u64,
     pub(super) detail: Bytes,
-    /// No run has sent a message with a position and a higher number. None: unknown.
+    /// An upper bound on the numbers of all messages with a position that any run has sent. `None`
+    /// if unknown.
     pub(super) bound: Option<u64>,
 }
 
 impl StoredPosition {
-    /// None: the source has never run, or was reset.
+    /// Reads the stored offset. Returns `None` if the source has never run, or was reset.
     ///
     /// # Errors
-    /// When the entry is corrupt. Starting over would count everything twice.
+    /// Fails if the entry is corrupt, since starting over would count everything twice.
     pub(super) async fn read(store: &ProcessStore) -> Result<Option<Self>, String> {
         let Some(text) = store.get("position").await else { return Ok(None) };
         let (number, takeovers, position) = parse(&text).ok_or_else(|| {
@@ -65,7 +66,7 @@ impl StoredPosition {
             .put(store.key("sent"), text(*number, bound.unwrap_or(0), None))
     }
 
-    /// The id of a message that its offset identifies. [`Self::renew_ids`] changes it.
+    /// Derives the id of a message that its offset identifies. [`Self::renew_ids`] changes it.
     pub(super) fn id_by_offset(&self, source: u64, offset: &[u8]) -> MessageId {
         match self.salt {
             0 => MessageId::salted(source, self.number / NUMBER_GAP, offset),
@@ -73,7 +74,7 @@ impl StoredPosition {
         }
     }
 
-    /// Makes sure that later messages get ids which no earlier one had.
+    /// Ensures that later messages get ids that no earlier one had.
     pub(super) fn renew_ids(&mut self, stable: bool) {
         if stable {
             self.salt = rand::random::<u64>().max(1);

@@ -1,8 +1,9 @@
-//! Decides when a source has sent again what an earlier run left unfinished.
+//! Decides when a source has replayed all that an earlier run left unfinished.
 //!
-//! Such messages may have changed saved state already, and keep their ids only while the network stays as it is. So a drain
-//! must replay them. Nobody knows exactly how far a killed run came, but it stored a bound before it went beyond the last one.
-//! The replay ends at that bound, or when the input is exhausted.
+//! Such messages may have changed saved state already, and keep their ids only while the network is
+//! unchanged. So a drain must replay them. How far a killed run got is not known exactly, but it
+//! always stored a new bound before passing the previous one. The replay ends at that bound, or
+//! when the input is exhausted.
 
 use std::{
     sync::{
@@ -16,24 +17,26 @@ use quorate_core::internal::deployment::counted_up_to;
 
 use crate::store::{ProcessStore, read_prefix};
 
-/// How far a bound is ahead at least. A drain after a crash handles at most so many messages more than it must.
+/// The minimum lead of a bound. A drain after a crash handles at most this many messages more than
+/// it must.
 pub(super) const BOUND_AHEAD_MIN: u64 = 256;
-/// A source that cannot tell counts as exhausted once it has made its caller wait for this long in all.
+/// A source without `has_caught_up` counts as exhausted once it has blocked for this long in total.
 const EXHAUSTED_AFTER: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The progress of a source's replay after a takeover.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
-    /// No earlier run has sent a higher number. 0: the replay has ended.
+    /// No earlier run has sent a higher number. 0 once the replay has ended.
     pub(super) bound: u64,
-    /// The highest number that saved state has counted, once it was needed. That message certainly exists.
+    /// The highest number that saved state has counted, loaded on demand. That message certainly
+    /// exists.
     counted: Option<u64>,
-    /// How long the source has made this run wait since its last failure, in microseconds.
+    /// How long this run has waited for the source since its last failure, in microseconds.
     pub(super) waited_us: Arc<AtomicU64>,
 }
 
 impl Replay {
-    /// `bound` is None after a worker that stores none.
+    /// Begins a replay. `bound` is `None` after an older worker that stores none.
     pub(super) async fn begin(store: &ProcessStore, source: u64, bound: Option<u64>) -> Self {
         match bound {
             Some(bound) => Self { bound, ..Self::default() },

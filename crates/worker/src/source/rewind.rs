@@ -12,7 +12,7 @@ use crate::identity::all_workers_are_current;
 pub struct Rewind {
     keys: [String; 3],
     exists: bool,
-    /// With renewed ids, so that replayed messages count again.
+    /// The offset with renewed ids, so that replayed messages count again.
     stored: StoredPosition,
 }
 
@@ -20,7 +20,7 @@ impl Rewind {
     /// Reads the offset. A corrupt one counts as the beginning.
     ///
     /// # Errors
-    /// When the cluster is unreachable or denies a read.
+    /// Fails if the cluster is unreachable or denies a read.
     pub async fn read(client: &Client, network: &Name, source: &Name) -> Result<Self, Error> {
         let keys = ["position", "source", "sent"]
             .map(|area| format!("networks/{network}/{area}/{source}"));
@@ -42,7 +42,7 @@ impl Rewind {
         self.exists
     }
 
-    /// None: the beginning. Empty: the source has no offsets.
+    /// Returns the stored offset: `None` at the beginning, and empty if the source has no offsets.
     #[must_use]
     pub fn offset(&self) -> Option<&Bytes> {
         self.stored.position.as_ref()

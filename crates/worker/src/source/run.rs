@@ -1,4 +1,4 @@
-//! Runs a source: hands in its messages as long as there is room, and stores how far it is.
+//! Runs a source: submits its messages under backpressure, and commits its offset.
 
 use std::{
     collections::VecDeque,
@@ -39,37 +39,38 @@ use crate::{
     store::{Fence, ProcessStore},
 };
 
-/// How often a position is stored at most.
+/// The minimum interval between two offset commits.
 const STORE_EVERY: Duration = Duration::from_millis(200);
 /// How often a replay is checked for its end.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// After so long without a message, a source stores that it has none in flight.
+/// After this long without a message, a source stores that it has none in flight.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
-/// From how many takeovers in a row on messages are handed in one at a time, until the position moves: one message must not
-/// end worker after worker.
+/// Beyond this many takeovers in a row, messages are submitted one at a time until the offset
+/// advances: a poison message must not kill worker after worker.
 const TAKEOVERS_MAX: u64 = 2;
-/// The longest pause before a failing source is asked again.
+/// The maximum backoff for a failing source.
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// When a source is stopped: how long it may take to give up what it has accepted, and how long storing that may take.
+/// When a source is stopped: the timeouts for collecting the messages that it has accepted, and for
+/// storing them.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 const SPILL_MAX: Duration = Duration::from_secs(5);
 
-/// What a source needs.
+/// The dependencies and settings of a running source.
 #[derive(Debug, Clone)]
 pub(crate) struct SourceOptions {
     pub(crate) store: ProcessStore,
     pub(crate) failed: Arc<DeadLetterQueue>,
-    /// Its sender is dropped when the process is over.
+    /// The sender of this channel is dropped when the process stops.
     pub(crate) placement: watch::Receiver<Placement>,
     pub(crate) flow: SharedFlow,
     pub(crate) process: ProcessId,
     pub(crate) context: ProcessContext,
     pub(crate) maker: SourceMaker,
-    /// True: it is to hand in nothing more, and to end when everything is finished and its position is stored.
+    /// Set to true to submit nothing more, and exit once all is finished and the offset is stored.
     pub(crate) stop: watch::Receiver<bool>,
-    /// The same, once it has replayed what earlier runs left unfinished.
+    /// Like `stop`, but only after replaying what earlier runs left unfinished.
     pub(crate) hold: CancellationToken,
-    /// How long it had something to hand in and no room for it, in microseconds.
+    /// The total time blocked by backpressure, in microseconds.
     pub(crate) held_us: Arc<AtomicU64>,
 }
 
@@ -84,21 +85,21 @@ struct Running {
     /// How many of this run's first messages are spilled ones.
     replayed: u64,
     source: Option<Box<dyn AnySource>>,
-    /// Whether the source has more to give after it was closed. None: it is not closed.
+    /// Whether the closed source has more to yield. `None` until it is closed.
     drains: Option<bool>,
-    /// What waits for capacity.
+    /// The item that waits for capacity.
     ready: Option<Item>,
-    /// Which messages of this run are finished, by their numbers in it.
+    /// The finished messages of this run, numbered from 1.
     done: DoneNumbers,
-    /// Up to which of them the store knows.
+    /// How many messages of this run the stored offset covers.
     written: u64,
-    /// All after that.
+    /// The messages after `written`.
     submitted: VecDeque<Submitted>,
     write_at: Instant,
     replay: Replay,
-    /// How far the next bound is ahead of the last message. 0: no message with a position was sent lately.
+    /// The next bound's lead over the last message. 0 if none with a position was sent lately.
     ahead: u64,
-    /// The size of all that this run has submitted.
+    /// The total size of what this run has submitted.
     bytes: u64,
     trend: Trend,
     sample_at: Instant,
@@ -111,11 +112,11 @@ struct Submitted {
     receipt: Option<oneshot::Sender<Option<Cause>>>,
     /// The only copy of a message that is neither finished nor replayable.
     copy: Option<Box<(MessageId, Record)>>,
-    /// [`Running::bytes`] before it.
+    /// The value of [`Running::bytes`] before this message.
     bytes_before: u64,
 }
 
-/// Runs a source until its process is over, or it is stopped and has finished.
+/// Runs a source until its process ends, or it is stopped and has drained.
 pub(crate) async fn run(options: SourceOptions) {
     let mut placement = options.placement.clone();
     let ProcessName { network, process } = &options.context.name;
@@ -144,7 +145,7 @@ pub(crate) async fn run(options: SourceOptions) {
         () = async { while placement.changed().await.is_ok() {} } => {}
     }
     if *running.options.stop.borrow() {
-        // A move that ran out of time. Without the offset, the next owner repeats what finished last.
+        // A move timed out. Without the offset, the next owner would redeliver finished messages.
         let _ = timeout(CLOSE_MAX, running.store()).await;
     }
     running.spill().await;
@@ -234,7 +235,8 @@ impl Running {
             let can_store = self.can_store();
             let source = self.source.as_mut().expect("it was opened above");
             tokio::select! {
-                // In this order, so that a source that always has a message asks for room once for each.
+                // In this order, so that an always-ready source checks for capacity once per
+                // message.
                 biased;
                 () = sleep_until(self.write_at), if can_store => self.store().await,
                 () = &mut check => check.as_mut().reset(self.check().await),
@@ -267,7 +269,7 @@ impl Running {
         }
     }
 
-    /// The periodic work. Returns when it is due again.
+    /// Does the periodic work. Returns when it is next due.
     async fn check(&mut self) -> Instant {
         let has_caught_up = self.source.as_ref().and_then(|source| source.has_caught_up());
         let has_caught_up = if self.ready.is_some() { Some(false) } else { has_caught_up };
@@ -323,7 +325,7 @@ impl Running {
         }
     }
 
-    /// Stores that nothing is in flight, if that is so.
+    /// Stores that nothing is in flight, if that is the case.
     async fn release_bound(&mut self) {
         if self.submitted.is_empty()
             && self.stored.bound > Some(self.replay.bound.max(self.number()))
@@ -340,7 +342,7 @@ impl Running {
         (self.spilled, self.write_at) = (spilled, self.write_at.max(Instant::now()));
     }
 
-    /// Closes the source once. Returns whether it has more to give.
+    /// Closes the source once. Returns whether it has more to yield.
     fn close(&mut self) -> bool {
         *self
             .drains
@@ -432,7 +434,7 @@ impl Running {
         self.submit(Vec::new(), submitted);
     }
 
-    /// The number of the last message that was submitted, by any run.
+    /// Returns the number of the last message submitted by any run.
     fn number(&self) -> u64 {
         self.stored.number + self.submitted.len() as u64
     }
@@ -465,19 +467,19 @@ impl Running {
         self.options.flow.with(|flow| flow.hand_in(self.options.process, outgoing));
     }
 
-    /// How many messages this run has submitted.
+    /// Returns how many messages this run has submitted.
     fn sent(&self) -> u64 {
         self.written + self.submitted.len() as u64
     }
 
-    /// Where a message of this run is in `submitted`.
+    /// Returns the index in `submitted` of a message of this run.
     fn index(&self, number: u64) -> usize {
         usize::try_from(number - self.written - 1).expect("it is in memory")
     }
 
     fn take_in(&mut self, events: Vec<(u64, RootEvent)>) {
         for (number, event) in events {
-            // Failures are kept where they happened; nobody here waits for answers.
+            // Failures are dead-lettered where they happen, and a source ignores responses.
             let RootEvent::Finished(failure) = event else { continue };
             let at = self.index(number);
             self.submitted[at].copy = None;
@@ -491,7 +493,7 @@ impl Running {
     async fn settle(&mut self) {
         while self.done.low() < self.sent() {
             let news = self.options.flow.root(self.options.process, false).await;
-            // The process is over, and this is about to be cancelled. The position must not move meanwhile.
+            // The process has stopped and this task will be cancelled. The offset must not advance.
             let Some(news) = news else { return std::future::pending().await };
             self.take_in(news.events);
         }
@@ -503,7 +505,7 @@ impl Running {
         self.written < self.done.low() && self.replayed <= self.done.low()
     }
 
-    /// Stores how far the source is.
+    /// Commits the offset up to which all messages are finished.
     async fn store(&mut self) {
         if !self.can_store() {
             return;
@@ -531,7 +533,7 @@ impl Running {
         // Only a stored position lets processes delete their deduplication records.
         let (store, spilled) = (&self.options.store.with_reserve(true), &self.spilled);
         let mut backoff = Backoff::up_to(RETRY_MAX);
-        // Going on without it would repeat everything after the next takeover. An operator can raise the limit.
+        // Without it, the next takeover would replay everything. An operator can raise the limit.
         while let Err(error) =
             store.write("its offset", |it| spilled.delete(next.put(store, it))).await
         {
@@ -541,7 +543,7 @@ impl Running {
         (self.stored, self.spilled) = (next, Spilled::default());
     }
 
-    /// Saves what would be lost with this run.
+    /// Saves the unfinished messages that the source cannot replay.
     async fn spill(mut self) {
         let mut rest = Vec::from_iter(self.ready.take());
         if let (true, Some(mut source)) = (self.close(), self.source.take()) {

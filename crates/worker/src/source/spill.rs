@@ -23,10 +23,10 @@ const AREA: &str = "spilled";
 /// Id, port, key and data.
 type Stored = (u128, Option<String>, Bytes, Bytes);
 
-/// What earlier runs have left.
+/// The spilled entries that earlier runs have left.
 #[derive(Debug, Default)]
 pub(super) struct Spilled {
-    /// Their keys, oldest first.
+    /// The keys of the entries, oldest first.
     keys: Vec<String>,
 }
 
@@ -76,7 +76,7 @@ impl Spilled {
         store.write_parts("unfinished messages", &key, &bytes).await
     }
 
-    /// Deletes what was loaded, and not what this run adds.
+    /// Adds deletes for the loaded entries, but not for those that this run adds.
     pub(super) fn delete(&self, with: TransactionBuilder) -> TransactionBuilder {
         self.keys.iter().fold(with, |it, key| it.delete(entries(format!("{key}/"))))
     }

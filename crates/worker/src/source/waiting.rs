@@ -8,7 +8,7 @@ use std::{
 
 use tokio::time::Instant;
 
-/// Counts how long somebody waits, also when the wait is given up.
+/// Adds the time spent waiting to a counter when dropped, so a cancelled wait counts too.
 struct Held<'a> {
     since: Option<Instant>,
     held_us: &'a AtomicU64,
@@ -23,7 +23,7 @@ impl Drop for Held<'_> {
     }
 }
 
-/// Waits, and counts how long that takes, if at all.
+/// Awaits `waiting`, and adds the time that it was pending to `held_us`.
 pub(super) async fn counted<T>(waiting: impl Future<Output = T>, held_us: &AtomicU64) -> T {
     let (mut waiting, mut held) = (pin!(waiting), Held { since: None, held_us });
     poll_fn(|context| {

@@ -1,4 +1,5 @@
-//! A worker's side of a suspension: follows the keys of each network that it runs, and confirms that it has obeyed.
+//! A worker's side of a suspension: watches the suspension keys of each network that it runs, and
+//! confirms once it has complied.
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
@@ -26,20 +27,20 @@ use crate::{
     store::read_prefix,
 };
 
-/// How soon a failed call is retried.
+/// Delay before a failed call is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// How often progress is reported, and the problem of an interrupted command is renewed.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 const ORDERS_MAX: usize = 16;
 
-/// What the keys demand of a network's workers.
+/// The state that the suspension keys demand of a network's workers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Order {
     Run,
-    /// With the revision of the lock.
+    /// Drain the network. `Drain` and `Stop` carry the revision of the lock.
     Drain(Revision),
     Stop(Revision),
-    /// A drain that lasts, with the revision of the pause key.
+    /// An indefinite drain, with the revision of the pause key.
     Pause(Revision),
     /// The command ended before its change was complete.
     Interrupted(Journal),
@@ -55,7 +56,7 @@ impl Order {
 /// An order, and whether a pause has drained the network, with the task that read them.
 type Delivery = (Name, task::Id, (Order, bool));
 
-/// See the module.
+/// The suspension state of each network that this worker runs.
 #[derive(Debug)]
 pub(crate) struct Suspensions {
     client: Client,
@@ -70,11 +71,11 @@ pub(crate) struct Suspensions {
 struct Followed {
     /// The process that an alert names.
     process: ProcessName,
-    /// None: not known yet, so nothing may start.
+    /// `None` until loaded, so nothing may start.
     order: Option<Order>,
     is_drained: bool,
     follower: AbortOnDropHandle<()>,
-    /// Confirms or reports the current order.
+    /// The task that confirms or reports the current order.
     response: Option<AbortOnDropHandle<()>>,
 }
 
@@ -90,7 +91,8 @@ impl Suspensions {
         }
     }
 
-    /// Waits until a network has another order. True: it runs again, and may have been changed. Cancel safe.
+    /// Waits until a network's order changes. The flag is true if the network resumes, and so may
+    /// have been changed. Cancel safe.
     pub(crate) async fn changed(&mut self) -> (Name, bool) {
         loop {
             let (network, from, (order, is_drained)) =
@@ -113,7 +115,7 @@ impl Suspensions {
         }
     }
 
-    /// Whether the network of a process may run. Follows that network from now on.
+    /// Returns whether the network of a process may run, and starts to watch that network.
     pub(crate) fn allows(&mut self, process: &ProcessName) -> bool {
         let followed = self.networks.entry(process.network.clone()).or_insert_with(|| {
             let task = follow(self.client.clone(), process.network.clone(), self.orders.0.clone());
@@ -143,12 +145,12 @@ impl Suspensions {
         self.networks.get(network)?.order.as_ref()
     }
 
-    /// A process has started. It may have messages to finish, so an earlier confirmation no longer holds.
+    /// Withdraws a confirmation after a process has started, since it may have messages to finish.
     pub(crate) fn withdraw(&mut self, network: &Name) {
         self.networks.entry(network.clone()).and_modify(|it| it.response = None);
     }
 
-    /// The worker has obeyed the network's order, or will have once all of `drained` have ended.
+    /// Confirms the network's current order, once all of `drained` have completed.
     pub(crate) fn confirm(&mut self, network: &Name, drained: Vec<BoxFuture<'static, ()>>) {
         let followed = self.networks.get_mut(network);
         let Some(followed) = followed.filter(|it| it.response.is_none()) else { return };
@@ -183,7 +185,7 @@ impl Suspensions {
         followed.response = Some(AbortOnDropHandle::new(response));
     }
 
-    /// The worker owns nothing of a network any more.
+    /// Stops watching a network of which the worker no longer owns any partition.
     pub(crate) fn forget(&mut self, network: &Name) {
         self.networks.remove(network);
     }
@@ -239,7 +241,7 @@ struct Confirmation {
     client: Client,
     own: PeerId,
     network: Name,
-    /// Its key and revision.
+    /// The key and revision of the order.
     order: (String, Revision),
 }
 

@@ -10,10 +10,11 @@
 //!   deletes journal and lock  -------->  starts every process, which loads its state again
 //! ```
 //!
-//! Keys below `networks/NETWORK/`: `suspend/lock` is bound to the command's session, so a command that dies before its first
-//! change leaves nothing behind. `suspend/journal` stays until the change is complete. `suspended/WORKER` holds the revision of
-//! the lock that the worker has obeyed. The leader takes the same lock, without a session, to deploy a definition. While there
-//! is no lock, `suspend/pause` orders a drain that lasts.
+//! Keys below `networks/NETWORK/`: `suspend/lock` is bound to the command's session, so a command
+//! that dies before its first change leaves nothing behind. `suspend/journal` stays until the
+//! change is complete. `suspended/WORKER` holds the revision of the lock that the worker has
+//! complied with. The leader takes the same lock, without a session, to deploy a definition. While
+//! there is no lock, `suspend/pause` orders an indefinite drain.
 //!
 //! Invariants: no process starts while the journal exists. No write of a stopped process lands after its worker's
 //! confirmation, since an exactly-once client never applies an abandoned write after a later one.
@@ -34,7 +35,7 @@ use crate::identity::is_current;
 #[serde(default)]
 #[non_exhaustive]
 pub struct Journal {
-    /// The command line that completes it.
+    /// The command line that completes the change.
     pub command: String,
     /// Whether a rename has begun to move keys, so that those under the new name must be kept.
     pub is_moving: bool,
@@ -48,10 +49,11 @@ impl Journal {
     }
 }
 
-/// The workers of release 0.1 that have a component of the network. They ignore a suspension.
+/// Returns the workers of release 0.1 that have a component of the network. They ignore a
+/// suspension.
 ///
 /// # Errors
-/// When the cluster is unreachable or denies the read.
+/// Fails if the cluster is unreachable or denies the read.
 pub async fn outdated_workers(client: &Client, spec: &NetworkSpec) -> Result<Vec<Name>, Error> {
     let used: BTreeSet<_> =
         spec.processes.iter().map(|it| component_label(&it.component)).collect();

@@ -10,49 +10,53 @@ use crate::{
     message::Cause,
 };
 
-/// So many saves are committed without waiting for more. Below a connection's default window, so that the sender can go on
-/// while they are in flight.
+/// The number of saves that triggers a commit without waiting for more. Below a connection's
+/// default window, so that the sender can continue while they are in flight.
 const SAVES_ENOUGH: usize = 640;
-/// What a transaction takes before its last message. A packed record must fit into one entry.
+/// The size limit of a transaction, which only a single result may exceed. A packed record must fit
+/// into one entry.
 const COMMIT_BYTES: usize = 512 << 10;
-/// What a message takes in a record, beside its outputs.
+/// A message's size in a record, excluding its outputs.
 const MEMBER_BYTES: usize = 16;
-/// Below the default limit of a transaction, with room for the extra deletes and the step of a time to live.
+/// Below the default limit of a transaction, leaving space for the extra deletes and the step of a
+/// time to live.
 const OPERATIONS_MAX: usize = 1_000;
-/// From so many bytes on, the instance waits for the store.
+/// The backlog size at which the instance blocks until the store catches up.
 const BYTES_MAX: usize = 8 << 20;
 
-/// A message that was handled, before anything of it leaves.
+/// A handled message whose outputs and response have not been sent yet.
 #[derive(Debug)]
 pub(in crate::process) struct Done {
     pub(in crate::process) work: Work,
     pub(in crate::process) sent: Vec<Outgoing>,
     pub(in crate::process) answer: Option<Bytes>,
-    /// None: it changed nothing. It waits all the same, since it may have read uncommitted state.
+    /// `None` if there is nothing to commit. The result still waits, since it may have read
+    /// uncommitted state.
     pub(in crate::process) save: Option<Save>,
     pub(in crate::process) lane: usize,
 }
 
 impl Done {
-    /// What it takes in a transaction or, without a save, in memory.
+    /// Returns the size in a transaction or, without a save, in memory.
     pub(in crate::process) fn size(&self) -> usize {
         let sent = || self.sent.iter().map(|it| it.message.key.len() + it.message.data.len()).sum();
         MEMBER_BYTES + self.save.as_ref().map_or_else(sent, |it| it.size)
     }
 }
 
-/// See the module.
+/// The queue of results that wait for a group commit.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     waiting: VecDeque<Done>,
-    /// Of what waits.
+    /// The number of saves and the total size in `waiting`.
     saves: usize,
     bytes: usize,
-    /// Whether somebody waits for the next commit.
+    /// Whether a flush or a response is waiting for the next commit.
     is_urgent: bool,
     /// How many results of each lane wait or are in flight.
     unreported: BTreeMap<usize, usize>,
-    /// Why the cluster refuses the first result. Nothing is committed until its lane has taken it back.
+    /// Why the cluster rejected the first result. Nothing is committed until its lane has taken it
+    /// back.
     refusal: Option<Cause>,
 }
 
@@ -82,12 +86,12 @@ impl Backlog {
         self.is_urgent = !self.waiting.is_empty();
     }
 
-    /// How many results could be committed.
+    /// Returns how many results could be committed.
     pub(super) fn ready(&self) -> usize {
         if self.refusal.is_some() { 0 } else { self.waiting.len() }
     }
 
-    /// Whether nothing is gained by waiting for more results.
+    /// Returns whether to commit without waiting for more results.
     pub(super) fn is_due(&self) -> bool {
         self.is_urgent || !(1..SAVES_ENOUGH).contains(&self.saves) || self.bytes >= COMMIT_BYTES
     }
@@ -132,11 +136,13 @@ impl Backlog {
         taken
     }
 
-    /// Moves the results to the front that a full quota must not block, and returns their number. Each key keeps its order.
+    /// Moves the results that a full quota must not block to the front, and returns their number.
+    /// Each key keeps its order.
     ///
-    /// They are the runs of a key's results that free space, or that end in a firing and never grow, and then the oldest
-    /// results as far as they take none. A run that saves and then forgets must wait: it leaves its firing's outputs in the
-    /// store, in the space that downstream state needs to take them.
+    /// These are the runs of a key's results that free space, or that end in a firing and never
+    /// grow, followed by the oldest results for as long as they need no space. A run that saves and
+    /// then forgets must wait: it leaves its firing's outputs in the store, in the space that
+    /// downstream state needs to accept them.
     pub(super) fn prioritize(&mut self) -> usize {
         // By key: the growth since the end of its last run, and the positions since then.
         let (mut open, mut order) = (HashMap::<_, (isize, Vec<_>)>::new(), Vec::new());
@@ -167,7 +173,8 @@ impl Backlog {
         }
     }
 
-    /// Puts back results that the cluster has refused. With a reason, a single one is refused for good.
+    /// Puts back results that the cluster has rejected. A single result with a reason is rejected
+    /// permanently.
     pub(super) fn refuse(&mut self, taken: Vec<Done>, why: Option<Cause>) {
         (self.refusal, self.is_urgent) = (why.filter(|_| taken.len() == 1), true);
         for one in taken.into_iter().rev() {
@@ -180,7 +187,7 @@ impl Backlog {
         self.refusal.is_some() && self.waiting.front().is_some_and(|it| it.lane == lane)
     }
 
-    /// Takes back the refused result of a lane, and the later ones of its key, which have built on it.
+    /// Takes back a lane's rejected result, and the later ones of its key, which depend on it.
     pub(super) fn take_refused(&mut self, lane: usize) -> Option<(Cause, Vec<Done>)> {
         let key = self.waiting.front().filter(|it| it.lane == lane)?.work.message.key.clone();
         let why = self.refusal.take()?;

@@ -3,8 +3,9 @@
 //! Invariants: one commit is in flight at a time, in the order of handling. A message is reported, and so sends its outputs
 //! and is acknowledged, only after its own commit and all earlier ones of its key.
 //!
-//! When a quota refuses a commit, the committer is *starved*. Results that free space then overtake those of other keys and may
-//! use the quota's reserve, so timers and expiry make room for what waits.
+//! When a quota rejects a commit, the committer is *starved*. Results that free space then overtake
+//! those of other keys and may use the quota's reserve, so timers and expiry free space for the
+//! waiting results.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -32,12 +33,14 @@ use crate::{
 /// A commit waits for more results until the instance has been idle for this long, and no longer than the maximum.
 const IDLE: Duration = Duration::from_millis(1);
 const LINGER_MAX: Duration = Duration::from_millis(25);
-/// While a quota is in the way: how often firings are looked for, how long downstream state has precedence, and the longest pause.
+/// While starved: how often to poll for firings, how long downstream state has precedence, and the
+/// maximum backoff.
 const STARVED_POLL: Duration = Duration::from_millis(50);
 const YIELD_MAX: Duration = Duration::from_secs(3);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
-/// See the module. The lanes of an instance share one; its task ends with the last clone.
+/// A handle to an instance's background commit task. Its lanes share one; the task ends with the
+/// last clone.
 #[derive(Debug, Clone)]
 pub(in crate::process) struct Committer {
     shared: watch::Sender<Shared>,
@@ -48,7 +51,7 @@ pub(in crate::process) struct Committer {
 #[derive(Debug, Default)]
 struct Shared {
     backlog: Backlog,
-    /// Whether the instance has messages in hand.
+    /// Whether the instance is handling messages.
     is_busy: bool,
     /// Whether a quota has refused the last commit that needed space.
     is_starved: bool,
@@ -56,19 +59,20 @@ struct Shared {
     working: Option<Working>,
 }
 
-/// How a flush has ended.
+/// The outcome of a flush.
 #[derive(Debug)]
 pub(in crate::process) enum Flushed {
     /// The results of the lane are reported.
     Done,
-    /// They wait for a quota. The lane should handle what its timers have queued.
+    /// The results wait for a quota. The lane should handle the messages that its timers have
+    /// queued.
     Starved,
     /// Why a result was refused, that result, and the later ones of its key. The caller rolls them back.
     Refused(Cause, Vec<Done>),
 }
 
 impl Committer {
-    /// None: the process keeps no state.
+    /// Starts the commit task. Returns `None` if the process keeps no state.
     pub(in crate::process) fn start(options: &InstanceOptions) -> Option<Self> {
         let (state, shared) = (options.state.clone()?, watch::Sender::default());
         let task = Task {
@@ -89,7 +93,8 @@ impl Committer {
         });
     }
 
-    /// Takes results over. Returns whether the instance must [`Self::flush`] before it goes on.
+    /// Queues results for commit. Returns whether the instance must [`Self::flush`] before it
+    /// continues.
     pub(in crate::process) fn push(&self, lane: usize, done: &mut Vec<Done>) -> bool {
         let mut must_flush = false;
         self.shared.send_if_modified(|Shared { backlog, working, .. }| {
@@ -104,7 +109,7 @@ impl Committer {
         must_flush
     }
 
-    /// Waits until the results of a lane are reported, or cannot be for now.
+    /// Waits until a lane's results are reported, rejected, or blocked by a quota.
     pub(in crate::process) async fn flush(&self, lane: usize) -> Flushed {
         if self.shared.borrow().backlog.is_reported(lane) {
             return Flushed::Done;
@@ -132,7 +137,7 @@ impl Committer {
 }
 
 async fn until(shared: &watch::Sender<Shared>, holds: impl Fn(&Backlog) -> bool) {
-    // It cannot fail: this is the sender.
+    // Cannot fail: `shared` is the sender.
     let _ = shared.subscribe().wait_for(|it| holds(&it.backlog)).await;
 }
 
@@ -141,9 +146,10 @@ struct Task {
     options: InstanceOptions,
     state: Arc<SavedState>,
     shared: watch::Sender<Shared>,
-    /// Halved by a refusal, to find the message that causes it, or the size that the cluster's limits allow.
+    /// Maximum number of results per commit. Halved after a rejection, to isolate the offending
+    /// message or find the size that the cluster's limits allow.
     count_max: usize,
-    /// None: no quota is in the way.
+    /// `None` unless a quota is blocking commits.
     starved: Option<Starved>,
 }
 
@@ -183,7 +189,8 @@ impl Task {
         }
     }
 
-    /// Commits the oldest results; that many with the reserve, unless `freeing` is 0.
+    /// Commits the oldest results. If `freeing` is above 0, commits at most that many, using the
+    /// quota's reserve.
     async fn commit(&mut self, freeing: usize) {
         let is_current = self.options.workers_are_current.load(Ordering::Relaxed);
         let (area, mut taken) = (if is_current { Area::Commits } else { Area::Marks }, Vec::new());
@@ -246,7 +253,7 @@ impl Task {
     }
 }
 
-/// Waits for more results: a key that changes many times is written once.
+/// Waits for more results (group commit), so that a key that changes many times is written once.
 async fn linger(shared: &watch::Sender<Shared>) {
     let began = Instant::now();
     while began.elapsed() < LINGER_MAX {
@@ -259,7 +266,7 @@ async fn linger(shared: &watch::Sender<Shared>) {
     }
 }
 
-/// Sends the outputs and answers of messages, which can then be acknowledged.
+/// Sends the outputs and responses of messages, which can then be acknowledged.
 pub(in crate::process) fn report(options: &InstanceOptions, done: impl IntoIterator<Item = Done>) {
     options.flow.with(|flow| {
         for Done { work, sent, answer, .. } in done {

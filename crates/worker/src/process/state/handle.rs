@@ -1,4 +1,4 @@
-//! What the host of a process sees of its keyed state, and how it stops the timers for a suspension.
+//! The host's view of a process's keyed state, and its means to stop the timers for a suspension.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use super::SavedState;
 use crate::process::now_ms;
 
-/// See the module.
+/// The host's handle for reading state statistics and for holding timers and sources.
 #[derive(Debug, Default)]
 pub(crate) struct StateHandle {
     loaded: OnceLock<Weak<SavedState>>,
@@ -32,7 +32,7 @@ impl StateHandle {
         self.loaded.get_or_init(|| Arc::downgrade(state));
     }
 
-    /// None: the process keeps no state, or has not loaded it yet.
+    /// Returns the size of the state, or `None` if the process keeps none or has not loaded it yet.
     pub(crate) fn stats(&self) -> Option<StateStats> {
         let state = self.loaded.get()?.upgrade()?;
         let saved = state.0.lock();
@@ -43,7 +43,7 @@ impl StateHandle {
 }
 
 impl StateStats {
-    /// Of two processes together.
+    /// Combines the statistics of two processes.
     pub(crate) fn merge(self, other: Self) -> Self {
         Self {
             keys: self.keys + other.keys,

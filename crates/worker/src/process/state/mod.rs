@@ -1,9 +1,11 @@
-//! Keyed state that counts each message once.
+//! Keyed state that counts each message exactly once.
 //!
-//! Handlers read and change the state in memory. One fenced transaction commits many messages: the last value of each changed
-//! key, `networks/NETWORK/state/PROCESS/KEY`, and a [deduplication record](record) with their ids and outputs. A redelivered
-//! message is not handled again: its stored outputs are resent. A record is deleted when its messages cannot come again.
-//! Messages that change nothing are recorded too: handled again, they would see the state of later ones.
+//! Handlers read and change the state in memory. One fenced transaction commits many messages: the
+//! last value of each changed key, `networks/NETWORK/state/PROCESS/KEY`, and a [deduplication
+//! record](record) with their ids and outputs. A redelivered message is not handled again: its
+//! stored outputs are resent. A record is deleted once its messages can no longer be redelivered.
+//! Messages that change nothing are recorded too: if handled again, they would see the state of
+//! later ones.
 //!
 //! `tests/cluster/state_model.rs` shows why each of these rules is needed.
 
@@ -47,18 +49,19 @@ use crate::{
     store::{Listing, ProcessStore, read_prefix},
 };
 
-/// The largest value, and the most that one message may send: what an entry may have by default.
+/// Maximum size of a value, and of one message's outputs: the default limit of an entry.
 const BYTES_MAX: usize = 1 << 20;
 /// Larger outputs of a message that changes nothing are not stored, if the value that it saw is smaller.
 const UNCHANGED_BYTES_MAX: usize = 256 << 10;
-/// About what an entry counts against a quota, beside its key and value.
+/// The approximate quota overhead of an entry, beyond its key and value.
 const ENTRY_BYTES: usize = 300;
 /// How many records a commit deletes beyond the number that it adds.
 const DELETES_EXTRA: usize = 16;
-/// How many a sweep deletes.
+/// Maximum number of records that a sweep deletes.
 const SWEEP_MAX: usize = 256;
 
-/// See the module. Shared by the instances of a process; each key belongs to one of them.
+/// The in-memory keyed state and deduplication index of a process. Shared by its instances; each
+/// key belongs to one of them.
 #[derive(Debug, Default)]
 pub(crate) struct SavedState(Mutex<Saved>);
 
@@ -87,15 +90,17 @@ enum Area {
     Marks,
 }
 
-/// What is known of a message that is counted already.
+/// The recorded result of a message that is already counted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Counted {
     With(Arc<Outcome>),
-    /// Its mark is corrupt. It is handled again for its outputs, and what it saves is discarded.
+    /// The message's mark is corrupt. It is handled again for its outputs, and what it saves is
+    /// discarded.
     OutputsUnknown,
-    /// It saw this value and changed nothing. It is handled again with that value, for its large outputs.
+    /// The message saw this value and changed nothing. It is handled again with that value, to
+    /// reproduce its large outputs.
     Saw(Option<Bytes>),
-    /// It is not for the handler: see [`Timers::is_hidden`].
+    /// The handler must not see the message: see [`Timers::is_hidden`].
     Hidden,
 }
 
@@ -106,23 +111,25 @@ pub(super) struct Save {
     value: Option<Option<Bytes>>,
     previous: Option<Option<Bytes>>,
     timers: Effects,
-    /// What its record holds.
+    /// The result to store in the deduplication record.
     counted: Counted,
-    /// Its share of a transaction, in bytes.
+    /// The change's share of a transaction, in bytes.
     size: usize,
-    /// About how many bytes it adds to the store for good, which leaves out its record.
+    /// The approximate lasting growth of the store, in bytes. Excludes the deduplication record.
     growth: isize,
 }
 
 impl SavedState {
-    /// Reads what a process has saved. Waits while a packed record is unreadable: its messages would count twice.
+    /// Loads a process's saved state. Waits while a packed record is unreadable, since its messages
+    /// would count twice.
     pub(crate) async fn load(store: &ProcessStore, ttl: Option<Duration>) -> Self {
         loop {
             let mut values = store.list("state").await;
             let timers = Listed::read(store, ttl).await;
             let marks = store.list(Area::Marks.name()).await;
             let commits = store.list(Area::Commits.name()).await;
-            // The last commit of a predecessor in the same epoch can land between the reads. Other shards go on committing.
+            // The last commit of a predecessor in the same epoch can land between the reads. Other
+            // shards keep committing.
             let own = format!("{:08x}", writer(store));
             let own = commits.entries.iter().filter(|it| it.suffix.starts_with(own.as_bytes()));
             if own.chain(&marks.entries).any(|it| it.modified > values.revision) {
@@ -142,7 +149,7 @@ impl SavedState {
         }
     }
 
-    /// Whether a message is counted already, and the value of its key.
+    /// Returns the recorded result if the message is a duplicate, and the value of its key.
     pub(super) fn read(&self, message: &Message) -> (Option<Counted>, Option<Bytes>) {
         let mut saved = self.0.lock();
         saved.settle(message.origin);
@@ -158,10 +165,11 @@ impl SavedState {
         (counted, saved.values.get(&message.key).filter(|_| is_live).cloned())
     }
 
-    /// Counts a message in the state of its key, and returns what must be committed before any of its outputs leaves.
+    /// Applies a message's changes in memory, and returns what must be committed before any of its
+    /// outputs is sent.
     ///
     /// # Errors
-    /// When it exceeds a limit; nothing has changed then.
+    /// Fails, without changing anything, if the changes or outputs exceed a limit.
     pub(super) fn save(
         &self,
         message: &Message,
@@ -169,11 +177,12 @@ impl SavedState {
         mut outcome: Outcome,
     ) -> Result<(Arc<Outcome>, Option<Save>), Failure> {
         let (mut saved, key) = (self.0.lock(), &message.key);
-        // Whoever may have seen that a value has expired deletes it, so that no other clock brings it back.
+        // A message that may have seen a value as expired deletes it, so that another clock cannot
+        // revive it.
         let value = changes.value.or_else(|| saved.timers.is_expired(key, now_ms).then_some(None));
         let fires = saved.timers.fires(message);
         if value.is_none() && changes.timers.is_empty() && !fires {
-            // An own message is never redelivered.
+            // A self-addressed message is never redelivered.
             if message.hops == 0 && saved.timers.is_hidden(message) {
                 return Ok((outcome.into(), None));
             }
@@ -193,7 +202,7 @@ impl SavedState {
             saved.timers.renew(key, value.is_some(), now_ms, &mut timers);
             saved.set(key, value.clone())
         });
-        // Stored outputs are resent with ids that follow from what is stored.
+        // Stored outputs are resent with ids derived from the stored data.
         outcome.sent.iter_mut().for_each(|it| it.id_data = None);
         let outcome = Arc::new(outcome);
         // A firing's outputs are in its timer's entry. Its record only shows the commit to a successor that is loading.
@@ -231,7 +240,8 @@ impl SavedState {
     /// Writes saves in one transaction, and deletes records that are no longer needed.
     ///
     /// # Errors
-    /// When it exceeds a limit or a quota of the cluster. The saves stay in memory.
+    /// Fails if the transaction exceeds a limit or a quota of the cluster. The saves stay in
+    /// memory.
     async fn commit(&self, store: &ProcessStore, done: &[Done], area: Area) -> Result<(), Error> {
         let saves = || done.iter().filter_map(|it| Some((&it.work.message, it.save.as_ref()?)));
         let values: HashMap<_, _> =
@@ -307,7 +317,8 @@ impl SavedState {
 }
 
 impl Saved {
-    /// Records a message that changed nothing by the value that it saw. None: its outputs are stored as usual.
+    /// Records a message that changed nothing by the value that it saw. Returns `None` if its
+    /// outputs should be stored as usual.
     fn save_unchanged(&mut self, message: &Message, outcome: &Outcome) -> Option<Save> {
         let bytes = Some(outcome.size()).filter(|it| *it > UNCHANGED_BYTES_MAX)?;
         let value = self.values.get(&message.key).cloned();
@@ -378,11 +389,11 @@ impl Saved {
         }
     }
 
-    /// Returns the previous value.
+    /// Sets or removes a value, and returns the previous one.
     fn set(&mut self, key: &Bytes, value: Option<Bytes>) -> Option<Bytes> {
         match (self.values.get_mut(key), value) {
             (Some(known), Some(value)) => Some(std::mem::replace(known, value)),
-            // A copy: the key of a message is a slice of the frame that it came in.
+            // Copy the key: it is a slice that would keep its whole frame alive.
             (None, Some(value)) => self.values.insert(Bytes::copy_from_slice(key), value),
             (_, None) => self.values.remove(key),
         }
@@ -407,7 +418,8 @@ impl Area {
         format!("{}/{name}", store.key(self.name()))
     }
 
-    /// The records of one commit, with their names. That of a packed one is random, and begins with its writer.
+    /// Builds the records of one commit, with their names. A packed record's name is `writer`
+    /// followed by random bits.
     fn records<'a>(
         self,
         writer: u32,
@@ -431,7 +443,7 @@ impl Area {
     }
 }
 
-/// Distinguishes the shards of a process.
+/// Returns a hash that distinguishes the shards of a process.
 fn writer(store: &ProcessStore) -> u32 {
     (xxh3_64(store.name.process.as_str().as_bytes()) >> 32) as u32
 }

@@ -3,8 +3,8 @@
 //! A commit stores one *packed* record for each origin of its messages, `commits/PROCESS/NAME`. Workers of release 0.1 know
 //! only *marks*, one for each message, `marks/PROCESS/ID`.
 //!
-//! A record lists its messages one by one. A high-water mark would not do: diamonds and cycles reorder the messages of one
-//! origin.
+//! A record lists its messages individually. A high-water mark would not suffice: diamonds and
+//! cycles reorder the messages of one origin.
 
 use std::sync::Arc;
 
@@ -36,10 +36,11 @@ impl From<MessageId> for Fingerprint {
 /// A decoded record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
-    /// That of its newest message: the record is needed until this is settled.
+    /// The origin of the newest member. The record is needed until this is settled.
     pub(super) origin: Origin,
     pub(super) members: Vec<(Fingerprint, Arc<Outcome>)>,
-    /// Members whose outputs are not stored, with the value that each saw. They follow [`Packed`], where release 0.2 does not look.
+    /// Members whose outputs are not stored, with the value that each saw. They are encoded after
+    /// [`Packed`], where release 0.2 ignores them.
     pub(super) seen: Vec<(Fingerprint, Option<Bytes>)>,
 }
 
@@ -49,7 +50,7 @@ struct Packed {
     source: u64,
     number: u64,
     fingerprints: Bytes,
-    /// Of the members that sent or answered something, with their index.
+    /// The outcomes of the members that have outputs or a response, with their index.
     outcomes: Vec<(usize, StoredOutcome)>,
 }
 
@@ -57,7 +58,8 @@ struct Packed {
 struct Mark {
     source: u64,
     number: u64,
-    /// When it was saved, in milliseconds since 1970. Workers of release 0.1 expire marks by it.
+    /// When the mark was saved, in milliseconds since the Unix epoch. Workers of release 0.1 expire
+    /// marks by it.
     at_ms: u64,
     outcome: StoredOutcome,
 }
@@ -111,7 +113,7 @@ impl Record {
         encode(&(packed, &self.seen))
     }
 
-    /// None: it is corrupt, or of a later format.
+    /// Decodes a packed record. Returns `None` if it is corrupt, or of a later format.
     pub(super) fn from_packed(bytes: &[u8]) -> Option<Self> {
         let decoded = decode(bytes).or_else(|| Some((decode(bytes)?, Vec::new())));
         let (packed, seen) = decoded.filter(|(it, _): &(Packed, _)| it.format == FORMAT)?;
@@ -126,13 +128,13 @@ impl Record {
         Some(Self { origin, members, seen })
     }
 
-    /// The mark of a record that has one member.
+    /// Encodes a record with one member as a mark.
     pub(super) fn mark(&self, at_ms: u64) -> Bytes {
         let Origin { source, number, .. } = self.origin;
         encode(&Mark { source, number, at_ms, outcome: (&*self.members[0].1).into() })
     }
 
-    /// None: it is corrupt.
+    /// Decodes a mark. Returns `None` if it is corrupt.
     pub(super) fn from_mark(id: MessageId, bytes: &[u8]) -> Option<Self> {
         let Mark { source, number, outcome, .. } = decode(bytes)?;
         let origin = Origin { source, number, settled: 0 };

@@ -23,13 +23,13 @@ pub(super) struct Step {
     pub(super) modified: u64,
 }
 
-/// See the module.
+/// The expiry index of a process's values.
 #[derive(Debug)]
 pub(super) struct Expiry {
     ttl_ms: u64,
     /// The end of the step in which each key was saved.
     saved_ms: HashMap<Bytes, u64>,
-    /// The same, without the keys whose deletion is queued.
+    /// `saved_ms` ordered by time, without the keys whose deletion is queued.
     by_time: BTreeSet<(u64, Bytes)>,
     /// The ends of the steps that have an entry.
     steps: BTreeSet<u64>,
@@ -53,7 +53,7 @@ impl Expiry {
         let (mut dates, mut missing, current) = (HashMap::new(), None, self.end_of_step(now_ms));
         for (key, revision) in values {
             let date = *dates.entry(revision).or_insert_with(|| date(steps, revision));
-            // A later one is of a clock that was ahead, or of a longer time to live.
+            // A later date comes from a clock that was ahead, or from a longer time to live.
             self.replace(key, Some(date.unwrap_or(current).min(current)));
             if date.is_none() {
                 missing = Some(self.step_at(now_ms));
@@ -62,20 +62,20 @@ impl Expiry {
         missing
     }
 
-    /// The end of the current step, whose entry the caller stores.
+    /// Returns the end of the current step, whose entry the caller must store.
     pub(super) fn step_at(&mut self, now_ms: u64) -> u64 {
         let end_ms = self.end_of_step(now_ms);
         self.steps.insert(end_ms);
         end_ms
     }
 
-    /// Sets or removes the time at which a key was saved, and returns the one that it had.
+    /// Sets or removes the time at which a key was saved, and returns the previous one.
     pub(super) fn replace(&mut self, key: &Bytes, saved_ms: Option<u64>) -> Option<u64> {
         let previous = self.saved_ms.get(key).copied();
         if previous == saved_ms {
             return previous;
         }
-        // A copy: the key of a message is a slice of the frame that it came in.
+        // Copy the key: it is a slice that would keep its whole frame alive.
         let known = self.saved_ms.remove_entry(key);
         let key = known.map_or_else(|| Bytes::copy_from_slice(key), |(key, _)| key);
         if let Some(previous) = previous {
@@ -92,7 +92,7 @@ impl Expiry {
         self.saved_ms.get(key).is_some_and(|it| self.deadline(*it) <= now_ms)
     }
 
-    /// When the next value expires.
+    /// Returns when the next value expires.
     pub(super) fn next_ms(&self) -> Option<u64> {
         self.by_time.first().map(|(saved_ms, _)| self.deadline(*saved_ms))
     }
@@ -122,7 +122,8 @@ impl Expiry {
     }
 }
 
-/// When the value with this revision was saved, at the latest. Steps overlap if instances commit concurrently.
+/// Returns the latest time at which the value with this revision can have been saved. Steps overlap
+/// if instances commit concurrently.
 fn date(steps: &[Step], revision: u64) -> Option<u64> {
     let enclosing = steps.iter().filter(|it| (it.created..=it.modified).contains(&revision));
     let next = || steps.iter().filter(|it| it.created > revision).min_by_key(|it| it.created);

@@ -1,7 +1,8 @@
-//! The ids of a process's own messages.
+//! The ids of a process's self-addressed messages.
 //!
-//! Bits 32 to 63 name their kind, so that a dead letter is still a firing when it is retried. Outputs and a source's messages
-//! can have those bits by chance, and are told apart by their hops and origin.
+//! Bits 32 to 63 encode their kind, so that a dead letter is still a firing when it is retried.
+//! Outputs and a source's messages can have those bits by chance, and are distinguished by their
+//! hops and origin.
 
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -13,14 +14,15 @@ const FIRING: u128 = 0x7469_6d65 << 32;
 const EXPIRY: u128 = 0x6578_7069 << 32;
 
 impl Message {
-    /// The name of the timer whose firing this is ([`Output::set_timer`](crate::Output::set_timer)). None for an ordinary
-    /// message. A firing has the timer's key, and its name as data.
+    /// Returns the timer's name if this message is the firing of a timer
+    /// ([`Output::set_timer`](crate::Output::set_timer)), otherwise `None`. A firing has the
+    /// timer's key, and its name as data.
     #[must_use]
     pub fn timer(&self) -> Option<&str> {
         str::from_utf8(self.is_own(FIRING).then_some(&self.data)?).ok()
     }
 
-    /// Whether it only deletes an expired value.
+    /// Returns whether the message only deletes an expired value.
     pub(super) fn is_expiry(&self) -> bool {
         self.is_own(EXPIRY)
     }
@@ -30,7 +32,7 @@ impl Message {
     }
 }
 
-/// A slot for a timer that `parent` sets. Its firing will have the same id scheme.
+/// Creates a slot for a timer that `parent` sets. Its firing will have the same id scheme.
 pub(super) fn new_slot(parent: MessageId) -> Slot {
     let slot = MessageId(rand::random());
     if parent.is_stable() { slot.into_stable() } else { slot }

@@ -1,14 +1,14 @@
 //! Per-key timers, and the expiry of values. No IO here: [`scheduler`] and the commits of the state do it.
 //!
-//! What is due becomes a message in the process's own queue, and so is ordered with the messages of its key. Whether it is
-//! still wanted is decided when its turn comes.
+//! A due timer or expiry becomes a message in the process's own queue, and so is ordered with the
+//! messages of its key. Whether it is still valid is decided when its turn comes.
 //!
-//! A process is the source of its firings, and keeps the promises of one:
+//! A process is the source of its firings, and gives the same guarantees as any source:
 //!
 //! - The commit of a firing removes its timer, so its change of the state happens once.
 //! - The same commit stores its outputs in the timer's entry. A later run resends them, under the same ids and origin.
-//! - The entry is deleted when they are finished. Only then is the firing *retired*, and later ones tell downstream state that
-//!   it is settled.
+//! - The entry is deleted when the outputs are finished. Only then is the firing *retired*, and
+//!   later firings report it to downstream state as settled.
 
 mod expiry;
 mod id;
@@ -42,21 +42,22 @@ const NAME_BYTES_MAX: usize = 256;
 /// The longest key that a cluster allows by default.
 const KEY_BYTES_MAX: usize = 4 << 10;
 const PER_KEY_MAX: usize = 1_000;
-/// They must fit into one transaction.
+/// A message's timer changes must fit into one transaction.
 const PER_MESSAGE_MAX: usize = 100;
-/// How many firings and expiries are in flight at most. The others wait, however many are due.
+/// Maximum number of firings and expiries in flight. The others wait, however many are due.
 const FLIGHTS_MAX: usize = 1_024;
 
-/// What a handler has asked for: by name, when a timer is due in milliseconds since 1970, or None to cancel it.
+/// A handler's timer changes, by name: the due time in milliseconds since the Unix epoch, or `None`
+/// to cancel.
 pub(crate) type TimerChanges = BTreeMap<String, Option<u64>>;
 
-/// See the module.
+/// The timers and value expiry of a process, with the firings in flight.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     table: Table,
-    /// None: values do not expire.
+    /// `None` if values do not expire.
     expiry: Option<Expiry>,
-    /// [`Origin::source`] of its messages, and the number of the last one.
+    /// [`Origin::source`] of the self-addressed messages, and the number of the last one.
     source: u64,
     last: u64,
     /// The messages that are not retired, by number.
@@ -69,7 +70,7 @@ pub(super) struct Timers {
 
 #[derive(Debug)]
 struct Flight {
-    /// None: it is an expiry.
+    /// `None` for an expiry.
     slot: Option<Slot>,
     /// Whether the slot's entry holds its outputs.
     has_outputs: bool,
@@ -79,7 +80,8 @@ struct Flight {
 #[derive(Debug, Default)]
 pub(super) struct Effects {
     slots: Vec<SlotChange>,
-    /// The step in which its value was saved, and the one before. None: unchanged, or there is no time to live.
+    /// The new and the previous step in which the key's value was saved. `None` if unchanged, or
+    /// there is no time to live.
     steps: Option<(Option<u64>, Option<u64>)>,
 }
 
@@ -104,7 +106,7 @@ impl Timers {
         self.firing(message).is_some()
     }
 
-    /// How many timers are set, and when the earliest is due that is not queued yet.
+    /// Returns how many timers are set, and the due time of the earliest that is not queued yet.
     pub(super) fn pending(&self) -> (usize, Option<u64>) {
         (self.table.len(), self.table.next_ms())
     }
@@ -116,7 +118,7 @@ impl Timers {
     /// Ends the timer that `message` fires, if any, and makes the changes.
     ///
     /// # Errors
-    /// When they exceed a limit; nothing has changed then.
+    /// Fails, without changing anything, if the changes exceed a limit.
     pub(super) fn apply(
         &mut self,
         message: &Message,
@@ -136,7 +138,7 @@ impl Timers {
             }
             adds |= found.is_none();
             let slot = found.map_or_else(|| id::new_slot(message.id), |(slot, _)| slot);
-            // A copy: the key of a message is a slice of the frame that it came in.
+            // Copy the key: it is a slice that would keep its whole frame alive.
             let timer = at_ms.map(|at_ms| Timer { key: Bytes::copy_from_slice(key), name, at_ms });
             let entry = timer
                 .clone()
@@ -179,7 +181,7 @@ impl Timers {
         }
     }
 
-    /// The slot of the timer that a message fires, unless that is stale.
+    /// Returns the slot of the timer that a message fires, unless the firing is stale.
     fn firing(&self, message: &Message) -> Option<Slot> {
         let Origin { source, number, .. } = message.origin;
         let is_own = message.hops == 0 && source == self.source;
@@ -204,7 +206,8 @@ impl Timers {
         }
     }
 
-    /// The messages to queue now. Firings and expiries take turns, so that neither starves the other.
+    /// Returns the messages to queue now. Firings and expiries alternate, so that neither starves
+    /// the other.
     fn take_due(&mut self, now_ms: u64) -> Vec<Message> {
         let mut due = Vec::new();
         while self.flights.len() < FLIGHTS_MAX {
@@ -234,7 +237,8 @@ impl Timers {
         Some((None, Message { id, key, data: Bytes::new(), origin, hops: 0 }))
     }
 
-    /// The origin of the next own message, which tells what is settled.
+    /// Returns the origin of the next self-addressed message, which carries the `settled`
+    /// watermark.
     pub(super) fn next_origin(&self) -> Origin {
         self.origin(self.last + 1)
     }
@@ -244,7 +248,7 @@ impl Timers {
         Origin { source: self.source, number, settled: oldest - 1 }
     }
 
-    /// When something can be queued next.
+    /// Records and returns when the next message can be queued.
     fn plan_wakeup(&mut self) -> u64 {
         let next = [self.table.next_ms(), self.expiry.as_ref().and_then(Expiry::next_ms)];
         let next = next.into_iter().flatten().min().filter(|_| self.flights.len() < FLIGHTS_MAX);
@@ -252,11 +256,12 @@ impl Timers {
         self.wakeup_ms
     }
 
-    /// A message and its outputs are finished. Returns the slot whose entry must be deleted before it is retired.
+    /// Records that a message and its outputs are finished. Returns the slot whose entry must be
+    /// deleted before it is retired.
     fn finish(&mut self, number: u64) -> Option<Slot> {
         let Flight { slot, has_outputs } = self.flights.get(&number)?;
         let slot = (*slot)?;
-        // It has failed, and lives on as a dead letter.
+        // A firing that is still queued has failed, and lives on as a dead letter.
         let has_failed = self.table.is_queued(slot, number);
         if has_failed {
             self.table.replace(slot, None);
@@ -276,12 +281,13 @@ impl Timers {
 }
 
 impl Effects {
-    /// The entries that it writes or deletes. Equal ones in one commit are written once.
+    /// Returns the slots whose entries are written or deleted. Equal ones in one commit are written
+    /// once.
     pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
         self.slots.iter().map(|it| it.slot)
     }
 
-    /// How many timers it sets, less those that it ends.
+    /// Returns the number of timers set, minus those ended.
     pub(super) fn added(&self) -> isize {
         let is_set = |it: &SlotChange| it.entry.is_some() && it.firing.is_none();
         self.slots
@@ -290,7 +296,7 @@ impl Effects {
             .sum()
     }
 
-    /// Its share of a transaction, in bytes.
+    /// Returns the effects' share of a transaction, in bytes.
     pub(super) fn size(&self) -> usize {
         self.slots
             .iter()
@@ -298,7 +304,8 @@ impl Effects {
             .sum()
     }
 
-    /// What one commit writes for these effects, oldest first: keys, each with its value or None to delete it.
+    /// Returns the writes of one commit for these effects, given oldest first: keys, each with its
+    /// value or `None` to delete it.
     pub(super) fn changes<'a>(
         all: impl Iterator<Item = &'a Self>,
         store: &ProcessStore,

@@ -13,12 +13,14 @@ use crate::{
     store::ProcessStore,
 };
 
-/// How often the wall clock is read at least, since it can jump, and how often old steps are deleted.
+/// The maximum interval between reads of the wall clock, which can jump, and the interval at which
+/// old steps are deleted.
 const TICK: Duration = Duration::from_secs(1);
 /// Within the default limit of a transaction.
 const DELETES_MAX: usize = 1_024;
 
-/// Resends the outputs that earlier runs have committed, which must precede the instances. The future never ends.
+/// Resends the outputs that earlier runs have committed, so call it before the instances start.
+/// Returns the scheduler's future, which never ends.
 pub(in crate::process) fn start<T>(
     options: InstanceOptions,
     state: Arc<SavedState>,
@@ -41,7 +43,7 @@ pub(in crate::process) fn start<T>(
             }
         };
         tokio::join!(tidy, run(&options, &state));
-        // The process is over, and this is about to be cancelled.
+        // The process has stopped, and this task is about to be cancelled.
         std::future::pending().await
     }
 }
@@ -71,7 +73,7 @@ async fn run(options: &InstanceOptions, state: &SavedState) {
             () = state_handle.hold.cancelled(), if !drains => Vec::new(),
             () = sleep(Duration::from_millis(next_ms.saturating_sub(now)).min(TICK)) => Vec::new(),
         };
-        // A failure is a dead letter already, and nobody waits for an answer.
+        // A failure is already a dead letter, and responses have no recipient.
         let finished = events.into_iter().filter(|(_, it)| matches!(it, RootEvent::Finished(_)));
         let finished: Vec<u64> = finished.map(|(number, _)| number).collect();
         let slots: Vec<_> =

@@ -22,8 +22,8 @@ use crate::{
 
 const TIMERS: &str = "timers";
 const EXPIRY: &str = "expiry";
-/// A run numbers its messages from the revision that it has loaded, shifted by this. That is above all numbers which have left
-/// earlier runs, since far fewer than a million messages share a commit.
+/// A run numbers its messages from the revision that it has loaded, shifted by this. That is above
+/// all numbers sent by earlier runs, since far fewer than a million messages share a commit.
 const NUMBER_SHIFT: u32 = 20;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -32,14 +32,14 @@ pub(super) enum Entry {
     Fired { key: Bytes, id: u128, source: u64, number: u64, sent: Vec<StoredOutput> },
 }
 
-/// The entries of a process.
+/// The stored timer and step entries of a process.
 #[derive(Debug)]
 pub(in crate::process) struct Listed {
     timers: Vec<StoredEntry>,
     steps: Vec<StoredEntry>,
 }
 
-/// What earlier runs have left undone.
+/// Work that earlier runs have left unfinished.
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
     /// Firings whose outputs may not have arrived, oldest first. Their flights are numbered from 1.
@@ -58,7 +58,8 @@ impl Listed {
 }
 
 impl Timers {
-    /// For the keys that `store` owns. `values` are theirs.
+    /// Loads the timers and expiry of the keys that `store` owns. `values` are the saved values of
+    /// those keys.
     pub(in crate::process) fn load(
         store: &ProcessStore,
         ttl: Option<Duration>,
@@ -88,7 +89,8 @@ impl Timers {
                 Some((_, Entry::Set { key, .. } | Entry::Fired { key, .. }))
                     if !store.owns(&key) => {}
                 Some((slot, Entry::Set { key, name, at_ms })) => {
-                    // Its firing is a dead letter, and the name was set again before its entry was deleted.
+                    // The older timer's firing is a dead letter, and the name was set again before
+                    // its entry was deleted.
                     if let Some((older, _)) = self.table.find(&key, &name) {
                         self.table.replace(older, None);
                         self.leftovers.garbage.push(slot_key(store, older));

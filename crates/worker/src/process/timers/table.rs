@@ -21,18 +21,18 @@ pub(super) type Slot = MessageId;
 pub(super) struct Timer {
     pub(super) key: Bytes,
     pub(super) name: Bytes,
-    /// When it is due, in milliseconds since 1970.
+    /// The due time, in milliseconds since the Unix epoch.
     pub(super) at_ms: u64,
 }
 
-/// See the module.
+/// The timers of a process, indexed by slot, by key and name, and by due time.
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    /// With the number of the firing that is queued for it.
+    /// Each timer, with the number of its queued firing.
     timers: BTreeMap<Slot, (Timer, Option<u64>)>,
-    /// By key and name.
+    /// The slots, by key and name.
     slots: BTreeMap<(Bytes, Bytes), Slot>,
-    /// Those that are not queued.
+    /// The timers that are not queued, by due time.
     armed: BTreeSet<(u64, Slot)>,
 }
 
@@ -46,7 +46,8 @@ impl Table {
         self.slots.range((key.clone(), Bytes::new())..).take_while(|(it, _)| it.0 == key).count()
     }
 
-    /// Arms or removes the timer of a slot, and returns the one that it had. A queued firing becomes stale.
+    /// Arms or removes the timer of a slot, and returns the previous one. A queued firing becomes
+    /// stale.
     pub(super) fn replace(&mut self, slot: Slot, timer: Option<Timer>) -> Option<Timer> {
         let previous = self.timers.remove(&slot).map(|(timer, _)| timer);
         if let Some(Timer { key, name, at_ms }) = previous.clone() {
@@ -61,12 +62,12 @@ impl Table {
         previous
     }
 
-    /// How many timers are armed or queued.
+    /// Returns how many timers are armed or queued.
     pub(super) fn len(&self) -> usize {
         self.timers.len()
     }
 
-    /// When the next armed timer is due.
+    /// Returns when the next armed timer is due.
     pub(super) fn next_ms(&self) -> Option<u64> {
         self.armed.first().map(|(at_ms, _)| *at_ms)
     }
