@@ -1,25 +1,62 @@
-//! The flow of messages through the processes of one worker. Pure: no IO, no task, no clock.
+//! The flow protocol: at-least-once delivery between processes, with backpressure.
+//!
+//! A `Flow` is one worker's side of it: a pure state machine without IO, tasks or a clock. Its
+//! user polls it (`Flow::begin`, `Flow::take_frame`) and is woken when there is work. It must not
+//! know how messages are handled, nor how frames travel.
+//!
+//! **How a message travels.** An edge joins the sender's *outlet* to the receiver's *inlet*,
+//! directly within a worker, or over a *link* between two. The outlet gives each message a sequence
+//! number and retains it. The inlet queues it until an instance of the process *begins* it. The
+//! handler's outputs go to that process's own outlets, and so on downstream.
 //!
 //! ```text
-//!   link --> inlet --> queue --> begun (a ticket) --> outputs --> outlet --> link, or an inlet of this worker
-//!        <-- finished <-------------- when all that came of it is finished <--
+//!   source A                  process B                         process C
+//!   outlet ---- 1. m ---> inlet, queue, handler, outlet ---- 2. output of m ---> inlet, handler
+//!          <--- 4. ack ---                               <--- 3. ack -----------
+//!   5. discards m, and may commit its offset
 //! ```
 //!
-//! What whoever hands in a message may rely on:
+//! **Acknowledgements.** A message is *finished*, and only then acknowledged, when it has been
+//! handled and all its outputs are finished. So whatever a crash destroys still has an ancestor
+//! upstream from which it can be recomputed. A permanent failure also finishes a message; its
+//! reason, like a response, travels upstream no later than the acknowledgement. Acknowledgements
+//! are cumulative, as in TCP. Callers and edges of cycles also get selective ones: in a cycle, a
+//! message can wait for its own descendant on the same edge.
 //!
-//! - Each message ends there: finished, or failed with a reason. Its sender keeps it until then.
-//! - A message is sent again only when the process that receives it began anew ([`RunId`]), never because time has passed
-//!   or because a partition has a new epoch.
-//! - Messages of one sender with one key begin in order.
-//! - What a lost sender's successor sends begins only when what was begun of the lost one's is finished.
-//! - No connection has more unfinished messages than its window allows.
+//! **Windows and backpressure.** The edges from one partition to another, or within one, share a
+//! *window* that limits their unacknowledged messages and bytes, and so bounds the receivers'
+//! queues. While one of its outputs waits for capacity, a process begins no ordinary message. Its
+//! own inbound windows then fill, and so on up to the sources, which also wait at the worker's
+//! memory limit. Two rules prevent deadlock. Each edge always has one slot, even in a full window.
+//! Edges of a cycle have no window, since the cycle could wait for itself; the edge that enters the
+//! cycle limits what gets in, and `hops_max` ends a message that loops forever.
 //!
-//! A process does not begin a message while something that it has sent waits for room: so a slow process holds up those
-//! before it, up to the sources. Edges of a cycle never wait, or a cycle could wait for itself; the edge that leads into it
-//! bounds what is in it.
+//! **Failures.** Each start of a process is a new *run* (`RunId`). A message is redelivered only
+//! after a restart or when its edge is replaced, never because of a timeout or a new epoch alone.
 //!
-//! Whoever uses a [`Flow`] asks it for work ([`Flow::begin`], [`Flow::take_frame`]) and is woken when there is some. Must not
-//! know how messages are handled, nor how frames travel.
+//! - *A link breaks.* The sender reopens the edge, and the receiver responds with the highest
+//!   number that it has from this run. Sending resumes after it, and acknowledgements are repeated.
+//!   The inlet drops numbers that it already has, so nothing is handled twice.
+//! - *The receiver restarts.* Its new inlet is empty, so the sender redelivers every unacknowledged
+//!   message, in order. Before a planned move, the receiver has time to finish and acknowledge what
+//!   it has begun, which avoids handling those messages again.
+//! - *The sender restarts.* Its outlets are lost, but their messages' parents were unacknowledged,
+//!   so those are redelivered to it; a source replays from its stored offset. (A killed caller, or
+//!   a killed source without offsets, cannot.) When the new run opens the edge, the inlet drops the
+//!   old run's queued messages, and holds the new run's until those already begun are finished, so
+//!   two copies never run concurrently. On a cycle, only a copy of a begun message is held.
+//! - *A former owner reconnects.* An open carries the epochs of both partitions, and is not
+//!   accepted if the sender's is stale or the receiver's does not match (fencing).
+//!
+//! **Ordering.** Messages of one sender with one key begin in order: an edge is FIFO, and a key
+//! maps to one shard and one instance. When keys move between targets, keyed outputs are held until
+//! the earlier ones are finished. No order is guaranteed between senders, around cycles, or for
+//! messages without a key at a stateless process.
+//!
+//! **Deduplication.** Sequence numbers remove only the duplicates of a reconnect. After a restart,
+//! a handler can get a message again, under the same id: an output's id derives from its parent's,
+//! so deterministic processes reproduce it. Saved state (`process::state`) commits these ids with
+//! its values, and resends the stored outputs for a duplicate, so each message counts exactly once.
 
 mod exchange;
 mod frame;
