@@ -16,7 +16,7 @@ use crate::{
 impl Client {
     /// Lists the connections of one network, or of all networks, with their status. Sorted by
     /// network, sender and receiver. Filter the result with [`Call::of_partition`] and
-    /// `Call::in_states`.
+    /// [`Call::in_states`].
     pub fn list_connections(&self, network: Option<&Name>) -> Call<ListConnections> {
         let network = network.cloned();
         Call::new(self, ListConnections { network, partition: None, states: Vec::new() })

@@ -5,10 +5,10 @@
 //!
 //! Guarantees:
 //!
-//! - A read is linearizable unless it uses [`Call::local`] or `Call::at_least`. Reads are monotonic
+//! - A read is linearizable unless it uses [`Call::local`] or [`Call::at_least`]. Reads are monotonic
 //!   across coordinators: none returns state older than the client has seen.
 //! - A write is applied at most once, however often it is retried ([`ClientConfig::exactly_once`]).
-//!   A failed write reports whether it was applied (`Error::outcome`).
+//!   A failed write reports whether it was applied ([`Error::outcome`]).
 //! - A [`Session`] reports its loss before anyone else can acquire what it holds.
 //! - A [`Watch`] resumes after a lost connection or coordinator, without gaps or duplicates.
 //! - A response from another cluster, or from before a restore, is an error.

@@ -2,7 +2,7 @@
 //! then bincode's standard configuration.
 //!
 //! The version is the lowest feature level that can decode the value ([`crate::level`]); it is
-//! `FORMAT` for everything in the first release. Fields and variants are stored by position: new
+//! [`FORMAT`] for everything in the first release. Fields and variants are stored by position: new
 //! variants go at the end of their enum and declare their level, and only `extensible!` structs
 //! gain fields. A test pins the bytes of each.
 //!
@@ -95,7 +95,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 ///
 /// # Errors
 /// Fails with [`DecodeError::Format`] if the version predates the first release, and with
-/// `DecodeError::Newer` if it is above `known`.
+/// [`DecodeError::Newer`] if it is above `known`.
 pub fn check_version(version: u8, known: Level) -> Result<Level, DecodeError> {
     match Level::new(version) {
         level if level < Level::RELEASED => Err(DecodeError::Format(version)),

@@ -321,7 +321,7 @@ pub fn digest<T: Serialize>(asked: &T) -> u64 {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// The client's label. May be empty. If the client has an account, the account name is a
-    /// prefix: `Origin::attribution` and [`Origin::own_label`] return the two parts.
+    /// prefix: [`Origin::attribution`] and [`Origin::own_label`] return the two parts.
     #[serde(with = "crate::text")]
     pub label: Arc<str>,
     /// A human-readable reason for the change. May be empty.

@@ -1,6 +1,6 @@
 //! Connections between partitions: their edges, policy and status.
 //!
-//! Each connection has two records under one id. `Connection` derives from the network alone, and
+//! Each connection has two records under one id. [`Connection`] derives from the network alone, and
 //! [`ConnectionStatus`] from the owners of the two partitions and their reports. Moving a partition
 //! therefore does not rewrite the edges of its connections.
 //!

@@ -28,7 +28,7 @@ impl Name {
     /// Validates `text` as a name.
     ///
     /// # Errors
-    /// Fails with `InvalidName` if `text` does not match [`Name::PATTERN`].
+    /// Fails with [`InvalidName`] if `text` does not match [`Name::PATTERN`].
     pub fn new(text: &str) -> Result<Self, InvalidName> {
         let valid = text.len() <= Self::LEN_MAX
             && text.starts_with(|c: char| c.is_ascii_alphanumeric())

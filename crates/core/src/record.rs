@@ -1,6 +1,6 @@
 //! The value types of records, except for kinds that have their own module.
 //!
-//! Defines only the types. `crate::kind` lists the kinds, and [`crate::invariant`] checks the rules
+//! Defines only the types. [`crate::kind`] lists the kinds, and [`crate::invariant`] checks the rules
 //! that span records.
 
 use std::{

@@ -173,7 +173,7 @@ impl Node {
     }
 
     /// Like [`Node::start_on`], with a custom environment: your own strategies or health checks,
-    /// or, for fault injection, a disk, transport or clock. Begin with `Environment::of_machine`.
+    /// or, for fault injection, a disk, transport or clock. Begin with [`Environment::of_machine`].
     ///
     /// # Errors
     /// [`StartError`].

@@ -24,7 +24,7 @@ impl Client {
     /// ignored: the last valid one stays.
     ///
     /// # Errors
-    /// Fails with [`Error::Decode`] if the current value cannot be decoded, or with `Error::Call`.
+    /// Fails with [`Error::Decode`] if the current value cannot be decoded, or with [`Error::Call`].
     pub async fn follow<T>(&self, key: &str) -> Result<Followed<T>, Error>
     where
         T: DeserializeOwned + Send + Sync + 'static,

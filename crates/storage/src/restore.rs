@@ -61,7 +61,7 @@ pub enum RestoreError {
 ///
 /// # Errors
 /// Fails if the disk holds data, the arguments are invalid, or a write fails. A partially written
-/// disk is rejected by `Storage::open` or [`Storage::start`].
+/// disk is rejected by [`Storage::open`] or [`Storage::start`].
 pub async fn restore(
     disk: Arc<dyn Disk>,
     options: Options,

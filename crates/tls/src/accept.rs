@@ -117,7 +117,7 @@ impl Acceptor {
         Ok(Self { mode, certificates: Some(certificates), requires, allowlist, monitored: None })
     }
 
-    /// Makes the acceptor return `Stream::Monitored`. This is opt-in because released programs may
+    /// Makes the acceptor return [`Stream::Monitored`]. This is opt-in because released programs may
     /// match on [`Stream::Tls`].
     #[doc(hidden)]
     #[must_use]

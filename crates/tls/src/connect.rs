@@ -76,7 +76,7 @@ impl Connector {
         Self { or_plain: true, ..self }
     }
 
-    /// Makes the connector return `Stream::Monitored`. This is opt-in because released programs may
+    /// Makes the connector return [`Stream::Monitored`]. This is opt-in because released programs may
     /// match on [`Stream::Tls`].
     #[doc(hidden)]
     #[must_use]

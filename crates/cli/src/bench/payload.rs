@@ -39,7 +39,7 @@ impl Payload {
         value.freeze()
     }
 
-    /// Extracts the sequence number from a value of at least `SEQUENCE_BYTES`. Returns `None` if
+    /// Extracts the sequence number from a value of at least [`SEQUENCE_BYTES`]. Returns `None` if
     /// [`Self::value`] did not produce the value.
     pub(crate) fn sequence(&self, value: &[u8]) -> Option<u64> {
         let (digits, filler) = value.split_at_checked(SEQUENCE_BYTES)?;

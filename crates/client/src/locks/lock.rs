@@ -53,7 +53,7 @@ impl Session {
     /// Acquires a lock, waiting at most `limit`.
     ///
     /// # Errors
-    /// Fails with [`LockError::Timeout`] after `limit`, and otherwise like `Session::lock`.
+    /// Fails with [`LockError::Timeout`] after `limit`, and otherwise like [`Session::lock`].
     pub async fn lock_within(&self, name: &str, limit: Duration) -> Result<Lock, LockError> {
         let place = Place::take(self, name, Bytes::new()).await?;
         within(place, limit).await.map(Lock)

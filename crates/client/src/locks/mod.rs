@@ -7,7 +7,7 @@
 //!
 //! A lock alone does not protect against a slow holder, which may act after losing the lock. Check
 //! [`Lock::is_held`] before every side effect; pass the epoch to the receiving system and have it
-//! reject lower ones; or write through a transaction that requires `Lock::key` to exist.
+//! reject lower ones; or write through a transaction that requires [`Lock::key`] to exist.
 //!
 //! This module must know no more about the cluster than any other user of [`crate::Client`].
 

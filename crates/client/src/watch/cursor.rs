@@ -1,8 +1,8 @@
 //! Tracks the position of a change stream across reconnects. No IO.
 //!
 //! Invariants: [`Cursor::take_in`] never delivers a revision's changes twice, and never mixes
-//! records of two snapshots without a `WatchEvent::Resync` between them. A connection that starts
-//! at `Cursor::start` skips nothing.
+//! records of two snapshots without a [`WatchEvent::Resync`] between them. A connection that starts
+//! at [`Cursor::start`] skips nothing.
 
 use quorate_core::Revision;
 use quorate_proto::{

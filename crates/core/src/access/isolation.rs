@@ -31,7 +31,7 @@ pub fn authorize(state: &State, account: &AccountName, needs: &[Need]) -> Result
     state.allows(account, &implied)
 }
 
-/// Runs `authorize_holdings` for the account that opened the session, if it was limited by roles at
+/// Runs [`authorize_holdings`] for the account that opened the session, if it was limited by roles at
 /// that time. The result changes only with [`State::access_changed`], or when the session releases
 /// a record.
 ///

@@ -330,7 +330,7 @@ impl Kind {
     pub const ALL: [Self; in_key_order::<255>().1] = in_key_order().0;
 
     /// Kinds that are hidden from clients: they create no revisions and appear in no event. They
-    /// sort after all others. The array's length is released API, so it omits `Kind::Quota`; use
+    /// sort after all others. The array's length is released API, so it omits [`Kind::Quota`]; use
     /// [`Kind::is_internal`].
     pub const INTERNAL: [Self; 2] = [Self::Window, Self::Reply];
 

@@ -2,7 +2,7 @@
 //!
 //! Controllers and health checks write the counters, and metrics read them through the coordinator
 //! handle. Both are in layers above that handle, so the counters live here. Re-exported by
-//! [`crate::controller`] and `crate::health`. Must not depend on the modules that write the
+//! [`crate::controller`] and [`crate::health`]. Must not depend on the modules that write the
 //! counters.
 
 mod controllers;

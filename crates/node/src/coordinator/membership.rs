@@ -66,7 +66,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// Fails with [`Unanswered`] if the change is not complete by the deadline, or there is no
-    /// leader. A change that is not allowed returns a `Rejection` and changes nothing.
+    /// leader. A change that is not allowed returns a [`Rejection`] and changes nothing.
     pub async fn change_members(
         &self,
         change: &MemberChange,

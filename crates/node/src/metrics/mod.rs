@@ -2,7 +2,7 @@
 //!
 //! Defines the metric names and their rendering. Each coordinator has its own registry, since a
 //! process may hold several. Values already in the state or the status are not counted again but
-//! read at scrape time ([`StateCollector`], `StorageCollector`).
+//! read at scrape time ([`StateCollector`], [`StorageCollector`]).
 //!
 //! Must not know about HTTP.
 

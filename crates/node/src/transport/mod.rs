@@ -1,6 +1,6 @@
 //! The transport between coordinators.
 //!
-//! Owns the [`Transport`] and `Peer` traits and their gRPC implementation. `Peer` is both the
+//! Owns the [`Transport`] and [`Peer`] traits and their gRPC implementation. [`Peer`] is both the
 //! client and the server interface, so a simulated network can connect two coordinators without
 //! sockets.
 //!

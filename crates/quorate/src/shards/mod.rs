@@ -69,7 +69,7 @@ impl ShardSet {
     ///
     /// # Errors
     /// Fails with [`Error::Invalid`] if the set exists with another count or another live process
-    /// serves it at this address, or with `Error::Call`.
+    /// serves it at this address, or with [`Error::Call`].
     pub async fn serve_at(self, address: impl ToString) -> Result<Shards, Error> {
         let (address, mut log) = (address.to_string(), LogLimit::default());
         loop {
@@ -112,7 +112,7 @@ impl ShardSet {
     /// exist yet.
     ///
     /// # Errors
-    /// Fails with [`Error::Invalid`] if the set exists with another count, or with `Error::Call`.
+    /// Fails with [`Error::Invalid`] if the set exists with another count, or with [`Error::Call`].
     pub async fn router(self) -> Result<Router, Error> {
         let definition = Definition::new(&self.name, self.count)?;
         definition.exists(&self.client).await?;

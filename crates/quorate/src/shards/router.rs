@@ -72,7 +72,7 @@ impl Router {
     ///
     /// # Errors
     /// Fails with [`Error::NoOwner`] after the session TTL plus the client's timeout (15 s by
-    /// default), or with `Error::Stopped` after the node was shut down.
+    /// default), or with [`Error::Stopped`] after the node was shut down.
     pub async fn route(&self, key: impl AsRef<[u8]>) -> Result<Route, Error> {
         let number = self.shard_of(key);
         match self.0.table.route(number) {

@@ -1,6 +1,6 @@
 //! Immutable objects on disk, and their garbage collection.
 //!
-//! An object stays while its `Object` handle is alive. After that it is garbage, which the next
+//! An object stays while its [`Object`] handle is alive. After that it is garbage, which the next
 //! [`Store::collect`] removes. Invariant: a name is not reused while its object exists. Must not
 //! know which checkpoint is current.
 

@@ -1,6 +1,6 @@
 //! An in-memory disk with simulated power loss, for tests and simulation.
 //!
-//! It provides only the guarantees of `Disk`: a crash keeps a prefix of each database's unsynced
+//! It provides only the guarantees of [`Disk`]: a crash keeps a prefix of each database's unsynced
 //! batches, and may tear the slot or journal range that was being written. In a database from
 //! [`Directory::create`], any subset of those batches may survive.
 

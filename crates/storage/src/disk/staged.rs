@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::{Batch, Database, Directory, Disk, KeyValue};
 
 /// A database that opens a copy on the first read, and the original on the first write. A failed
-/// open returns an `io::Error` that wraps the [`crate::OpenError`].
+/// open returns an [`io::Error`] that wraps the [`crate::OpenError`].
 pub(crate) struct Staged {
     disk: Arc<dyn Disk>,
     directory: Arc<dyn Directory>,

@@ -9,7 +9,7 @@
 //! The owner holds the lease and sets the command's deadline, on the boot clock. The guard is a
 //! supervisor process, a second instance of this binary, that enforces the deadline even if the
 //! owner is killed, stopped, starved of CPU, or suspended with the machine. So `main` must begin
-//! with `serve_if_guard`; a program that does not do so gives the path of one that does, such as
+//! with [`serve_if_guard`]; a program that does not do so gives the path of one that does, such as
 //! `quorate` ([`Guarded::binary`]).
 //!
 //! Invariants: as long as the guard runs, no member of the command's process group runs after the
