@@ -1,6 +1,6 @@
-//! A network in which the processes of one affinity group are one process.
+//! Contracts the processes of each affinity group into a single process, called a unit.
 //!
-//! Strategies only see this one, so that none can tear a group apart.
+//! Strategies see only the contracted network, so they cannot split a group.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +11,17 @@ use crate::{
     view::{Edge, NetworkView},
 };
 
-/// Which processes are one.
+/// The mapping from processes to units.
 pub(crate) struct AffinityUnits<'a> {
     view: &'a NetworkView<'a>,
     /// The unit of each process.
     units: Vec<u32>,
-    /// One process for each unit, with the id of the first of them.
+    /// One merged process for each unit, with the id of its first member.
     processes: Vec<Process>,
 }
 
 impl<'a> AffinityUnits<'a> {
-    /// None: no two processes are of one affinity group.
+    /// Builds the units. Returns `None` if no two processes share an affinity group.
     pub(crate) fn of(view: &'a NetworkView<'a>) -> Option<Self> {
         let mut numbers: BTreeMap<&Name, u32> = BTreeMap::new();
         let mut units = Vec::new();
@@ -52,12 +52,12 @@ impl<'a> AffinityUnits<'a> {
         Some(Self { view, units, processes })
     }
 
-    /// The unit of each process.
+    /// Returns the unit of each process.
     pub(crate) fn units(&self) -> &[u32] {
         &self.units
     }
 
-    /// How it looks to strategies.
+    /// Returns the contracted network that strategies see.
     pub(crate) fn view(&self) -> NetworkView<'_> {
         let unit = |process: u32| self.units[process as usize];
         let mut edges: BTreeMap<(u32, u32), u64> = BTreeMap::new();
@@ -71,7 +71,8 @@ impl<'a> AffinityUnits<'a> {
         NetworkView::of_parts(&self.processes, edges, tags)
     }
 
-    /// Where each unit is: where most of it is, and the lower of two.
+    /// Returns each unit's current partition: the one with most of its processes, and the lower
+    /// number on a tie.
     pub(crate) fn current(&self, of_process: &[Option<u32>]) -> Vec<Option<u32>> {
         let mut counts: BTreeMap<(u32, u32), u32> = BTreeMap::new();
         for (unit, place) in self.units.iter().zip(of_process) {
@@ -89,7 +90,8 @@ impl<'a> AffinityUnits<'a> {
         best.into_iter().map(|best| best.map(|(_, place)| place)).collect()
     }
 
-    /// The partition of each process, given that of each unit. A unit without one has none.
+    /// Maps the units' partitions back to processes. Processes of a unit that `of_unit` lacks are
+    /// omitted.
     pub(crate) fn spread(&self, of_unit: &[u32]) -> Vec<u32> {
         self.units.iter().filter_map(|unit| of_unit.get(*unit as usize)).copied().collect()
     }

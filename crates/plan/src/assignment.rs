@@ -1,27 +1,27 @@
-//! Which process goes into which partition.
+//! The assignment of processes to partitions.
 //!
-//! Owns the rules of a well-formed assignment and their check, which is applied to every
-//! strategy's answer and shares no code with any strategy. Must not know how one is found.
+//! Defines and validates a well-formed assignment. The validation runs on every strategy's result
+//! and shares no code with any strategy. Must not know how an assignment is computed.
 
 use std::collections::BTreeSet;
 
-/// A partition's number for each process, by process number.
+/// The partition number of each process, indexed by process number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
     partitions: u32,
     of_process: Vec<u32>,
 }
 
-/// An assignment breaks a rule.
+/// The rule that an invalid assignment breaks.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MalformedAssignment {
-    /// Not one partition per process.
+    /// The assignment does not have exactly one partition per process.
     #[error("{actual} processes were assigned, but the network has {expected}")]
     Length {
-        /// How many were assigned.
+        /// The number of assigned processes.
         actual: usize,
-        /// How many there are.
+        /// The number of processes in the network.
         expected: u32,
     },
     /// A process is in a partition that does not exist.
@@ -31,24 +31,25 @@ pub enum MalformedAssignment {
     NoSuchPartition {
         /// The process's number.
         process: usize,
-        /// Where it was put.
+        /// The partition that the process was assigned to.
         partition: u32,
-        /// How many partitions there are.
+        /// The number of partitions.
         partitions: u32,
     },
     /// A partition has no process.
     #[error("partition {partition} is empty")]
     EmptyPartition {
-        /// The first one that is empty.
+        /// The first empty partition.
         partition: u32,
     },
 }
 
 impl Assignment {
-    /// Checks an assignment: every process is in exactly one of `partitions`, none of them empty.
+    /// Validates an assignment: every process is in exactly one of `partitions` partitions, and
+    /// none is empty.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// Fails with the first rule that is broken.
     pub fn new(
         partitions: u32,
         processes: u32,
@@ -70,19 +71,19 @@ impl Assignment {
         Ok(Self { partitions, of_process })
     }
 
-    /// How many partitions there are, all of them in use.
+    /// Returns the number of partitions, none of which is empty.
     #[must_use]
     pub fn partitions(&self) -> u32 {
         self.partitions
     }
 
-    /// The partition of each process, by process number.
+    /// Returns the partition of each process, indexed by process number.
     #[must_use]
     pub fn of_process(&self) -> &[u32] {
         &self.of_process
     }
 
-    /// The partition of each process, by process number.
+    /// Converts into the partition of each process, indexed by process number.
     #[must_use]
     pub fn into_of_process(self) -> Vec<u32> {
         self.of_process

@@ -1,46 +1,47 @@
-//! What is known of an assignment in numbers: load, balance and cut.
+//! Quality metrics of an assignment: load, imbalance and edge cut.
 //!
-//! Invariants: integers only, and exact: the imbalance is the floor of the true value, whatever
-//! the machine. Must not know how the assignment was found.
+//! Invariants: exact integer arithmetic; the imbalance is the floor of the true value on every
+//! machine. Must not know how the assignment was computed.
 
 use quorate_core::Resources;
 
 use crate::{assignment::Assignment, view::NetworkView};
 
-/// A process that needs a larger part of what a partition has on average can keep loads from being even,
-/// parts per million.
+/// The share of an average partition's load, in parts per million, above which a single process can
+/// prevent an even balance.
 pub const COARSE_PPM: u32 = 50_000;
 
 const PPM: u128 = 1_000_000;
 
-/// An assignment in numbers.
+/// The quality metrics of an assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanFacts {
-    /// Traffic on edges between different partitions, bytes per second; saturates.
+    /// Traffic on edges between different partitions, in bytes per second; saturates.
     pub cut_rate: u64,
-    /// Traffic on all edges, bytes per second; saturates.
+    /// Traffic on all edges, in bytes per second; saturates.
     pub total_rate: u64,
-    /// How many edges join different partitions.
+    /// The number of edges between different partitions.
     pub cut_edges: u32,
-    /// By partition number.
+    /// The metrics of each partition, indexed by partition number.
     pub partitions: Vec<PartitionFacts>,
     /// [`imbalance_of_shares_ppm`] of the partitions' loads.
     pub imbalance_ppm: u64,
 }
 
-/// One partition in numbers.
+/// The metrics of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionFacts {
-    /// How many processes it has.
+    /// The number of processes.
     pub processes: u32,
-    /// What they need together at their smallest parallelism.
+    /// The total needs of those processes at their minimum parallelism.
     pub demand: Resources,
-    /// Its dominant share of the network's demand, parts per million.
+    /// The partition's dominant share of the network's demand, in parts per million.
     pub load_ppm: u64,
 }
 
 impl PlanFacts {
-    /// The numbers of an assignment of this network to partitions of these shares; none: all alike.
+    /// Computes the metrics of an assignment. `shares` are the relative target sizes of the
+    /// partitions; empty means equal.
     #[must_use]
     pub fn of(view: &NetworkView<'_>, assignment: &Assignment, shares: &[u32]) -> Self {
         let partitions = partition_facts(view, assignment);
@@ -79,8 +80,8 @@ fn partition_facts(view: &NetworkView<'_>, assignment: &Assignment) -> Vec<Parti
     partitions
 }
 
-/// [`imbalance_ppm`] of loads over what they should be in proportion to shares, one per load. No shares:
-/// all alike.
+/// Returns the [`imbalance_ppm`] of the loads after normalizing each by its share. Empty shares
+/// mean equal targets; otherwise there is one per load.
 #[must_use]
 pub fn imbalance_of_shares_ppm(loads: &[u64], shares: &[u32]) -> u64 {
     if shares.is_empty() {
@@ -94,8 +95,9 @@ pub fn imbalance_of_shares_ppm(loads: &[u64], shares: &[u32]) -> u64 {
     imbalance_ppm(&loads.iter().zip(shares).map(relative).collect::<Vec<_>>())
 }
 
-/// Population standard deviation over mean, in parts per million, rounded down. 0 when there are
-/// no loads or all are 0. Exact for loads up to 1,000,000 each and saturating beyond.
+/// Returns the population standard deviation divided by the mean, in parts per million, rounded
+/// down. 0 if there are no loads or all are 0. Exact for loads up to 1,000,000 each, and saturating
+/// beyond.
 #[must_use]
 pub fn imbalance_ppm(loads: &[u64]) -> u64 {
     // sd / mean = sqrt(k * sum(x^2) - sum(x)^2) / sum(x); the floor of a root is the root of the

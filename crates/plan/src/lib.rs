@@ -1,19 +1,19 @@
-//! Pure planners of Quorate: from a specification to a decision, without a side effect.
+//! Quorate's planners: pure functions from a specification to a decision.
 //!
-//! Owns the [`BalanceStrategy`] interface, the strategies that come with Quorate, their
-//! [`Strategies`] registry, and the numbers by which their results are compared.
+//! Owns the [`BalanceStrategy`] interface for graph partitioning, the built-in strategies, their
+//! `Strategies` registry, and the metrics that compare their results.
 //!
 //! ```text
 //! NetworkSpec -> NetworkView -> BalanceStrategy -> Assignment -> PartitionPlan { facts }
 //! ```
 //!
 //! Invariants: the same view, partition count and seed give the same plan on every machine;
-//! integers only; ties go to the lower number; no recursion, so the depth of a network is no
-//! limit. Must not know about Raft, disks, networks, wire formats or clocks.
+//! integers only; ties go to the lower number; no recursion, so a network may be arbitrarily deep.
+//! Must not know about Raft, disks, networking, wire formats or clocks.
 //!
-//! Beside it, [`cluster`] says which worker has which partition and what should be moved, [`scale()`] how
-//! many instances of a process there should be, [`allocate`] who is granted what of a pool, and [`drawing`] where a process
-//! is in a picture of its network.
+//! In addition, [`cluster`] places partitions on workers and plans moves, `scale()` chooses the
+//! number of instances of each process, `allocate` grants the resources of a pool, and `drawing`
+//! lays out the graph of a network.
 
 mod affinity_units;
 pub mod allocate;

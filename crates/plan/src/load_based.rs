@@ -1,7 +1,7 @@
-//! The load-based strategy: the largest process first, each to the partition that has the least.
+//! The load-based strategy: assigns processes, largest first, to the least loaded partition.
 //!
-//! What a partition has counts in proportion to its share. Balances needs well, whatever they are, and
-//! looks at no traffic at all. O(n log n + n k).
+//! A partition's load is measured relative to its share. The strategy balances any needs well, and
+//! ignores traffic. O(n log n + n k).
 //!
 //! Source: R. Graham, "Bounds on multiprocessing timing anomalies", SIAM J. Appl. Math. 1969
 //! (longest processing time first).
@@ -14,12 +14,13 @@ use crate::{
     strategy::{BalanceStrategy, PartitionRequest, StrategyFailure},
 };
 
-/// Fills the emptiest partition. See the module.
+/// A greedy strategy that assigns each process, largest first, to the least loaded partition.
+/// Ignores traffic.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LoadBased;
 
 impl LoadBased {
-    /// The name it is registered under.
+    /// The strategy's name in the registry.
     pub const NAME: &'static str = "load-based";
 }
 
@@ -55,17 +56,17 @@ impl BalanceStrategy for LoadBased {
     }
 }
 
-/// What partitions have.
+/// The loads of the partitions while they are filled.
 #[derive(Debug, Clone)]
 struct PartitionSums<'a> {
     loads: &'a Loads,
     shares: &'a [u32],
-    /// By partition, then by resource.
+    /// Loads by partition, then by resource.
     sums: Vec<i64>,
     members: Vec<u32>,
-    /// How many partitions have nothing.
+    /// The number of empty partitions.
     empty: u32,
-    /// How many processes have no place.
+    /// The number of unassigned processes.
     left: u32,
     of_process: Vec<u32>,
 }
@@ -75,7 +76,7 @@ impl PartitionSums<'_> {
         &self.sums[partition as usize * self.loads.resources..][..self.loads.resources]
     }
 
-    /// In proportion to a partition's share.
+    /// Scales `amount` relative to a partition's share.
     fn relative(&self, amount: i64, partition: u32) -> i128 {
         match self.shares.get(partition as usize) {
             Some(share) => (i128::from(amount) << 32) / i128::from((*share).max(1)),
@@ -87,8 +88,8 @@ impl PartitionSums<'_> {
 impl Seats for PartitionSums<'_> {
     type Rank = (bool, Reverse<i128>, Reverse<i128>, Reverse<u32>);
 
-    /// The one that has the least afterwards, of those that have nothing if all that are left are needed
-    /// for these.
+    /// Prefers the partition with the lowest resulting load. Empty partitions win if all remaining
+    /// processes are needed to fill them.
     fn rank(&self, process: u32, partition: u32) -> Self::Rank {
         let members = self.members[partition as usize];
         let needed = self.left <= self.empty && members == 0;

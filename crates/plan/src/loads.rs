@@ -1,22 +1,22 @@
-//! What processes need, all resources on one scale.
+//! The needs of processes, with all resources normalized to one scale.
 //!
-//! Invariant: the loads of one resource add up to [`WHOLE`] at most, and nearly.
+//! Invariant: the loads of one resource sum to at most [`WHOLE`], and fall short only by rounding.
 
 use quorate_core::Name;
 
 use crate::view::NetworkView;
 
-/// What all loads of one resource add up to, about: a power of two, so that shares are exact
-/// enough and sums stay far from the ends of `i64`.
+/// The approximate sum of all loads of one resource: a power of two that keeps shares precise and
+/// sums far from overflowing `i64`.
 pub(crate) const WHOLE: i64 = 1 << 40;
 
-/// The loads of all processes. Each counts for what it needs at its smallest parallelism; where
-/// nobody needs anything, all count alike.
+/// The loads of all processes, from their needs at minimum parallelism. If no process declares
+/// needs, all have equal loads.
 #[derive(Debug)]
 pub(crate) struct Loads {
-    /// By process, then by resource.
+    /// Loads by process, then by resource.
     pub(crate) of: Vec<i64>,
-    /// How many resources there are, at least 1.
+    /// The number of resources, at least 1.
     pub(crate) resources: usize,
 }
 
@@ -39,21 +39,21 @@ impl Loads {
         Self { of, resources: names.len().max(1) }
     }
 
-    /// The loads of a process, by resource.
+    /// Returns the loads of a process, by resource.
     pub(crate) fn of_process(&self, process: u32) -> &[i64] {
         &self.of[process as usize * self.resources..][..self.resources]
     }
 }
 
-/// A part of a total, on the scale of [`WHOLE`].
+/// Returns `part / total` on the scale of [`WHOLE`].
 fn share(part: u64, total: u64) -> i64 {
     let whole = u128::from(WHOLE.unsigned_abs());
     let share = u128::from(part.min(total)) * whole / u128::from(total.max(1));
     i64::try_from(share).unwrap_or(WHOLE)
 }
 
-/// So much of everything for each of `count` partitions as its share is of all shares; no shares: all
-/// alike.
+/// Returns the target load of each of `count` partitions, proportional to `shares`. Empty shares
+/// mean equal targets.
 pub(crate) fn targets(count: u32, shares: &[u32]) -> Vec<i64> {
     let all = shares.iter().map(|share| i128::from(*share)).sum::<i128>().max(1);
     let part = |share: &u32| i64::try_from(i128::from(WHOLE) * i128::from(*share) / all);

@@ -1,7 +1,7 @@
-//! Strategies by name.
+//! The registry of partitioning strategies.
 //!
-//! Invariant: a name stands for one strategy, for good. An embedder adds its own beside
-//! Quorate's; the registry knows nothing of what they do.
+//! Invariant: a registered name always refers to the same strategy. Embedders can add their own to
+//! the built-in ones; the registry treats all as opaque.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -10,19 +10,19 @@ use crate::{
     strategy::BalanceStrategy,
 };
 
-/// The strategies that networks may ask for. A clone shares them.
+/// The strategies that networks can select by name. Clones share the strategy objects.
 #[derive(Clone, Default)]
 pub struct Strategies {
     by_name: BTreeMap<String, Arc<dyn BalanceStrategy>>,
 }
 
-/// No strategy has that name.
+/// No strategy has the requested name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("there is no strategy {name:?}; known: {}", known.join(", "))]
 pub struct UnknownStrategy {
-    /// What was asked for.
+    /// The requested name.
     pub name: String,
-    /// The names that there are, sorted.
+    /// The registered names, sorted.
     pub known: Vec<String>,
 }
 
@@ -30,18 +30,18 @@ pub struct UnknownStrategy {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("strategy {name:?} is already registered")]
 pub struct DuplicateStrategy {
-    /// The name.
+    /// The duplicate name.
     pub name: String,
 }
 
 impl Strategies {
-    /// No strategies.
+    /// Creates an empty registry.
     #[must_use]
     pub fn empty() -> Self {
         Self::default()
     }
 
-    /// The strategies that come with Quorate.
+    /// Creates a registry with the built-in strategies.
     #[must_use]
     pub fn builtin() -> Self {
         let strategies: [Arc<dyn BalanceStrategy>; 3] =
@@ -53,7 +53,7 @@ impl Strategies {
     /// Adds a strategy under its own name.
     ///
     /// # Errors
-    /// [`DuplicateStrategy`] when the name is taken.
+    /// [`DuplicateStrategy`] if the name is taken.
     pub fn register(
         &mut self,
         strategy: Arc<dyn BalanceStrategy>,
@@ -66,10 +66,10 @@ impl Strategies {
         Ok(())
     }
 
-    /// The strategy of that name.
+    /// Looks up a strategy by name.
     ///
     /// # Errors
-    /// [`UnknownStrategy`], which lists the names that there are.
+    /// [`UnknownStrategy`] if there is none. It lists the registered names.
     pub fn get(&self, name: &str) -> Result<&dyn BalanceStrategy, UnknownStrategy> {
         let found = self.by_name.get(name).map(AsRef::as_ref);
         found.ok_or_else(|| UnknownStrategy {
@@ -78,7 +78,7 @@ impl Strategies {
         })
     }
 
-    /// All names, sorted.
+    /// Returns all registered names, sorted.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.by_name.keys().map(String::as_str)
     }

@@ -1,8 +1,8 @@
-//! The round-robin strategy: processes in topological order, dealt to the partitions in turn.
+//! The round-robin strategy: assigns processes to partitions in turn, in topological order.
 //!
-//! Invariants: partition sizes differ by at most one, unless processes must not meet; neither shares
-//! nor the seed are used. Knows nothing of needs or rates, so it balances only networks of similar
-//! processes, and it cuts most of the traffic. It is the strategy to compare others with.
+//! Invariants: partition sizes differ by at most one, unless processes conflict; neither shares nor
+//! the seed are used. It ignores needs and rates, so it balances only networks of similar
+//! processes, and it cuts most of the traffic. It is the baseline for comparing other strategies.
 
 use std::cmp::Reverse;
 
@@ -12,12 +12,13 @@ use crate::{
     topology::topological_order,
 };
 
-/// Deals processes to partitions in turn. See the module.
+/// A baseline strategy that assigns processes to partitions in turn, in topological order. Ignores
+/// needs and traffic.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RoundRobin;
 
 impl RoundRobin {
-    /// The name it is registered under.
+    /// The strategy's name in the registry.
     pub const NAME: &'static str = "round-robin";
 }
 
@@ -47,19 +48,19 @@ impl BalanceStrategy for RoundRobin {
     }
 }
 
-/// The processes that each partition was dealt.
+/// The assignment so far.
 #[derive(Debug, Clone)]
 struct Deal {
     of_process: Vec<u32>,
     members: Vec<u32>,
-    /// Whose turn it is.
+    /// The partition that is next in turn.
     turn: u32,
 }
 
 impl Seats for Deal {
     type Rank = (Reverse<u32>, Reverse<u32>);
 
-    /// The one with the fewest, and the next of these.
+    /// Prefers the partition with the fewest processes, then the next in turn.
     fn rank(&self, _: u32, partition: u32) -> Self::Rank {
         let count = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
         let turns = (partition + count - self.turn) % count.max(1);

@@ -1,9 +1,10 @@
-//! Places for processes of which some must not meet.
+//! Assigns processes to partitions under conflict constraints (labels and anti-affinity).
 //!
-//! One after the other takes the best place that is left for it. At first they come as the strategy has
-//! them, and partitions are claimed for the labels that fill them; then those with which the most others
-//! conflict come first, and before them who found no place before. After some times, it is given up.
-//! Finding such places is as hard as coloring a graph, so there may be some that are not found.
+//! The assignment is greedy: each process in turn takes its best allowed partition. The first
+//! attempt uses the strategy's order, and claims partitions for the label values that fill them.
+//! Later attempts start with the processes that failed before, followed by those with the most
+//! conflicts. The number of attempts is bounded. The problem is as hard as graph coloring, so a
+//! feasible assignment may be missed.
 
 use std::{
     cmp::Reverse,
@@ -18,49 +19,50 @@ use crate::{
     view::NetworkView,
 };
 
-/// How often it is tried, and how many processes are seated in all attempts together, about.
+/// Maximum number of attempts, and the approximate budget of processes assigned over all attempts.
 const ATTEMPTS: usize = 32;
 const SEATED: usize = 400_000;
 
-/// How good places are.
+/// A partial assignment, with a strategy's ranking of partitions.
 pub(crate) trait Seats: Clone {
-    /// The greatest is the best.
+    /// The rank of a partition. Greater is better.
     type Rank: Ord;
 
-    /// How good a place is for a process that may take it.
+    /// Ranks a partition for a process that is allowed in it.
     fn rank(&self, process: u32, partition: u32) -> Self::Rank;
 
-    /// A process takes a place.
+    /// Assigns a process to a partition.
     fn put(&mut self, process: u32, partition: u32);
 }
 
-/// Who is to get a place.
+/// A constrained assignment problem.
 pub(crate) struct Seating<'a> {
     pub(crate) view: &'a NetworkView<'a>,
     pub(crate) partitions: u32,
-    /// Who chooses after whom in the first attempt.
+    /// The order of processes in the first attempt.
     pub(crate) own: Vec<u32>,
-    /// And then. The same processes.
+    /// The order of the same processes in later attempts.
     pub(crate) order: Vec<u32>,
-    /// Who stays where it is, if it can, by process number. Empty: nobody is anywhere.
+    /// Each process's current partition, which it keeps if possible. Empty if none has one.
     pub(crate) homes: &'a [Option<u32>],
-    /// Tags that partitions are meant for, which others do not take if they find another.
+    /// The label values that partitions are claimed for. In the first attempt, processes with
+    /// another value are excluded.
     pub(crate) claims: BTreeSet<(u32, Tag)>,
 }
 
-/// No partition was found for a process.
+/// No partition satisfies the constraints of a process.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("there is no possible partition for process {:?}: {}", process.as_str(), constraints.join(", "))]
 pub struct NoPlace {
     /// The process.
     pub process: Name,
-    /// What kept it out of partitions: labels that it requires, anti-affinity groups. Sorted.
+    /// The constraints that excluded the process: required labels and anti-affinity groups. Sorted.
     pub constraints: Vec<String>,
 }
 
 impl<'a> Seating<'a> {
-    /// All processes in this order, who are nowhere, into partitions that are to have what `targets` says
-    /// of their sizes.
+    /// Creates the problem of assigning all processes from scratch, in the order `own`, to
+    /// partitions with the sizes `targets`.
     pub(crate) fn of(
         request: &PartitionRequest<'a>,
         own: Vec<u32>,
@@ -74,7 +76,7 @@ impl<'a> Seating<'a> {
         Self { view, partitions, own, order, homes: &[], claims }
     }
 
-    /// Seats everybody in `order`, beginning with `seats`.
+    /// Assigns every process in `order`, starting from `seats`.
     pub(crate) fn seat<S: Seats>(&self, seats: &S) -> Result<S, NoPlace> {
         let mut first: Vec<u32> = Vec::new();
         let mut answer = Err(self.no_place(0, &PartitionTags::default()));
@@ -89,12 +91,13 @@ impl<'a> Seating<'a> {
                 begins: attempt == 0,
             };
             match round.run(&first, attempt < attempts / 2) {
-                // Claims can keep everybody out of a partition.
+                // Claims can leave a partition empty; retry without them.
                 Ok(()) if round.begins && round.members.contains(&0) => {}
                 Ok(()) => return Ok(round.seats),
                 Err(stuck) => {
                     answer = Err(self.no_place(stuck, &round.held));
-                    // Without claims, and then with the one that was stuck before all others.
+                    // Retry without claims first, and after that with the stuck process at the
+                    // front.
                     if attempt > 0 {
                         first.retain(|process| *process != stuck);
                         first.insert(0, stuck);
@@ -122,14 +125,14 @@ struct Round<'a, S> {
     held: PartitionTags,
     seated: Vec<bool>,
     seats: S,
-    /// How many each partition has.
+    /// The number of processes in each partition.
     members: Vec<u32>,
-    /// Whether it is the first attempt.
+    /// Whether this is the first attempt.
     begins: bool,
 }
 
 impl<S: Seats> Round<'_, S> {
-    /// Seats everybody, or gives the one that finds no place.
+    /// Assigns all processes, or fails with the one that has no allowed partition.
     fn run(&mut self, first: &[u32], homes: bool) -> Result<(), u32> {
         first.iter().try_for_each(|process| self.choose(*process))?;
         let seating = self.seating;
@@ -164,7 +167,7 @@ impl<S: Seats> Round<'_, S> {
             && !(self.begins && tags.iter().any(|tag| self.is_anothers(partition, *tag)))
     }
 
-    /// Whether a partition is meant for another value.
+    /// Returns whether a partition is claimed for another value of the tag's key.
     fn is_anothers(&self, partition: u32, tag: Tag) -> bool {
         let of = |value| (partition, Tag { value, ..tag });
         let mut claims = self.seating.claims.range(of(0)..=of(u32::MAX));
@@ -179,7 +182,8 @@ impl<S: Seats> Round<'_, S> {
     }
 }
 
-/// Claims partitions for the values of labels: the largest for the value that has most left.
+/// Claims partitions for label values: the largest partition goes to the value with the most
+/// unclaimed load.
 fn claims(
     view: &NetworkView<'_>,
     size: impl Fn(u32) -> i64,
@@ -206,7 +210,7 @@ fn claims(
     claims
 }
 
-/// The same, for the values of one label.
+/// Claims partitions for the values of one label.
 fn claim(
     mut left: BTreeMap<Tag, i64>,
     partitions: &[(i64, u32)],
@@ -214,7 +218,7 @@ fn claim(
 ) {
     let mut without: BTreeSet<Tag> = left.keys().copied().collect();
     for (at, (target, partition)) in partitions.iter().enumerate() {
-        // Everybody gets one at least.
+        // Every value gets at least one partition.
         let last = without.len() >= partitions.len() - at;
         let may = left.iter_mut().filter(|(tag, _)| !last || without.contains(tag));
         let Some((tag, left)) = may.max_by_key(|(tag, left)| (**left, Reverse(**tag))) else {

@@ -1,8 +1,8 @@
-//! The interface behind which every way to partition a network stands, Quorate's and others'.
+//! The interface of partitioning strategies, both built-in and custom.
 //!
-//! A strategy only answers a question: which process goes where. [`partition`] asks it, checks
-//! the answer against the rules of [`Assignment`] and the constraints of the processes, and adds the
-//! numbers, so that a faulty strategy cannot break a network.
+//! A strategy only maps processes to partitions. [`partition`] calls it, validates the result
+//! against the rules of `Assignment` and the processes' constraints, and adds the metrics, so that
+//! a faulty strategy cannot break a network.
 //!
 //! ```
 //! use quorate_core::{Name, NetworkSpec, PartitionPolicy, Process};
@@ -53,41 +53,40 @@ use crate::{
     view::{NetworkView, ViewError},
 };
 
-/// A way to partition a network. Object-safe; registered in
-/// [`Strategies`](crate::Strategies).
+/// A graph partitioning strategy. Object-safe; registered in [`Strategies`](crate::Strategies).
 ///
-/// An implementation is pure: the same request gives the same answer, whenever and wherever it
-/// is asked. All randomness comes from the request's seed.
+/// An implementation must be deterministic: the same request gives the same result at any time and
+/// on any machine. All randomness comes from the request's seed.
 pub trait BalanceStrategy: Send + Sync {
-    /// The name by which a network's policy asks for it; a valid [`Name`].
+    /// Returns the name by which a network's policy selects the strategy. Must be a valid [`Name`].
     fn name(&self) -> &str;
 
-    /// Chooses a partition below [`PartitionRequest::partitions`] for each process, by process
-    /// number. Every partition must be chosen at least once, and processes whose
-    /// [tags](NetworkView::tags) conflict must not meet. The processes of one affinity group are
-    /// one process here.
+    /// Chooses a partition below [`PartitionRequest::partitions`] for each process, indexed by
+    /// process number. Every partition must be used, and processes whose [tags](NetworkView::tags)
+    /// conflict must be in different partitions. The processes of an affinity group appear as one
+    /// process here.
     ///
     /// # Errors
-    /// [`StrategyFailure`] when it finds no assignment.
+    /// [`StrategyFailure`] if the strategy finds no assignment.
     fn assign(&self, request: &PartitionRequest<'_>) -> Result<Vec<u32>, StrategyFailure>;
 }
 
-/// What a strategy is asked. [`partition`] sees to it that
-/// `1 <= partitions <= view.len()` before any strategy is asked.
+/// The input of a strategy. [`partition`] ensures `1 <= partitions <= view.len()` before it calls
+/// one.
 #[derive(Debug, Clone, Copy)]
 pub struct PartitionRequest<'a> {
     /// The network.
     pub view: &'a NetworkView<'a>,
-    /// Into how many partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// How large they are to be in proportion to each other, by number, each at least 1. Empty: all
-    /// alike.
+    /// The relative sizes of the partitions, by number, each at least 1. Empty means equal sizes.
     pub shares: &'a [u32],
-    /// For strategies that draw lots.
+    /// The seed for randomized strategies.
     pub seed: Seed,
-    /// Where each process is now, by process number; None: nowhere. Partitions that are no longer
-    /// asked for may occur. A strategy that can leaves processes where they are. None: the network is
-    /// new, or was partitioned in another way.
+    /// The current partition of each process, by process number; an inner `None` is an unassigned
+    /// process. Numbers of partitions that are being removed may occur. An incremental strategy
+    /// leaves processes where they are. The outer `None` means that the network is new, or was
+    /// partitioned in another way.
     pub current: Option<&'a [Option<u32>]>,
 }
 
@@ -98,44 +97,44 @@ pub struct Seed(pub u64);
 /// A partitioned network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionPlan {
-    /// The strategy that made it.
+    /// The strategy that produced the plan.
     pub strategy: Name,
-    /// Which process goes where.
+    /// The partition of each process.
     pub assignment: Assignment,
-    /// What that means in numbers.
+    /// The quality metrics of the assignment.
     pub facts: PlanFacts,
 }
 
 /// Why a strategy found no assignment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StrategyFailure {
-    /// In words for a person.
+    /// A human-readable description.
     #[error("{0}")]
     Other(String),
-    /// A process found no place that its constraints allow.
+    /// No partition satisfies the constraints of a process.
     #[error(transparent)]
     NoPlace(#[from] NoPlace),
 }
 
 impl StrategyFailure {
-    /// From anything that can be shown.
+    /// Creates a failure from any displayable value.
     #[must_use]
     pub fn new(why: impl std::fmt::Display) -> Self {
         Self::Other(why.to_string())
     }
 }
 
-/// A network cannot be partitioned as asked.
+/// The reason why a network cannot be partitioned as requested.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PlanError {
-    /// The network itself cannot be planned for.
+    /// The network's specification is invalid.
     #[error(transparent)]
     View(#[from] ViewError),
-    /// No strategy has that name.
+    /// No strategy has the requested name.
     #[error(transparent)]
     UnknownStrategy(#[from] UnknownStrategy),
-    /// Into no partitions.
+    /// Zero partitions were requested.
     #[error("a network needs at least 1 partition")]
     NoPartitions,
     /// More partitions than processes: one would be empty.
@@ -143,90 +142,90 @@ pub enum PlanError {
         "{partitions} partitions were requested, but the network has only {processes} processes"
     )]
     TooManyPartitions {
-        /// How many were asked for.
+        /// The requested number of partitions.
         partitions: u32,
-        /// How many processes there are.
+        /// The number of processes.
         processes: u32,
     },
-    /// More partitions than processes, those of one affinity group being one.
+    /// More partitions than processes, counting each affinity group as one process.
     #[error(
         "{partitions} partitions were requested, but at most {units} are possible: the processes of \
          an affinity group stay together"
     )]
     Together {
-        /// How many partitions were asked for.
+        /// The requested number of partitions.
         partitions: u32,
-        /// How many processes may be apart.
+        /// The number of processes, counting each affinity group as one.
         units: u32,
     },
-    /// Not one share for each partition, or one is 0.
+    /// There is not exactly one share per partition, or a share is 0.
     #[error(
         "there must be one share per partition, at least 1: there are {actual} shares and {partitions} partitions"
     )]
     Shares {
-        /// How many were given.
+        /// The number of shares.
         actual: usize,
-        /// How many partitions there are.
+        /// The number of partitions.
         partitions: u32,
     },
-    /// Two processes of one affinity group must not be together.
+    /// Two processes of one affinity group conflict, so they cannot share a partition.
     #[error("affinity group {:?}: {conflict}", group.as_str())]
     Contradiction {
         /// The affinity group.
         group: Name,
-        /// The two, and why.
+        /// The two processes, and the constraint that separates them.
         conflict: Box<Conflict>,
     },
-    /// No assignment was found that keeps the constraints.
+    /// The strategy found no assignment that satisfies the constraints.
     #[error("strategy {strategy}: {place}")]
     NoPlace {
         /// The strategy's name.
         strategy: String,
-        /// The process that found no place.
+        /// The process that could not be assigned.
         place: NoPlace,
     },
-    /// The strategy's answer does not keep the constraints: a bug in the strategy.
+    /// The strategy's result violates a constraint: a bug in the strategy.
     #[error("strategy {strategy} violated a constraint: {conflict}")]
     Constraint {
-        /// Its name.
+        /// The strategy's name.
         strategy: String,
-        /// The two processes, and what they must keep.
+        /// The two processes, and the violated constraint.
         conflict: Box<Conflict>,
     },
-    /// The strategy gave up.
+    /// The strategy failed.
     #[error("strategy {strategy}: {failure}")]
     Failed {
-        /// Its name.
+        /// The strategy's name.
         strategy: String,
-        /// Why.
+        /// The cause of the failure.
         failure: StrategyFailure,
     },
-    /// The strategy's answer breaks a rule: a bug in the strategy.
+    /// The strategy's result is not a valid assignment: a bug in the strategy.
     #[error("strategy {strategy} returned an invalid result: {error}")]
     Malformed {
-        /// Its name.
+        /// The strategy's name.
         strategy: String,
-        /// The rule.
+        /// The rule that the result breaks.
         error: MalformedAssignment,
     },
-    /// Not as many current partitions as processes: a bug of the caller.
+    /// `current` does not have one item per process: a bug in the caller.
     #[error("{actual} current partitions were given for {processes} processes")]
     Current {
-        /// How many were given.
+        /// The length of `current`.
         actual: usize,
-        /// How many processes there are.
+        /// The number of processes.
         processes: u32,
     },
-    /// The strategy's name is no [`Name`]: a bug in the strategy.
+    /// The strategy's name is not a valid [`Name`]: a bug in the strategy.
     #[error("strategy name: {0}")]
     Unnamed(#[from] quorate_core::name::InvalidName),
 }
 
-/// Asks a strategy, checks its answer and adds the numbers.
+/// Runs a strategy, validates its result and computes the metrics.
 ///
 /// # Errors
-/// [`PlanError`] when the partition count is not within 1 and the number of processes, there are
-/// not as many shares, the constraints contradict each other, or the strategy fails.
+/// [`PlanError`] if the partition count is not between 1 and the number of processes, the shares do
+/// not match it, the constraints contradict each other, or the strategy fails.
 pub fn partition(
     strategy: &dyn BalanceStrategy,
     request: &PartitionRequest<'_>,
@@ -288,7 +287,7 @@ fn assign(
     })
 }
 
-/// Asks about a network in which each affinity group is one process.
+/// Runs the strategy on the network in which each affinity group is contracted to one process.
 fn assign_merged(
     strategy: &dyn BalanceStrategy,
     name: &Name,
@@ -297,7 +296,7 @@ fn assign_merged(
 ) -> Result<Vec<u32>, PlanError> {
     let processes = request.view.processes();
     if let Err(conflict) = constraint::check(processes, merged.units()) {
-        // Only those of a group share a unit.
+        // Only processes of an affinity group share a unit.
         let group = processes[conflict.at].affinity.clone();
         let group = group.unwrap_or_else(|| conflict.second.clone());
         return Err(PlanError::Contradiction { group, conflict: conflict.into() });

@@ -1,11 +1,11 @@
-//! Which processes must not meet in one partition, by number.
+//! Conflict constraints: which processes must not share a partition, encoded as numeric tags.
 //!
-//! Each process has tags, a key and a value. Two processes that have one key with different values must
-//! not meet: those that require different values of one label, and those of one anti-affinity group,
-//! for which the group is the key and each process is a value of its own.
+//! Each process has tags, which are key-value pairs. Two processes conflict if they have the same
+//! key with different values. For a required label, the key and value stand for the label's. For an
+//! anti-affinity group, the group is the key and each process has its own value.
 //!
-//! Invariant: what everybody who has a key agrees on is left out, so that a network without conflicts
-//! has no tags.
+//! Invariant: keys on which all processes agree are omitted, so a network without conflicts has no
+//! tags.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,12 +14,13 @@ use std::{
 
 use quorate_core::{Name, Process};
 
-/// Something that a process says of its partition.
+/// A constraint that a process puts on its partition: all processes there that have the key must
+/// have the same value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tag {
-    /// What it is about.
+    /// The label or anti-affinity group, as an index into `NetworkView::tag_keys`.
     pub key: u32,
-    /// What it says.
+    /// The required value of that key.
     pub value: u32,
 }
 
@@ -48,12 +49,13 @@ pub(crate) struct Tags {
     keys: Vec<TagKey>,
     /// Sorted by process, then by key.
     all: Vec<Tag>,
-    /// Where the tags of a process begin, and of one more. Empty: nobody has any.
+    /// Each process's offset in `all`, plus the end. Empty if no process has tags.
     starts: Vec<usize>,
 }
 
 impl Tags {
-    /// The tags of processes, those of one unit together. Units are numbered from 0 to below `units`.
+    /// Computes the tags of each unit, the union of its processes' tags. Units are numbered
+    /// `0..units`.
     pub(crate) fn of(processes: &[Process], unit_of: impl Fn(usize) -> u32, units: u32) -> Self {
         let mut labels: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         let mut groups: BTreeMap<&Name, u32> = BTreeMap::new();
@@ -104,7 +106,7 @@ impl Tags {
         self.all.is_empty()
     }
 
-    /// The tags of a process, by key.
+    /// Returns the tags of a process, sorted by key.
     pub(crate) fn of_process(&self, process: u32) -> &[Tag] {
         let at = process as usize;
         match (self.starts.get(at), self.starts.get(at + 1)) {
@@ -117,7 +119,8 @@ impl Tags {
         &self.keys
     }
 
-    /// The processes that have tags, those with which the most others conflict first, then by number.
+    /// Returns the processes that have tags, by descending number of conflicts, then by process
+    /// number.
     pub(crate) fn tagged(&self) -> Vec<u32> {
         let mut with_key: BTreeMap<u32, u64> = BTreeMap::new();
         let mut with_tag: BTreeMap<Tag, u64> = BTreeMap::new();
@@ -137,15 +140,15 @@ impl Tags {
     }
 }
 
-/// What the processes of each partition say of it.
+/// The tags of the processes that are currently in each partition.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PartitionTags {
-    /// By partition and key: the value, and how many say so.
+    /// For each (partition, key): the value, and the number of processes that have it.
     said: BTreeMap<(u32, u32), (u32, u32)>,
 }
 
 impl PartitionTags {
-    /// What keeps a process with these tags out of a partition.
+    /// Returns the first key that excludes a process with `tags` from a partition.
     pub(crate) fn against(&self, tags: &[Tag], partition: u32) -> Option<u32> {
         let differs = |tag: &&Tag| {
             let said = self.said.get(&(partition, tag.key));
@@ -158,7 +161,7 @@ impl PartitionTags {
         self.against(tags, partition).is_none()
     }
 
-    /// A process comes into a partition that it fits.
+    /// Adds a process's tags to a partition. They must not conflict with it.
     pub(crate) fn put(&mut self, tags: &[Tag], partition: u32) {
         for tag in tags {
             let said = self.said.entry((partition, tag.key)).or_insert((tag.value, 0));
@@ -166,7 +169,7 @@ impl PartitionTags {
         }
     }
 
-    /// A process leaves the partition that it is in.
+    /// Removes a process's tags from its partition.
     pub(crate) fn take(&mut self, tags: &[Tag], partition: u32) {
         for tag in tags {
             if let Some((_, count)) = self.said.get_mut(&(partition, tag.key)) {

@@ -1,8 +1,8 @@
-//! The order in which data flows through a network, also when it flows in circles.
+//! The topological order of a network that may have cycles.
 //!
 //! Invariants: a process comes after every process that it receives from, unless the two are on a
-//! common cycle; among those that may come next, the one with the lower number does. Needs no
-//! recursion: a chain of any length takes constant call depth.
+//! common cycle; ties go to the lower number. There is no recursion, so a chain of any length needs
+//! constant stack depth.
 //!
 //! Source: A. Kahn, "Topological sorting of large networks", CACM 1962.
 
@@ -12,10 +12,10 @@ use petgraph::{algo::kosaraju_scc, graph::DiGraph};
 
 use crate::view::NetworkView;
 
-/// All processes in topological order of the network whose cycles are condensed.
+/// Returns all processes in topological order, with cycles condensed.
 ///
-/// The members of a strongly connected component stand together, in order of their numbers, and
-/// the component is ordered among the others by its lowest number. O((n + m) log n).
+/// The members of a strongly connected component are adjacent and sorted by number, and the
+/// component is ordered among the others by its lowest number. O((n + m) log n).
 #[must_use]
 pub fn topological_order(view: &NetworkView<'_>) -> Vec<u32> {
     Condensation::of(view).order
@@ -24,7 +24,7 @@ pub fn topological_order(view: &NetworkView<'_>) -> Vec<u32> {
 /// A network whose cycles are condensed: its strongly connected components in topological order.
 pub(crate) struct Condensation {
     order: Vec<u32>,
-    /// The lowest number of each process's component.
+    /// The lowest process number in each process's component.
     lead: Vec<u32>,
 }
 
@@ -34,12 +34,12 @@ impl Condensation {
         Self { order: condensed_order(view, &components), lead: components.lead }
     }
 
-    /// The members of each component, in order of their numbers. No component is empty.
+    /// Iterates over the members of each component, sorted by number. No component is empty.
     pub(crate) fn components(&self) -> impl Iterator<Item = &[u32]> {
         self.order.chunk_by(|one, next| self.are_together(*one, *next))
     }
 
-    /// Whether two processes are the same or on a common cycle.
+    /// Returns whether two processes are the same or on a common cycle.
     pub(crate) fn are_together(&self, one: u32, other: u32) -> bool {
         self.lead[one as usize] == self.lead[other as usize]
     }
@@ -74,13 +74,14 @@ fn condensed_order(view: &NetworkView<'_>, components: &Components) -> Vec<u32> 
     order
 }
 
-/// The strongly connected components; each is named by its member with the lowest number.
+/// The strongly connected components. Each is identified by its lead, the member with the lowest
+/// number.
 struct Components {
     /// The lead of each process's component.
     lead: Vec<u32>,
     /// All processes, sorted by (lead, number).
     by_lead: Vec<u32>,
-    /// Where each lead's members begin in `by_lead`; meaningless for others.
+    /// Each lead's offset in `by_lead`; meaningless for other processes.
     starts: Vec<usize>,
 }
 
@@ -102,7 +103,7 @@ impl Components {
         self.lead[process as usize]
     }
 
-    /// A lead is the lowest of its members, so they begin with it.
+    /// Returns the members of a component. The lead has the lowest number, so it comes first.
     fn members(&self, lead: u32) -> &[u32] {
         let rest = &self.by_lead[self.starts[lead as usize]..];
         let end = rest.iter().position(|number| self.lead_of(*number) != lead);
@@ -110,7 +111,7 @@ impl Components {
     }
 }
 
-/// The lowest number in each process's component. Not `tarjan_scc`, which recurses.
+/// Returns the lowest number in each process's component. Avoids `tarjan_scc`, which recurses.
 fn leads(view: &NetworkView<'_>) -> Vec<u32> {
     let graph = DiGraph::<(), ()>::from_edges(view.edges().iter().map(|edge| (edge.from, edge.to)));
     let mut lead: Vec<u32> = view.numbers().collect();

@@ -1,8 +1,8 @@
-//! A network as planners see it: processes and edges by number.
+//! The input of planners: a network's processes and edges, addressed by number.
 //!
 //! Invariants: process numbers are positions in the canonical (sorted by id) specification; the
-//! edges are sorted by (from, to), at most one per pair, and both ends exist. All of it is
-//! checked once, when the view is made.
+//! edges are sorted by (from, to), at most one per pair, and both ends exist. The input is
+//! validated once, when the view is built.
 
 use std::ops::Range;
 
@@ -10,12 +10,12 @@ use quorate_core::{Name, NetworkSpec, Process, ProcessEdge, Resources};
 
 use crate::tags::{Tag, TagKey, Tags};
 
-/// A network by numbers. Borrows the specification.
+/// A validated network whose processes are addressed by number. Borrows the specification.
 #[derive(Debug, Clone)]
 pub struct NetworkView<'a> {
     processes: &'a [Process],
     edges: Vec<Edge>,
-    /// Where the edges that leave a process begin; one more than there are processes.
+    /// The offset of each process's outgoing edges in `edges`, plus the end.
     starts: Vec<usize>,
     count: u32,
     tags: Tags,
@@ -24,31 +24,31 @@ pub struct NetworkView<'a> {
 /// A directed edge between two processes, by their numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Edge {
-    /// The process that sends.
+    /// The sending process.
     pub from: u32,
-    /// The process that receives; may be the same.
+    /// The receiving process, which may be the sender.
     pub to: u32,
-    /// Expected traffic, bytes per second.
+    /// Expected traffic, in bytes per second.
     pub rate: u64,
 }
 
-/// The specification is not one that can be planned for.
+/// The reason why a specification is invalid for planning.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ViewError {
-    /// There is nothing to partition.
+    /// The network has no processes.
     #[error("the network has no processes")]
     EmptyNetwork,
-    /// Processes are numbered with 32 bits.
+    /// There are more processes than a `u32` can number.
     #[error("the network has {count} processes, more than {max}", max = u32::MAX)]
     TooManyProcesses {
-        /// How many there are.
+        /// The number of processes.
         count: usize,
     },
     /// The processes are not sorted by id, or an id occurs twice.
     #[error("process {id} is out of order or occurs twice: the specification is not canonical")]
     ProcessOrder {
-        /// The first process that does not come after the one before it.
+        /// The first process that is out of order.
         id: Name,
     },
     /// The connections are not sorted by (from, to), or a pair occurs twice.
@@ -56,9 +56,9 @@ pub enum ViewError {
         "connection {from} -> {to} is out of order or occurs twice: the specification is not canonical"
     )]
     ConnectionOrder {
-        /// The sender of the first connection that does not come after the one before it.
+        /// The sender of the first connection that is out of order.
         from: Name,
-        /// Its receiver.
+        /// The receiver of that connection.
         to: Name,
     },
     /// A connection names a process that does not exist.
@@ -74,10 +74,11 @@ pub enum ViewError {
 }
 
 impl<'a> NetworkView<'a> {
-    /// Checks a specification and numbers it. O((n + m) log n).
+    /// Validates a specification and numbers its processes. O((n + m) log n).
     ///
     /// # Errors
-    /// [`ViewError`] when the specification is empty, not canonical or refers to nothing.
+    /// [`ViewError`] if the specification is empty, is not canonical, or refers to a missing
+    /// process.
     pub fn new(spec: &'a NetworkSpec) -> Result<Self, ViewError> {
         let processes = spec.processes.as_slice();
         let count = match u32::try_from(processes.len()) {
@@ -93,44 +94,44 @@ impl<'a> NetworkView<'a> {
         Ok(Self::of_parts(processes, edges, Tags::of(processes, unit, count)))
     }
 
-    /// From what was checked: sorted processes and sorted edges.
+    /// Builds a view from validated, sorted processes and edges.
     pub(crate) fn of_parts(processes: &'a [Process], edges: Vec<Edge>, tags: Tags) -> Self {
         let count = u32::try_from(processes.len()).unwrap_or(u32::MAX);
         let starts = (0..=count).map(|from| edges.partition_point(|e| e.from < from)).collect();
         Self { processes, edges, starts, count, tags }
     }
 
-    /// How many processes there are, at least 1.
+    /// Returns the number of processes, at least 1.
     #[must_use]
     pub fn len(&self) -> u32 {
         self.count
     }
 
-    /// Never: a view has at least one process.
+    /// Always returns false: a view has at least one process.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The numbers of all processes.
+    /// Returns the range of process numbers.
     #[must_use]
     pub fn numbers(&self) -> Range<u32> {
         0..self.count
     }
 
-    /// All processes, by number.
+    /// Returns all processes, indexed by number.
     #[must_use]
     pub fn processes(&self) -> &'a [Process] {
         self.processes
     }
 
-    /// All edges, sorted by (from, to).
+    /// Returns all edges, sorted by (from, to).
     #[must_use]
     pub fn edges(&self) -> &[Edge] {
         &self.edges
     }
 
-    /// The edges that leave a process, sorted by receiver. None leave a process that is not there.
+    /// Returns the outgoing edges of a process, sorted by receiver. Empty for an unknown process.
     #[must_use]
     pub fn edges_from(&self, process: u32) -> &[Edge] {
         let at = process as usize;
@@ -140,31 +141,31 @@ impl<'a> NetworkView<'a> {
         }
     }
 
-    /// Whether there are processes that must not meet in one partition.
+    /// Returns whether any processes must not share a partition.
     #[must_use]
     pub fn has_conflicts(&self) -> bool {
         !self.tags.is_empty()
     }
 
-    /// What a process says of its partition, by key. Two that have one key with different values must
-    /// not be in one partition.
+    /// Returns a process's conflict tags, sorted by key. Two processes that have the same key with
+    /// different values must not share a partition.
     #[must_use]
     pub fn tags(&self, process: u32) -> &[Tag] {
         self.tags.of_process(process)
     }
 
-    /// What the keys of tags stand for, by number.
+    /// Returns the label or group that each tag key stands for, indexed by key.
     #[must_use]
     pub fn tag_keys(&self) -> &[TagKey] {
         self.tags.keys()
     }
 
-    /// The processes that have tags, those with which the most others conflict first.
+    /// Returns the processes that have tags, by descending number of conflicts.
     pub(crate) fn tagged(&self) -> Vec<u32> {
         self.tags.tagged()
     }
 
-    /// What all processes need together at their smallest parallelism.
+    /// Returns the total needs of all processes at their minimum parallelism.
     #[must_use]
     pub fn demand(&self) -> Resources {
         let mut sum = Resources::default();

@@ -1,8 +1,8 @@
 //! Change stream messages, assembled from changes that are encoded only once.
 //!
-//! A change is the same bytes for every subscriber, so it is encoded when the first one needs it
-//! and kept beside the change. [`EncodedResponse`] frames such bytes into a `WatchResponse`: its
-//! bytes are exactly those of the message that [`EncodedResponse::message`] decodes.
+//! A change has the same bytes for every subscriber, so it is encoded on first use and cached in
+//! the change. [`EncodedResponse`] frames such bytes into a `WatchResponse`: its bytes are exactly
+//! those of the message that its `message` method decodes.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::{

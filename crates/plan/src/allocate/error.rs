@@ -1,26 +1,27 @@
-//! Input that contradicts itself.
+//! Errors for inconsistent allocation input.
 
 use quorate_core::Name;
 
 use super::input::{GrantId, RequestId};
 
-/// Why nothing can be decided on a pool. Each names the field and the rule.
+/// An inconsistency in the input that prevents allocation. Each message names the field and the
+/// rule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AllocationError {
-    /// Two tenants have one name.
+    /// Two tenants have the same name.
     #[error("pool.tenants: duplicate tenant {tenant}")]
     DuplicateTenant {
-        /// The name.
+        /// The duplicate name.
         tenant: Name,
     },
-    /// A tenant counts for nothing.
+    /// A tenant has a weight of 0.
     #[error("pool.tenants.{tenant}.weight: must be at least 1, is 0")]
     ZeroWeight {
         /// The tenant.
         tenant: Name,
     },
-    /// A tenant is promised more than it may have.
+    /// A tenant's guarantee exceeds its limit.
     #[error(
         "pool.tenants.{tenant}.guarantee.{resource}: {guarantee} is above the limit of {limit}"
     )]
@@ -29,12 +30,12 @@ pub enum AllocationError {
         tenant: Name,
         /// The resource.
         resource: Name,
-        /// What is promised.
+        /// The guaranteed amount.
         guarantee: u64,
-        /// What is allowed.
+        /// The tenant's limit.
         limit: u64,
     },
-    /// More is promised than there is.
+    /// The guarantees add up to more than the capacity.
     #[error(
         "pool.tenants: the guarantees of {resource} add up to {guaranteed}, above the capacity of \
          {capacity}"
@@ -42,47 +43,47 @@ pub enum AllocationError {
     GuaranteesAboveCapacity {
         /// The resource.
         resource: Name,
-        /// All guarantees together.
+        /// The sum of all guarantees.
         guaranteed: u128,
-        /// What there is.
+        /// The pool's capacity.
         capacity: u64,
     },
-    /// Two grants have one number.
+    /// Two grants have the same id.
     #[error("grants: duplicate id {}", grant.0)]
     DuplicateGrant {
-        /// The number.
+        /// The duplicate id.
         grant: GrantId,
     },
-    /// A grant of somebody who does not share the pool.
+    /// A grant names a tenant that the pool does not have.
     #[error("grants.{}.tenant: {tenant} is not a tenant of the pool", grant.0)]
     UnknownGrantTenant {
         /// The grant.
         grant: GrantId,
-        /// Its tenant.
+        /// The unknown tenant.
         tenant: Name,
     },
-    /// More was granted than there is.
+    /// The grants add up to more than the capacity.
     #[error("grants: {resource} adds up to {granted}, above the capacity of {capacity}")]
     GrantsAboveCapacity {
         /// The resource.
         resource: Name,
-        /// All grants together.
+        /// The sum of all grants.
         granted: u128,
-        /// What there is.
+        /// The pool's capacity.
         capacity: u64,
     },
-    /// Two requests have one number.
+    /// Two requests have the same id.
     #[error("requests: duplicate id {}", request.0)]
     DuplicateRequest {
-        /// The number.
+        /// The duplicate id.
         request: RequestId,
     },
-    /// A request of somebody who does not share the pool.
+    /// A request names a tenant that the pool does not have.
     #[error("requests.{}.tenant: {tenant} is not a tenant of the pool", request.0)]
     UnknownRequestTenant {
         /// The request.
         request: RequestId,
-        /// Its tenant.
+        /// The unknown tenant.
         tenant: Name,
     },
 }

@@ -1,8 +1,8 @@
-//! Progressive filling: whose turn it is, and what is granted.
+//! Progressive filling: picks the next tenant to serve, and grants its requests.
 //!
-//! Invariant: what is available only shrinks, so that a request which does not fit when it is
-//! considered would not fit later either; each is considered once with the guarantees and once with
-//! the rest.
+//! Invariant: available capacity only shrinks, so a request that does not fit when it is considered
+//! would not fit later either. Each request is considered once in the guarantee phase and once in
+//! the fair-share phase.
 
 use std::{
     cmp::Reverse,
@@ -18,10 +18,11 @@ use super::{
     share::Share,
 };
 
-/// Who is next: the higher priority, then the smaller share over weight, then the name.
+/// Scheduling key of a tenant: higher priority first, then smaller weighted dominant share, then
+/// name.
 type Turn = Reverse<(Reverse<u32>, Share, usize)>;
 
-/// Tenants that take turns, each with its queue.
+/// A priority queue of tenants, each with its own request queue.
 struct Turns<'a> {
     heap: BinaryHeap<Turn>,
     queues: Vec<VecDeque<QueuedRequest<'a>>>,
@@ -36,13 +37,13 @@ impl<'a> Turns<'a> {
         Self { heap: heap.collect(), queues }
     }
 
-    /// The next request in the queue of the tenant whose turn it is, by what is granted so far.
+    /// Pops the next tenant, given the grants so far, and returns the head of its queue.
     fn next(&mut self) -> Option<QueuedRequest<'a>> {
         let Reverse((_, _, account)) = self.heap.pop()?;
         self.queues[account].pop_front()
     }
 
-    /// Lets a tenant take turns again.
+    /// Requeues a tenant with its updated share, if it has requests left.
     fn again(&mut self, ledger: &Ledger<'_>, account: usize) {
         if !self.queues[account].is_empty() {
             self.heap.push(turn(ledger, account));
@@ -55,7 +56,8 @@ fn turn(ledger: &Ledger<'_>, account: usize) -> Turn {
     Reverse((Reverse(of.tenant.priority), ledger.level(account, &of.used), account))
 }
 
-/// Lets those wait that want what the pool never has.
+/// Removes the requests that can never fit in the pool from the queues, and records them as
+/// waiting.
 pub(super) fn turn_away<'a>(
     ledger: &Ledger<'_>,
     mut queues: Queues<'a>,
@@ -88,8 +90,9 @@ fn too_large(ledger: &Ledger<'_>, queued: &QueuedRequest<'_>) -> Option<WaitReas
     None
 }
 
-/// Grants what is within guarantees and fits. Gives those that are within them and do not fit, in
-/// the order in which they were considered, and the queues of all others.
+/// Grants the requests that are within their tenant's guarantee and fit. Returns those that are
+/// within the guarantee but do not fit, in the order considered, and the queues of all other
+/// requests.
 pub(super) fn serve_guarantees<'a>(
     ledger: &mut Ledger<'_>,
     queues: Queues<'a>,
@@ -112,8 +115,8 @@ pub(super) fn serve_guarantees<'a>(
     (blocked, others)
 }
 
-/// Whether a tenant that uses that much would be within its guarantee with a request granted, in
-/// all that the request is about.
+/// Returns whether a tenant with usage `used` stays within its guarantee after the grant, in every
+/// resource that the request asks for.
 pub(super) fn within_guarantee(
     ledger: &Ledger<'_>,
     queued: &QueuedRequest<'_>,
@@ -125,7 +128,7 @@ pub(super) fn within_guarantee(
     })
 }
 
-/// Puts requests back into the queues, each at its place.
+/// Reinserts requests into their tenants' queues, in queue order.
 pub(super) fn merge<'a>(mut queues: Queues<'a>, back: Vec<QueuedRequest<'a>>) -> Queues<'a> {
     for queued in back {
         queues[queued.account].push(queued);
@@ -136,7 +139,8 @@ pub(super) fn merge<'a>(mut queues: Queues<'a>, back: Vec<QueuedRequest<'a>>) ->
     queues
 }
 
-/// Grants what fits, in turns; the first that starves and does not fit reserves.
+/// Grants the requests that fit, in fair-share order. The first starving request that does not fit
+/// reserves free capacity.
 pub(super) fn serve_fairly(
     ledger: &mut Ledger<'_>,
     queues: Queues<'_>,

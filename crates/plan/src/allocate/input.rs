@@ -1,48 +1,48 @@
-//! What the allocation is decided on.
+//! The input of the allocator.
 
 use std::collections::BTreeMap;
 
 use quorate_core::{Epoch, Name, PartitionId, Resources, Revision, SessionId};
 
-/// The number of a grant in its pool.
+/// The id of a grant within its pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GrantId(pub u64);
 
-/// The number of a request in its pool.
+/// The id of a request within its pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
 
-/// What there is, and who may have it.
+/// A pool's capacity and the tenants that share it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pool {
-    /// What there is, by resource. Of a resource that is absent there is nothing.
+    /// The capacity, by resource. An absent resource counts as 0.
     pub capacity: Resources,
-    /// Who may have it; each name once.
+    /// The tenants. Their names must be unique.
     pub tenants: Vec<Tenant>,
 }
 
-/// Somebody who shares a pool.
+/// A party that shares a pool with others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tenant {
-    /// Its name, unique in the pool.
+    /// The tenant's name, unique in the pool.
     pub name: Name,
-    /// How much it counts beside the others; at least 1.
+    /// The tenant's weight relative to other tenants; at least 1.
     pub weight: u64,
-    /// What it is served first, and others may lose grants for. All guarantees together are at most
-    /// the capacity.
+    /// Capacity reserved for this tenant. Other tenants' grants may be preempted to provide it. The
+    /// sum of all guarantees must not exceed the capacity.
     pub guarantee: Resources,
-    /// The most it is granted, by resource. Without a limit for those that are absent.
+    /// The maximum that the tenant is granted, by resource. An absent resource is unlimited.
     pub limit: BTreeMap<Name, u64>,
-    /// Who takes turns before others; higher first.
+    /// The scheduling priority. Tenants with a higher one are served first.
     pub priority: u32,
 }
 
-/// Who holds a grant: it falls away with it.
+/// The holder of a grant. The grant ends when its holder does.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GrantOwner {
     /// A session.
     Session(SessionId),
-    /// One ownership of a partition.
+    /// The ownership of a partition in one epoch.
     Partition {
         /// The partition.
         partition: PartitionId,
@@ -51,71 +51,71 @@ pub enum GrantOwner {
     },
 }
 
-/// A grant that was made.
+/// An existing grant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StandingGrant {
-    /// Its number, unique in the pool.
+    /// The grant's id, unique in the pool.
     pub id: GrantId,
-    /// For whom it counts.
+    /// The tenant that the grant is charged to.
     pub tenant: Name,
-    /// How much.
+    /// The granted resources.
     pub amount: Resources,
-    /// Higher is taken back later.
+    /// The priority. Grants with a higher one are preempted later.
     pub priority: u32,
-    /// The revision that made it; the newer is taken back first.
+    /// The revision that created the grant. Newer grants are preempted first.
     pub revision: Revision,
-    /// Who holds it.
+    /// The holder of the grant.
     pub owner: GrantOwner,
-    /// Since when nobody has used it, milliseconds; none while it is in use.
+    /// When the grant became idle, in milliseconds. `None` while it is in use.
     pub idle_since_ms: Option<u64>,
-    /// If it is being revoked, when its grace ends, milliseconds.
+    /// The end of the grace period, in milliseconds, if the grant is being revoked.
     pub grace_end_ms: Option<u64>,
 }
 
-/// A request that waits.
+/// A request that has not been granted yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitingRequest {
-    /// Its number, unique in the pool.
+    /// The request's id, unique in the pool.
     pub id: RequestId,
-    /// For whom it counts.
+    /// The tenant that the request is charged to.
     pub tenant: Name,
-    /// How much; it is granted whole or not at all.
+    /// The requested resources, granted in full or not at all.
     pub amount: Resources,
-    /// Who goes first among the same tenant's; higher first.
+    /// The priority among the same tenant's requests; higher first.
     pub priority: u32,
-    /// The revision that made it; among equals the older goes first.
+    /// The revision that created the request. At equal priority, the older request goes first.
     pub arrival: Revision,
-    /// Since when it has waited, milliseconds.
+    /// When the request began to wait, in milliseconds.
     pub since_ms: u64,
 }
 
-/// How a pool is shared.
+/// The preemption and starvation settings of a pool.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AllocationPolicy {
-    /// How long the holder of a revoked grant has to leave, milliseconds.
+    /// The grace period in which the holder of a revoked grant must release it, in milliseconds.
     pub grace_ms: u64,
-    /// After which wait a request is starving, milliseconds; none for never, so that nothing is
-    /// reserved for it.
+    /// The wait after which a request counts as starving, in milliseconds. `None` means never, so
+    /// nothing is reserved against starvation.
     pub starving_after_ms: Option<u64>,
 }
 
-/// A pool at one moment.
+/// A snapshot of a pool with its grants and requests.
 #[derive(Debug, Clone, Copy)]
 pub struct PoolView<'a> {
     /// The pool.
     pub pool: &'a Pool,
-    /// All its grants, in any order, those being revoked as well.
+    /// All grants, in any order, including those that are being revoked.
     pub grants: &'a [StandingGrant],
-    /// All that wait, in any order.
+    /// All waiting requests, in any order.
     pub requests: &'a [WaitingRequest],
-    /// How it is shared.
+    /// The preemption and starvation settings.
     pub policy: AllocationPolicy,
-    /// The caller's time, milliseconds, of the same clock as all times in the view.
+    /// The current time in milliseconds, on the same clock as all other times in the view.
     pub now_ms: u64,
 }
 
 impl PoolView<'_> {
-    /// Whether a request has waited for too long.
+    /// Returns whether a request has waited for at least `starving_after_ms`.
     pub(super) fn starves(&self, request: &WaitingRequest) -> bool {
         let waited = self.now_ms.saturating_sub(request.since_ms);
         self.policy.starving_after_ms.is_some_and(|most| waited >= most)

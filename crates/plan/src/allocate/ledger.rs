@@ -1,7 +1,8 @@
-//! The ledger of a pool while it is decided on: what is free, held and used, by resource number.
+//! The accounting of a pool during one allocation pass: free, held (reserved) and used amounts, by
+//! resource index.
 //!
-//! Invariants: what is used and what is free add up to the capacity; what is held is at most what
-//! is free; resources are numbered in the order of their names, tenants too.
+//! Invariants: used plus free equals the capacity; held is at most free; resources and tenants are
+//! indexed in name order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,34 +17,34 @@ use super::{
     share::Share,
 };
 
-/// The amounts of a pool.
+/// The pool's amounts, by resource index.
 #[derive(Debug)]
 pub(super) struct Ledger<'a> {
     pub(super) names: Vec<&'a Name>,
     pub(super) capacity: Vec<u64>,
     pub(super) free: Vec<u64>,
     held: Vec<u64>,
-    /// By resource, the first request for which some is held.
+    /// For each resource, the first request that holds a reservation of it.
     holder: Vec<Option<RequestId>>,
     pub(super) accounts: Vec<Account<'a>>,
 }
 
-/// The amounts of a tenant.
+/// A tenant's amounts, by resource index.
 #[derive(Debug)]
 pub(super) struct Account<'a> {
     pub(super) tenant: &'a Tenant,
     pub(super) guarantee: Vec<u64>,
     limit: Vec<Option<u64>>,
-    /// All its grants.
+    /// The sum of the tenant's grants.
     pub(super) used: Vec<u64>,
-    /// What is granted within its guarantee as soon as there is room: what waits for a revocation, or
-    /// reserves.
+    /// The part of the guarantee that is committed to requests which await a revocation or hold a
+    /// reservation. They are granted as soon as capacity is free.
     promised: Vec<u64>,
-    /// The first request to which something is promised.
+    /// The first request counted in `promised`.
     promised_to: Option<RequestId>,
 }
 
-/// A request, with its amounts by resource number where the pool has them all.
+/// A request with its amounts by resource index. Resources that the pool lacks are omitted.
 #[derive(Debug)]
 pub(super) struct QueuedRequest<'a> {
     pub(super) request: &'a WaitingRequest,
@@ -55,7 +56,7 @@ pub(super) struct QueuedRequest<'a> {
 pub(super) type Queues<'a> = Vec<Vec<QueuedRequest<'a>>>;
 
 impl<'a> Ledger<'a> {
-    /// Checks the input and enters it.
+    /// Validates the input, and builds the ledger and the request queues.
     pub(super) fn open(view: &PoolView<'a>) -> Result<(Self, Queues<'a>), AllocationError> {
         let capacity = &view.pool.capacity;
         let mut ledger = Self {
@@ -157,33 +158,33 @@ impl<'a> Ledger<'a> {
         Ok(queues)
     }
 
-    /// The amounts by resource number, without those of which the pool has nothing.
+    /// Converts amounts to a vector by resource index, dropping resources that the pool lacks.
     pub(super) fn dense(&self, amount: &Resources) -> Vec<u64> {
         self.names.iter().map(|name| amount.get(name)).collect()
     }
 
-    /// The amounts by name.
+    /// Converts a vector by resource index to amounts by name.
     pub(super) fn sparse(&self, amount: &[u64]) -> Resources {
         self.names.iter().zip(amount).map(|(name, amount)| ((*name).clone(), *amount)).collect()
     }
 
-    /// How much is free and not held.
+    /// Returns the amount of `resource` that is free and not reserved.
     pub(super) fn available(&self, resource: usize) -> u64 {
         self.free[resource].saturating_sub(self.held[resource])
     }
 
-    /// A tenant's dominant share over its weight, if it used that much.
+    /// Returns a tenant's dominant share divided by its weight, for the usage `used`.
     pub(super) fn level(&self, account: usize, used: &[u64]) -> Share {
         Share::dominant(used, &self.capacity, self.accounts[account].tenant.weight)
     }
 
-    /// Why a request cannot be granted now.
+    /// Returns why a request cannot be granted now, or `None` if it can.
     pub(super) fn obstacle(&self, queued: &QueuedRequest<'_>) -> Option<WaitReason> {
         let full = self.over_limit(queued).or_else(|| self.shortage(queued));
         full.or_else(|| self.behind_guaranteed(queued))
     }
 
-    /// Whether what is promised to its tenant would be beyond the guarantee if this were granted.
+    /// Blocks a request whose grant would push its tenant's promised requests beyond the guarantee.
     fn behind_guaranteed(&self, queued: &QueuedRequest<'_>) -> Option<WaitReason> {
         let account = &self.accounts[queued.account];
         let request = account.promised_to?;
@@ -195,7 +196,7 @@ impl<'a> Ledger<'a> {
         used_up.then_some(WaitReason::BehindGuaranteed { request })
     }
 
-    /// Promises a request what its tenant's guarantee still has.
+    /// Commits part of the tenant's remaining guarantee to a request.
     pub(super) fn promise(&mut self, queued: &QueuedRequest<'_>) {
         let account = &mut self.accounts[queued.account];
         for (promised, amount) in account.promised.iter_mut().zip(&queued.amount) {
@@ -215,8 +216,8 @@ impl<'a> Ledger<'a> {
         None
     }
 
-    /// Of what there is too little for a request. Where it lacks one thing because it is used and
-    /// another because it is held, the former.
+    /// Returns which resource is too scarce for a request. A resource that is in use is reported in
+    /// preference to one that is reserved.
     pub(super) fn shortage(&self, queued: &QueuedRequest<'_>) -> Option<WaitReason> {
         let lacks = |at: &usize| queued.amount[*at] > self.free[*at];
         if let Some(at) = (0..self.names.len()).find(lacks) {
@@ -230,7 +231,7 @@ impl<'a> Ledger<'a> {
         })
     }
 
-    /// Enters a grant, which fits.
+    /// Charges a grant to an account. The amount must fit.
     pub(super) fn take(&mut self, account: usize, amount: &[u64]) {
         for (at, amount) in amount.iter().enumerate() {
             self.free[at] = self.free[at].saturating_sub(*amount);
@@ -239,7 +240,7 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// Holds for a request what it can use of what is available, and says how much that is.
+    /// Reserves as much of the request's amount as is available, and returns the reserved amount.
     pub(super) fn hold(&mut self, queued: &QueuedRequest<'_>) -> Resources {
         let mut holds = vec![0; self.names.len()];
         for (at, held) in holds.iter_mut().enumerate() {
@@ -254,7 +255,7 @@ impl<'a> Ledger<'a> {
 }
 
 impl QueuedRequest<'_> {
-    /// Its place in its tenant's queue.
+    /// Returns the request's sort key in its tenant's queue.
     pub(super) fn place(&self) -> impl Ord + use<> {
         let request = self.request;
         (std::cmp::Reverse(request.priority), request.arrival, request.id)
@@ -281,7 +282,8 @@ fn check_tenant(tenant: &Tenant) -> Result<(), AllocationError> {
     Ok(())
 }
 
-/// The first resource of which these amounts are together above the capacity.
+/// Returns the first resource whose sum over `amounts` exceeds the capacity, with that sum and the
+/// capacity.
 fn above_capacity<'a>(
     amounts: impl Iterator<Item = &'a Resources>,
     view: &PoolView<'_>,
@@ -295,7 +297,7 @@ fn above_capacity<'a>(
     above.map(|(name, sum)| (name.clone(), sum, capacity(name)))
 }
 
-/// What has been decided so far.
+/// The decisions made so far in this pass.
 #[derive(Debug, Default)]
 pub(super) struct Decisions {
     grants: Vec<NewGrant>,
@@ -304,7 +306,7 @@ pub(super) struct Decisions {
 }
 
 impl Decisions {
-    /// Grants a request, which fits.
+    /// Grants a request. The request must fit.
     pub(super) fn grant(
         &mut self,
         ledger: &mut Ledger<'_>,
@@ -320,7 +322,7 @@ impl Decisions {
         });
     }
 
-    /// Lets a request wait.
+    /// Records that a request keeps waiting, and what is reserved for it.
     pub(super) fn wait(
         &mut self,
         queued: &QueuedRequest<'_>,
@@ -331,7 +333,7 @@ impl Decisions {
         self.waiting.push(UngrantedRequest { request, tenant, reason, holds });
     }
 
-    /// The plan.
+    /// Builds the plan. `before` is each tenant's usage at the start of the pass.
     pub(super) fn finish(mut self, ledger: &Ledger<'_>, before: &[Vec<u64>]) -> AllocationPlan {
         self.waiting.sort_by_key(|waiting| waiting.request);
         let capacity = ledger.sparse(&ledger.capacity);

@@ -1,4 +1,5 @@
-//! Fair allocation: which requests on a pool are granted, which wait, and what is taken back.
+//! Fair allocation: decides which requests on a pool are granted, which wait, and which grants are
+//! revoked.
 //!
 //! Dominant resource fairness by progressive filling (A. Ghodsi et al., "Dominant Resource
 //! Fairness: Fair Allocation of Multiple Resource Types", NSDI 2011, section 4.1, algorithm 1, and
@@ -9,32 +10,34 @@
 //! Reclaim { grants, ended, idle_timeout_ms, now_ms }  -> reclaim  -> grants that fall away
 //! ```
 //!
-//! The order, exactly. A tenant's requests queue by priority (higher first), then arrival, then
-//! id. Tenants take turns by priority (higher first), then dominant share over weight (smaller
-//! first), then name. A request that does not fit lets the next in the queue try.
+//! The exact order: a tenant's requests queue by priority (higher first), then arrival, then id.
+//! Tenants take turns by priority (higher first), then dominant share divided by weight (smaller
+//! first), then name. A request that does not fit does not block the next one in its queue.
 //!
-//! 1. Guarantees: requests with which the tenant stays within its guarantee, in turns.
-//! 2. Preemption, for those of 1 that did not fit, in that order. Taken are grants of other tenants that
-//!    have more than their guarantee of something that is lacking. First those of tenants above their fair
-//!    share that have their guarantee without the grant; then those of other tenants of which the same
-//!    holds; last those that are partly within the guarantee. Of each kind: of the tenant of lowest priority
-//!    first, then lowest priority of the grant, then newest. Nothing is taken that does not make room. What
-//!    is free is held for the request meanwhile. So a request within a guarantee is granted when the grace
-//!    of what is taken for it is over, at the latest.
-//! 3. The rest, in turns, but for what would use up a guarantee on which another request of its tenant
-//!    waits. The first starving request of these that does not fit reserves what it can use of what is
-//!    free, and those after it do without.
+//! 1. Guarantees: requests that keep their tenant within its guarantee are granted, in turns.
+//! 2. Preemption, for the requests of phase 1 that did not fit, in the same order. Victims are
+//!    grants of other tenants that exceed their guarantee in a resource that is short. First come
+//!    grants of tenants above their fair share that still have their guarantee without the grant;
+//!    then those of other tenants that still have it; last those that are partly within the
+//!    guarantee. Within each class: lowest tenant priority first, then lowest grant priority, then
+//!    newest. Only grants that free needed capacity are revoked. Meanwhile, free capacity is
+//!    reserved for the request. A request within a guarantee is therefore granted at the latest
+//!    when the grace periods of its victims end.
+//! 3. All other requests, in turns, except those that would use up a guarantee that another request
+//!    of their tenant waits for. The first starving request that does not fit reserves the free
+//!    capacity that it can use, which later requests cannot take.
 //!
-//! The priority of a request counts only among its tenant's own: nobody gains on others by asking
-//! with a high one. The fair share of a tenant is its weight over the weights of all tenants that
-//! have or want something; filling may give more, because tenants need different resources.
+//! A request's priority matters only within its tenant, so a tenant gains nothing over others by
+//! inflating it. A tenant's fair share is its weight divided by the total weight of all tenants
+//! with grants or requests. Filling may give it more, because tenants need different resources.
 //!
-//! Invariants: grants and what is free add up to the capacity, after every decision; a tenant is
-//! granted nothing beyond its limit; the order of the input lists does not matter. Shares are
-//! compared exactly (see `share`). It costs O((grants + requests) (log tenants + resources)) beside
-//! sorting the input, and with preemption O(grants) more for each request that preempts.
+//! Invariants: grants plus free capacity equal the capacity after every decision; a tenant is never
+//! granted more than its limit; the order of the input lists does not matter. Shares are compared
+//! exactly (see `share`). The cost is O((grants + requests) (log tenants + resources)) plus sorting
+//! the input, and O(grants) more for each request that preempts.
 //!
-//! What it does not do: take back a revocation that was announced. Must not know who watches over the end of a grace period: [`reclaim`] is told.
+//! An announced revocation is never cancelled. This module must not know how grace periods are
+//! timed: the caller passes the current time to [`reclaim`].
 
 mod error;
 mod fill;
@@ -61,11 +64,11 @@ pub use reclaim::{Reclaim, ReclaimReason, ReclaimedGrant, reclaim};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{Reclaimed, Waiting};
 
-/// Decides on all requests that wait for a pool.
+/// Decides which of a pool's waiting requests to grant, and which grants to revoke for them.
 ///
 /// # Errors
-/// [`AllocationError`] when the input contradicts itself; it names the field and the rule. A
-/// request that can never be granted is no error: it waits, with that reason.
+/// [`AllocationError`] if the input is inconsistent; it names the field and the rule. A request
+/// that can never be granted is not an error: it waits, with that reason.
 pub fn allocate(view: &PoolView<'_>) -> Result<AllocationPlan, AllocationError> {
     let (mut ledger, queues) = Ledger::open(view)?;
     let before: Vec<_> = ledger.accounts.iter().map(|account| account.used.clone()).collect();

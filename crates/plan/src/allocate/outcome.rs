@@ -1,23 +1,23 @@
-//! What was decided, and why.
+//! The output of the allocator: decisions and their reasons.
 
 use quorate_core::{Name, Resources};
 
 use super::input::{GrantId, RequestId};
 
-/// What is to be done with a pool. Grants come in the order of the decisions: every prefix of them
-/// is within the capacity.
+/// The decisions for a pool. Grants are in decision order, and every prefix of them fits within the
+/// capacity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AllocationPlan {
-    /// What is granted, in this order.
+    /// The new grants, in decision order.
     pub grants: Vec<NewGrant>,
-    /// Which grants are taken back, in the order in which they were chosen.
+    /// The grants to revoke, in the order in which they were chosen.
     pub revocations: Vec<Revocation>,
-    /// Every request that is not granted, by id.
+    /// Every request that is not granted, sorted by id.
     pub waiting: Vec<UngrantedRequest>,
-    /// Every tenant, by name.
+    /// The share of every tenant, sorted by name.
     pub shares: Vec<TenantShare>,
-    /// What is left of the capacity beside all grants: those that stand, those that are being
-    /// revoked, and the new ones. What is held for waiting requests is part of it.
+    /// The capacity left after all grants: existing ones, those being revoked, and new ones.
+    /// Includes the amounts reserved for waiting requests.
     pub free: Resources,
 }
 
@@ -26,46 +26,46 @@ pub struct AllocationPlan {
 pub struct NewGrant {
     /// The request.
     pub request: RequestId,
-    /// For whom it counts.
+    /// The tenant that the grant is charged to.
     pub tenant: Name,
-    /// How much.
+    /// The granted resources.
     pub amount: Resources,
-    /// On what ground.
+    /// Why the request is granted.
     pub basis: GrantBasis,
 }
 
-/// On what ground a request is granted.
+/// The reason why a request is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GrantBasis {
     /// The tenant stays within its guarantee.
     Guarantee,
-    /// It was the tenant's turn.
+    /// The tenant was next in fair-share order.
     FairShare,
 }
 
-/// A grant that is taken back, to free something for a request.
+/// A grant that is revoked to free capacity for a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Revocation {
     /// The grant.
     pub grant: GrantId,
-    /// Who loses it.
+    /// The tenant that loses the grant.
     pub tenant: Name,
-    /// Until when it may be held, milliseconds.
+    /// The end of the grace period, in milliseconds.
     pub grace_end_ms: u64,
-    /// Why.
+    /// Why the grant is revoked.
     pub reason: RevocationReason,
 }
 
-/// Why a grant is taken back.
+/// The reason why a grant is revoked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RevocationReason {
-    /// Its tenant has more than its guarantee while another has less.
+    /// The grant's tenant is above its guarantee while another tenant is below its own.
     Preempted {
-        /// The request that it is for.
+        /// The preempting request.
         request: RequestId,
-        /// Who is below its guarantee.
+        /// The tenant that is below its guarantee.
         tenant: Name,
         /// A resource that the request lacks and the grant has.
         resource: Name,
@@ -77,11 +77,11 @@ pub enum RevocationReason {
 pub struct UngrantedRequest {
     /// The request.
     pub request: RequestId,
-    /// For whom it counts.
+    /// The tenant that the request is charged to.
     pub tenant: Name,
-    /// Why it waits.
+    /// Why the request waits.
     pub reason: WaitReason,
-    /// What of the free amounts is held for it.
+    /// The free capacity that is reserved for the request.
     pub holds: Resources,
 }
 
@@ -89,60 +89,61 @@ pub struct UngrantedRequest {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WaitReason {
-    /// The pool has nothing of a resource, so that it waits until the pool changes.
+    /// The pool lacks a requested resource, so the request waits until the pool changes.
     NotInPool {
         /// The resource.
         resource: Name,
     },
-    /// The pool is too small for it, so that it waits until the pool grows.
+    /// The request exceeds the pool's capacity, so it waits until the pool grows.
     LargerThanPool {
-        /// Of this resource it wants more than there is.
+        /// The resource whose capacity the request exceeds.
         resource: Name,
-        /// What there is.
+        /// The pool's capacity of that resource.
         capacity: u64,
     },
-    /// Its tenant would exceed its limit.
+    /// The request's tenant would exceed its limit.
     OverLimit {
-        /// Of this resource.
+        /// The limited resource.
         resource: Name,
         /// The limit.
         limit: u64,
     },
-    /// Too little is free.
+    /// Not enough capacity is free.
     PoolFull {
-        /// Of this resource.
+        /// The scarce resource.
         resource: Name,
     },
-    /// Enough is free, but it is held for another request.
+    /// Enough capacity is free, but it is reserved for another request.
     Reserved {
-        /// Of this resource.
+        /// The reserved resource.
         resource: Name,
-        /// A request for which it is held.
+        /// A request that holds a reservation of it.
         request: RequestId,
     },
-    /// It would use up the guarantee on which another request of its tenant waits.
+    /// The grant would use up the guarantee that another request of the same tenant waits for.
     BehindGuaranteed {
-        /// That request.
+        /// The other request.
         request: RequestId,
     },
-    /// It is within its tenant's guarantee, and grants are being revoked that make room for it.
+    /// The request is within its tenant's guarantee, and grants are being revoked to free capacity
+    /// for it.
     AwaitsRevocation {
-        /// When the last of them ends, milliseconds.
+        /// When the last of their grace periods ends, in milliseconds.
         until_ms: u64,
     },
 }
 
-/// What a tenant has of a pool before and after a plan.
+/// A tenant's usage of a pool before and after a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TenantShare {
     /// The tenant.
     pub tenant: Name,
-    /// Its grants together before, with those that are being revoked.
+    /// The sum of the tenant's grants before the plan, including those being revoked.
     pub before: Resources,
-    /// Its grants together after, with those that are being revoked.
+    /// The sum of the tenant's grants after the plan, including those being revoked.
     pub after: Resources,
-    /// Its dominant share of the capacity before, parts per million, rounded down.
+    /// The dominant share of the capacity before the plan, in parts per million, rounded down.
     pub before_ppm: u64,
-    /// Its dominant share of the capacity after, parts per million, rounded down.
+    /// The dominant share of the capacity after the plan, in parts per million, rounded down.
     pub after_ppm: u64,
 }

@@ -1,12 +1,14 @@
-//! Preemption: room for a request within a guarantee, from those who have more than theirs.
+//! Preemption: frees capacity for a request within a guarantee by revoking grants of tenants that
+//! exceed theirs.
 //!
-//! There always is enough: all guarantees together are within the capacity, so what others have beyond
-//! theirs is at least what a request within a guarantee lacks.
+//! Enough can always be freed: the guarantees sum to at most the capacity, so what other tenants
+//! hold beyond their guarantees covers any shortfall of a request within a guarantee.
 //!
-//! Invariants: a grant is taken only for something of which its tenant has more than its guarantee, counting
-//! what is already being revoked as gone. So its holder, who asks for it again, is beyond the guarantee then,
-//! and nothing is taken back and forth. What its tenant then has less than the guarantee makes room for no
-//! request of others. With any one of them left where it is, some request would not fit.
+//! Invariants: a grant is revoked only for a resource in which its tenant exceeds its guarantee,
+//! not counting grants that are already being revoked. If the holder requests it again, that
+//! request is beyond the guarantee, so preemption cannot oscillate. The part of a revoked grant
+//! that was within its tenant's guarantee does not count as freed for other tenants' requests. The
+//! set of victims is minimal: sparing any one would leave some request short.
 
 use std::cmp::Reverse;
 
@@ -20,25 +22,27 @@ use super::{
     share::Share,
 };
 
-/// A grant that may be taken.
+/// A grant that may be preempted.
 struct Candidate<'a> {
     grant: &'a StandingGrant,
     account: usize,
     amount: Vec<u64>,
-    /// If it is taken: what of it leaves its tenant the guarantee. Only that counts for requests.
+    /// If preempted: the part of the grant above its tenant's guarantee. Only that part counts as
+    /// freed for requests.
     serves: Vec<u64>,
-    /// On what ground it is taken. None: it stays.
+    /// Why the grant is preempted, or `None` if it is spared.
     taken: Option<Ground>,
 }
 
-/// Why a grant may be taken. What is first is tried first, with all candidates.
+/// Why a grant may be preempted, in order of preference. All candidates are tried on one ground
+/// before the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Ground {
-    /// Its tenant is above its fair share, and has its guarantee without the grant.
+    /// The tenant is above its fair share, and still has its guarantee without the grant.
     AboveFairShare,
-    /// Its tenant has its guarantee without the grant.
+    /// The tenant still has its guarantee without the grant.
     AboveGuarantee,
-    /// Its tenant has more than its guarantee with the grant, and less without it.
+    /// The tenant is above its guarantee with the grant, and below it without.
     PartlyGuaranteed,
 }
 
@@ -46,32 +50,32 @@ impl Ground {
     const ALL: [Self; 3] = [Self::AboveFairShare, Self::AboveGuarantee, Self::PartlyGuaranteed];
 }
 
-/// A grant that is to be taken.
+/// A grant that was chosen for preemption.
 struct Victim {
     candidate: usize,
     reason: RevocationReason,
 }
 
-/// What is known while room is made.
+/// The working state of the preemption phase.
 struct Preemption<'a> {
-    /// In the order in which they are taken.
+    /// The preemptible grants, in order of preference.
     candidates: Vec<Candidate<'a>>,
-    /// What each tenant keeps when everything that is revoked is gone.
+    /// Each tenant's usage once all revocations have completed.
     kept: Vec<Vec<u64>>,
-    /// The weights of all tenants that have or want something.
+    /// The total weight of the tenants with grants or requests.
     weights: u128,
-    /// What revocations will free, beyond what is promised to requests.
+    /// The capacity that revocations will free, less what is already promised to requests.
     coming: Vec<u64>,
     victims: Vec<Victim>,
-    /// What was kept, and what was coming, before any victim was chosen.
+    /// The values of `kept` and `coming` before any victim was chosen.
     before: (Vec<Vec<u64>>, Vec<u64>),
-    /// What requests lack that are served.
+    /// The total shortfall of the requests that preemption serves.
     lacked: Vec<u64>,
 }
 
-/// Decides on requests that are within guarantees and do not fit: holds what is free for those for
-/// which room can be made, and for those that starve. Gives back those that are beyond the
-/// guarantee now, because others of their tenant used it up.
+/// Handles requests that are within a guarantee but do not fit. Reserves free capacity for those
+/// that preemption can serve, and for starving ones. Returns those that are now beyond the
+/// guarantee because other requests of their tenant used it up.
 pub(super) fn make_room<'a>(
     ledger: &mut Ledger<'_>,
     blocked: Vec<QueuedRequest<'a>>,
@@ -147,8 +151,9 @@ impl<'a> Preemption<'a> {
         Self { candidates, kept, weights, coming, victims: Vec::new(), before, lacked }
     }
 
-    /// Whether room can be made for a request, from what is available and what is revoked; what
-    /// it takes is then no longer there for others.
+    /// Tries to cover a request from available capacity and revocations, choosing victims as
+    /// needed. On success, the capacity used is unavailable to later requests. On failure, nothing
+    /// changes.
     fn serve(&mut self, ledger: &Ledger<'_>, queued: &QueuedRequest<'_>) -> bool {
         let lacks: Vec<u64> = (0..queued.amount.len())
             .map(|at| queued.amount[at].saturating_sub(ledger.available(at)))
@@ -180,7 +185,7 @@ impl<'a> Preemption<'a> {
         true
     }
 
-    /// Takes a candidate if it has something that is missing, and there is this ground.
+    /// Makes a candidate a victim if it frees a missing resource and qualifies on `ground`.
     fn consider(
         &mut self,
         ledger: &Ledger<'_>,
@@ -221,8 +226,9 @@ impl<'a> Preemption<'a> {
         self.victims.push(Victim { candidate: at, reason });
     }
 
-    /// Leaves those victims alone without which every request fits as well, beginning with those
-    /// that are taken last; again while there are any, because those that are taken may serve more then.
+    /// Spares the victims without which every request still fits, starting with the least
+    /// preferred. Repeats until none is spared, because the remaining victims may then count for
+    /// more.
     fn spare(&mut self, ledger: &Ledger<'_>) {
         let mut order: Vec<usize> = self.victims.iter().map(|victim| victim.candidate).collect();
         order.sort_unstable_by_key(|at| Reverse((self.candidates[*at].taken, *at)));
@@ -245,7 +251,7 @@ impl<'a> Preemption<'a> {
         }
     }
 
-    /// What the victims serve, one after the other, and what of that no request needs.
+    /// Recomputes `serves` for each victim in order, and returns the surplus that no request needs.
     fn count(&mut self, ledger: &Ledger<'_>) -> Vec<u64> {
         let (mut kept, mut coming) = self.before.clone();
         for victim in &self.victims {
@@ -280,7 +286,8 @@ impl<'a> Preemption<'a> {
     }
 }
 
-/// What becomes free for others when a tenant has less: what it had beyond its guarantee.
+/// Returns what other tenants gain when a tenant's usage drops from `kept` to `left`: only the part
+/// above its guarantee.
 fn serves(kept: &[u64], left: &[u64], guarantee: &[u64]) -> Vec<u64> {
     let parts = kept.iter().zip(left).zip(guarantee);
     parts.map(|((kept, left), guarantee)| kept.saturating_sub(*left.max(guarantee))).collect()

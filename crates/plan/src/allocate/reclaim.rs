@@ -1,44 +1,45 @@
-//! Which grants fall away: their owner ended, their grace is over, or nobody uses them.
+//! Finds the grants to reclaim: their owner has ended, their grace period is over, or they are
+//! idle.
 
 use std::collections::BTreeSet;
 
 use super::input::{GrantId, GrantOwner, StandingGrant};
 
-/// What is known of a pool's grants at one moment.
+/// A snapshot of a pool's grants, as input for reclaiming.
 #[derive(Debug, Clone, Copy)]
 pub struct Reclaim<'a> {
     /// The grants.
     pub grants: &'a [StandingGrant],
-    /// Which owners are no more.
+    /// The owners that have ended.
     pub ended: &'a BTreeSet<GrantOwner>,
-    /// How long a grant may be idle, milliseconds; none for ever.
+    /// How long a grant may be idle, in milliseconds. `None` means no limit.
     pub idle_timeout_ms: Option<u64>,
-    /// The caller's time, milliseconds.
+    /// The current time, in milliseconds.
     pub now_ms: u64,
 }
 
-/// A grant that falls away at once.
+/// A grant that ends immediately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReclaimedGrant {
     /// The grant.
     pub grant: GrantId,
-    /// Why; of several reasons, the first in the order of [`ReclaimReason`].
+    /// Why the grant ends. If several reasons apply, the first in the order of [`ReclaimReason`].
     pub reason: ReclaimReason,
 }
 
-/// Why a grant falls away.
+/// The reason why a grant is reclaimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ReclaimReason {
-    /// Its session is closed, or its partition has another owner.
+    /// The grant's session has ended, or its partition has another owner.
     OwnerEnded,
-    /// It was revoked and its grace is over.
+    /// The grant was revoked and its grace period is over.
     GraceOver,
-    /// It has been idle for the timeout.
+    /// The grant has been idle for the idle timeout.
     Idle,
 }
 
-/// The grants that fall away, in the order given.
+/// Returns the grants to reclaim, in input order.
 #[must_use]
 pub fn reclaim(view: &Reclaim<'_>) -> Vec<ReclaimedGrant> {
     let falls = |grant: &StandingGrant| {

@@ -1,27 +1,27 @@
-//! Shares, compared exactly.
+//! Exact comparison of resource shares.
 //!
-//! A dominant share over a weight is `amount / (capacity * weight)`: a numerator of 64 bits and a
-//! denominator of 128, so that cross multiplication would take 192. They are compared by their
-//! continued fractions instead, which needs no more than 128 bits whatever the numbers are, and at
-//! most as many steps as Euclid's algorithm.
+//! A weighted dominant share is `amount / (capacity * weight)`: a 64-bit numerator and a 128-bit
+//! denominator, so cross multiplication would need 192 bits. Shares are compared by their continued
+//! fractions instead, which needs only 128 bits for any input, and at most as many steps as
+//! Euclid's algorithm.
 
 use std::cmp::Ordering;
 
-/// `part / whole`. Equal values are equal, whatever their parts.
+/// The fraction `part / whole`. Compared by value, so 1/2 equals 2/4.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Share {
     part: u128,
-    /// Not 0.
+    /// The denominator; never 0.
     whole: u128,
 }
 
 impl Share {
-    /// `part / whole`; nothing for a whole of 0.
+    /// Creates `part / whole`, or zero if `whole` is 0.
     pub(super) fn new(part: u128, whole: u128) -> Self {
         if whole == 0 { Self { part: 0, whole: 1 } } else { Self { part, whole } }
     }
 
-    /// The largest of `used / capacity`, over `weight`.
+    /// Returns the largest `used / capacity` of any resource, divided by `weight`.
     pub(super) fn dominant(used: &[u64], capacity: &[u64], weight: u64) -> Self {
         let (mut part, mut whole) = (0_u64, 1_u64);
         for (used, capacity) in used.iter().zip(capacity) {
@@ -30,7 +30,7 @@ impl Share {
                 (part, whole) = (*used, *capacity);
             }
         }
-        // Below 2^128: both factors are below 2^64.
+        // Cannot overflow: both factors are below 2^64.
         Self::new(u128::from(part), u128::from(whole) * u128::from(weight))
     }
 }
@@ -44,7 +44,8 @@ impl Ord for Share {
             if whole != Ordering::Equal || rest_a == 0 || rest_b == 0 {
                 return whole.then(rest_a.min(1).cmp(&rest_b.min(1)));
             }
-            // rest_a / a.whole < rest_b / b.whole where b.whole / rest_b < a.whole / rest_a.
+            // rest_a / a.whole < rest_b / b.whole if and only if b.whole / rest_b < a.whole /
+            // rest_a.
             (a, b) = (Self { part: b.whole, whole: rest_b }, Self { part: a.whole, whole: rest_a });
         }
     }

@@ -1,6 +1,6 @@
-//! Takes from workers that have more than their share, and gives to those that have less.
+//! Load balancing: moves partitions from workers above their fair share to workers below it.
 //!
-//! Every move makes the larger of the two loads smaller, so it ends.
+//! Every move lowers the larger of the two workers' loads, so the search terminates.
 
 use std::{
     cmp::Reverse,
@@ -11,23 +11,23 @@ use quorate_core::plan::MoveReason;
 
 use super::rebalance::{Draft, part};
 
-/// So many of the least loaded workers are tried for each that has too much.
+/// Number of least loaded workers that are tried as targets for an overloaded one.
 const TAKERS: usize = 8;
-/// So many of the most loaded workers are tried for each that has too little.
+/// Number of most loaded workers that are tried as sources for an underloaded one.
 const GIVERS: usize = 8;
 
-/// So many partitions of a worker are looked at for a move: all of most workers; of one that has more,
-/// those that its other partitions hold least for their size.
+/// Number of a worker's partitions that are considered for a move. If it has more, those with the
+/// least worker-local traffic relative to their size are considered.
 const MEMBERS: usize = 256;
 
-/// What may still be moved.
+/// The remaining move budget: a number of moves, and a load in parts per million.
 pub(super) struct Budget {
     moves: u64,
     load: u64,
 }
 
 impl Budget {
-    /// What the policy allows, less what worthwhile moves have taken of it.
+    /// Returns the policy's budget, less what the draft's optional moves have used.
     pub(super) fn of(draft: &Draft<'_>) -> Self {
         let count = draft.moved.len() as u64;
         let worthwhile = draft
@@ -45,8 +45,8 @@ impl Budget {
         }
     }
 
-    /// Takes a move of this size, if there is so much left. The first move of a plan may be of any
-    /// size: else nothing large would ever move.
+    /// Charges a move of `size` to the budget. Returns false if too little is left. The first move
+    /// of a plan may have any size, or large partitions would never move.
     pub(super) fn take(&mut self, size: u64, first: bool) -> bool {
         if self.moves == 0 || (size > self.load && !first) {
             return false;
@@ -57,7 +57,7 @@ impl Budget {
     }
 }
 
-/// Evens out loads that are outside of the tolerance, fleet by fleet.
+/// Evens out loads that are outside the tolerance, separately for each fleet.
 pub(super) fn balance(draft: &mut Draft<'_>) {
     if !is_balanced(draft, 5) {
         let mut budget = Budget::of(draft);
@@ -81,21 +81,21 @@ fn balance_fleet(draft: &mut Draft<'_>, budget: &mut Budget) {
     }
 }
 
-/// What workers could give that have many partitions.
+/// Cached move candidates of the workers that have more than `MEMBERS` partitions.
 #[derive(Debug, Default)]
 pub(super) struct Givers(BTreeMap<u32, Giver>);
 
-/// What one could give.
+/// The move candidates of one worker.
 #[derive(Debug)]
 struct Giver {
-    /// Its partitions that may be moved, the one that is held least last.
+    /// The movable partitions, with the least local traffic relative to size last.
     loose: Vec<u32>,
-    /// Those of them whose neighbors have left, as far as they are known.
+    /// Partitions that have lost a neighbor to another worker. Bounded, so it may be incomplete.
     left_behind: BTreeSet<u32>,
 }
 
 impl Givers {
-    /// The partitions of a worker that are to be looked at.
+    /// Returns the partitions of `worker` to consider for a move.
     fn of(&mut self, draft: &Draft<'_>, worker: u32) -> Vec<u32> {
         let members = draft.usage.members(worker);
         if members.len() <= MEMBERS {
@@ -111,7 +111,7 @@ impl Givers {
         loose.chain(behind).copied().filter(is_there).collect()
     }
 
-    /// A partition has left for another worker.
+    /// Records that `partition` has moved, which makes its neighbors candidates.
     pub(super) fn left(&mut self, draft: &Draft<'_>, partition: u32) {
         if self.0.is_empty() {
             return;
@@ -145,7 +145,7 @@ impl Giver {
     }
 }
 
-/// Whether all loads are within so many fifths of the tolerance.
+/// Returns whether all loads are within `fifths / 5` of the tolerance.
 pub(super) fn is_balanced(draft: &Draft<'_>, fifths: u64) -> bool {
     let (fair, tolerance) = (draft.fair, draft.policy.tolerance);
     let above = u64::from(tolerance.above_ppm) * fifths / 5;
@@ -155,8 +155,8 @@ pub(super) fn is_balanced(draft: &Draft<'_>, fifths: u64) -> bool {
     highest <= part(fair, 1_000_000 + above) && lowest >= part(fair, 1_000_000 - below)
 }
 
-/// The next move: from the worker that has the most to one that has little, or from one that has much to
-/// the one that has the least.
+/// Returns the next move: from the most loaded worker to a lightly loaded one, or else from a
+/// heavily loaded one to the least loaded.
 fn next(draft: &Draft<'_>, givers: &mut Givers) -> Option<(u32, u32)> {
     let most = draft.by_load().next_back()?;
     let least = draft.by_load().next()?;
@@ -166,8 +166,8 @@ fn next(draft: &Draft<'_>, givers: &mut Givers) -> Option<(u32, u32)> {
         .find_map(|(from, to)| between(draft, givers, from, to).map(|partition| (partition, to)))
 }
 
-/// The partition that goes best from one worker to another: the loads are as near to each other as they
-/// can be, and then the least traffic is lost.
+/// Returns the best partition to move from `from` to `to`: first by how far the larger load stays
+/// above the ceiling, then by the smallest increase in traffic cost.
 pub(super) fn between(draft: &Draft<'_>, givers: &mut Givers, from: u32, to: u32) -> Option<u32> {
     if from == to {
         return None;
@@ -181,7 +181,8 @@ pub(super) fn between(draft: &Draft<'_>, givers: &mut Givers, from: u32, to: u32
             return None;
         }
         let loses = usage.traffic(partition, to).saturating_sub(usage.traffic(partition, from));
-        // Within the ceiling all are alike: what counts is what is lost for what is brought.
+        // Moves that stay within the ceiling tie; rank them by added traffic cost per unit of load
+        // moved.
         let over = larger.saturating_sub(draft.ceiling);
         let brings = had.saturating_sub(keeps).max(1);
         let price = (i128::from(loses) << 20) / i128::from(brings);

@@ -1,4 +1,4 @@
-//! What a plan relied on, as [`Basis`] promises it.
+//! Collects the records and occupancies that a plan depends on, as [`Basis`] specifies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use quorate_core::{
 
 use super::{rebalance::Step, view::ClusterView};
 
-/// What makes these moves possible.
+/// Returns the basis of `moves`. The plan is stale if any of it changes.
 pub(super) fn basis(view: &ClusterView, moves: &[Step]) -> Basis {
     if moves.is_empty() {
         return Basis::default();
@@ -31,7 +31,7 @@ pub(super) fn basis(view: &ClusterView, moves: &[Step]) -> Basis {
     Basis { records: records.into_iter().collect(), targets: occupancies(view, &targets) }
 }
 
-/// What workers have before anything is moved.
+/// Returns the occupancy of `workers` before any move.
 fn occupancies(view: &ClusterView, workers: &BTreeSet<u32>) -> Vec<Occupancy> {
     let occupancy = |worker: &u32| {
         let members = &view.sums.holdings.members[*worker as usize];

@@ -1,4 +1,4 @@
-//! Why a partition is where it is, why it is not elsewhere, and what would move.
+//! Explanations of a partition's placement, and what-if plans for a lost worker.
 
 use quorate_core::{
     Name, PartitionId, WorkerState,
@@ -12,8 +12,8 @@ use super::{
     view::ClusterView,
 };
 
-/// Why a partition is where it is. None: there is no such partition. A view does not know who is still
-/// `leaving`.
+/// Explains a partition's placement by comparing all other workers. Returns `None` if there is no
+/// such partition. The result's `leaving` is always `None`.
 #[must_use]
 pub fn explain(
     view: &ClusterView,
@@ -35,7 +35,7 @@ pub fn explain(
             (rank.0, rank.1, Alternative { worker, verdict })
         })
         .collect();
-    // Stable: equals stay in the order of their names.
+    // The sort is stable, so ties stay in name order.
     others.sort_by_key(|(over, traffic, _)| (*over, *traffic));
     Some(Explanation {
         partition: id.clone(),
@@ -48,7 +48,8 @@ pub fn explain(
     })
 }
 
-/// Why a partition is not on this worker. None: there is no such partition or worker, or it is there.
+/// Explains why a partition is not on `worker`. Returns `None` if either does not exist, or if the
+/// partition is on that worker.
 #[must_use]
 pub fn explain_worker(
     view: &ClusterView,
@@ -76,7 +77,8 @@ fn verdict(usage: &Usage<'_>, policy: &BalancePolicy, partition: u32, worker: u3
     }
 }
 
-/// What would move if a worker were lost now: only what has to. None: there is no such worker.
+/// Plans the mandatory moves that would follow if `worker` were lost now. Returns `None` if there
+/// is no such worker.
 #[must_use]
 pub fn what_if_lost(view: &ClusterView, policy: &BalancePolicy, worker: &Name) -> Option<Plan> {
     let number = view.worker(worker)?;

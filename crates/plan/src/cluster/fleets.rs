@@ -21,7 +21,8 @@ pub(super) struct Fleets<'a> {
 }
 
 impl<'a> Fleets<'a> {
-    /// Costs, for each distinct set of required labels, the workers that have its rarest label.
+    /// Computes the fleets. For each distinct set of required labels, scans only the workers that
+    /// have its rarest label.
     pub(super) fn new(workers: &[WorkerSpec], partitions: &'a [PartitionSpec]) -> Self {
         let is_active = |at: &usize| workers[*at].state == WorkerState::Active;
         let active: Vec<usize> = (0..workers.len()).filter(is_active).collect();

@@ -1,6 +1,6 @@
-//! A view that is kept up with its state, so that a look costs what has changed.
+//! Incremental updates of a view, so that a reconcile pass costs time proportional to the changes.
 //!
-//! Invariant: what has followed is what would be made anew, but for what was said to rest.
+//! Invariant: an updated view equals a rebuilt one, except for `rests` flags that the caller set.
 
 use quorate_core::{
     Connection, ConnectionId, Key, KeyRange, Kind, Load, LoadId, Partition, RecordValue, State,
@@ -13,8 +13,9 @@ use super::{
 };
 
 impl ClusterView {
-    /// Takes in what has changed in the state that this was made of: loads, and where partitions are. False
-    /// when more than that has changed, and it has to be made anew.
+    /// Applies the `changed` keys of the state that this view was built from: loads, throughput and
+    /// partition locations. Returns false if anything else that matters changed; the view must then
+    /// be rebuilt.
     #[must_use]
     pub fn follow<'a>(
         &mut self,
@@ -30,7 +31,7 @@ impl ClusterView {
                 self.follow_partition(state, implied, key)
             }
             Kind::Worker | Kind::Network | Kind::Connection | Kind::Setting => false,
-            // What workers may run.
+            // These determine which networks a worker may run.
             Kind::Role | Kind::Account => false,
             _ => true,
         })
@@ -44,7 +45,7 @@ impl ClusterView {
             view.partitions[partition as usize].observed_ppm = observed;
             view.observe(partition);
         });
-        // The last one that was seen may be gone.
+        // A deleted load may have been the last observed one, so it forces a rebuild.
         observed.is_some()
     }
 
@@ -94,7 +95,7 @@ impl ClusterView {
         true
     }
 
-    /// Counts what a partition was seen to use.
+    /// Updates `busy` from a partition's observed load.
     fn observe(&mut self, partition: u32) {
         let (at, count) = (partition as usize, self.resources.len());
         let row = at * count..(at + 1) * count;

@@ -1,4 +1,4 @@
-//! The cluster of a state.
+//! Builds a `ClusterView` from the replicated state.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,10 +14,10 @@ use quorate_core::{
 use super::view::{ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, Wish, WorkerSpec};
 
 impl ClusterView {
-    /// One network's partitions, on none of these workers.
+    /// Builds a view of `workers` and one network's partitions, all unassigned.
     ///
     /// # Errors
-    /// When a worker occurs twice.
+    /// Fails if a worker occurs twice.
     pub fn of_network(
         state: &State,
         network: &Name,
@@ -34,11 +34,12 @@ impl ClusterView {
         Self::new(workers, partitions, &traffic)
     }
 
-    /// All workers and partitions of a state. A partition that is on its way to a worker counts as
-    /// being there; one that its network does not have any more is left out. O(all log all).
+    /// Builds a view of all workers and partitions of a state. A moving partition counts at its
+    /// target; one that was removed from its network is omitted. O(n log n) in the number of
+    /// records.
     ///
     /// # Errors
-    /// None for a state whose invariants hold.
+    /// Never fails for a state whose invariants hold.
     pub fn of(state: &State) -> Result<Self, ClusterError> {
         let mut view =
             Self::new(workers(state), partitions(state, CountedAt::Target), &traffic(state))?;
@@ -50,11 +51,11 @@ impl ClusterView {
         Ok(view)
     }
 
-    /// The same, but a partition that is on its way counts where it still runs, and so does one that its
-    /// network does not have any more: what [`grant`](super::grant) takes.
+    /// Like `of`, but a partition counts where it still runs, even if it is moving or was removed
+    /// from its network. This is the view that [`grant`](super::grant) expects.
     ///
     /// # Errors
-    /// None for a state whose invariants hold.
+    /// Never fails for a state whose invariants hold.
     pub fn of_owners(state: &State) -> Result<Self, ClusterError> {
         let partitions = partitions(state, CountedAt::Owner);
         let mut view = Self::new(workers(state), partitions, &traffic(state))?;
@@ -66,9 +67,10 @@ impl ClusterView {
 /// The setting that bounds how many partitions a worker may have.
 const PARTITIONS_MAX: &str = "worker_partitions_max";
 
-/// What partitions require of workers beside the labels that they name. As labels, too.
+/// The placement requirements of partitions other than their declared labels. They are modelled as
+/// labels too.
 pub(super) struct Implied {
-    /// Whether the components of their processes count.
+    /// Whether partitions require the components of their processes.
     components: bool,
     /// Networks that the account of some worker may not run.
     restricted: BTreeSet<Name>,
@@ -95,7 +97,7 @@ pub(super) fn workers(state: &State) -> Vec<WorkerSpec> {
     let worker = |(name, worker, version): (Name, &Worker, Revision)| {
         let mut labels = worker.labels.clone();
         if !names_components(&labels) {
-            // One that names none takes any.
+            // A worker that declares no components accepts any.
             labels.extend(components.iter().cloned());
         }
         for network in &implied.restricted {
@@ -110,12 +112,13 @@ pub(super) fn workers(state: &State) -> Vec<WorkerSpec> {
     records(state).map(worker).collect()
 }
 
-/// Whether any worker says which components it has. Only then partitions require theirs.
+/// Returns whether any worker declares its components. Only then do partitions require theirs.
 fn components_count(state: &State) -> bool {
     records::<Worker>(state).any(|(_, worker, _)| names_components(&worker.labels))
 }
 
-/// The components that a partition requires, as labels. Shards and their senders also need a worker that knows shards.
+/// Returns the components that a partition requires, as labels. Shards and their senders also need
+/// a worker that supports shards.
 fn required_components(
     state: &State,
     id: &PartitionId,
@@ -134,7 +137,7 @@ fn required_components(
     components(spec, &partition.processes).map(label).chain(protocol).collect()
 }
 
-/// The soft groups of a partition's shards.
+/// Returns the soft anti-affinity groups of a partition's shards.
 fn shard_groups(partition: &Partition) -> impl Iterator<Item = Name> {
     let shards = partition.processes.iter().map(|it| (&it.id, Shard::of(&it.id).count));
     shards.filter(|(_, count)| *count > 1).map(|(id, count)| Shard::first(count).name(id))
@@ -145,7 +148,8 @@ pub(super) fn partitions(state: &State, at: CountedAt) -> Vec<PartitionSpec> {
     records(state).filter_map(|it| partition_spec(state, at, &implied, it)).collect()
 }
 
-/// A partition as placement sees it. None: it does not count there.
+/// Converts a partition for placement. Returns `None` for a deleted partition when counting at
+/// targets.
 pub(super) fn partition_spec(
     state: &State,
     at: CountedAt,
@@ -158,7 +162,7 @@ pub(super) fn partition_spec(
     }
     let owner = partition.owner.as_ref().map(|owner| owner.worker.clone());
     let moving = partition.state == PartitionState::Releasing;
-    // Who nobody has is to go to its target, if that is said.
+    // An unowned partition prefers its target, if it has one.
     let target = partition.target.clone().filter(|_| owner.is_none());
     let leaving = match at {
         CountedAt::Target if moving => {
@@ -192,7 +196,7 @@ pub(super) fn partition_spec(
     })
 }
 
-/// What a partition was seen to use of its demand.
+/// Returns a partition's observed load, in parts per million of its demand.
 pub(super) fn observed(state: &State, id: &PartitionId) -> Option<u64> {
     match state.get(&Key::load(&LoadId::Partition(id.clone())))?.value {
         Record::Load(load) => Some(load.load_ppm),
@@ -209,7 +213,8 @@ pub(super) fn traffic(state: &State) -> Vec<Traffic> {
     traffic.collect()
 }
 
-/// What goes over a connection, in bytes a second: of each edge what was declared, or measured if that is more.
+/// Returns a connection's traffic in bytes per second. Each edge counts with the larger of its
+/// declared and measured rates.
 pub(super) fn rate(sender: Option<&Arc<Versioned<Record>>>, connection: &Connection) -> u64 {
     let seen = sender.and_then(|record| <Throughput as RecordValue>::of(&record.value));
     let measured = |edge: &ProcessEdge| {
@@ -221,7 +226,7 @@ pub(super) fn rate(sender: Option<&Arc<Versioned<Record>>>, connection: &Connect
     rates.fold(0, u64::saturating_add)
 }
 
-/// The records of a kind, with the revisions that changed them last.
+/// Returns the records of a kind, with their modification revisions.
 fn records<T: RecordValue>(state: &State) -> impl Iterator<Item = (T::Id, &T, Revision)> {
     state
         .records_of(T::KIND)

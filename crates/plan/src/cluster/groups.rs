@@ -1,7 +1,7 @@
-//! Groups of partitions that must be on different workers, by number.
+//! Anti-affinity groups: partitions that must be on different workers, by index.
 //!
-//! Invariants: a group is one of its network, so that the same name in two networks is two groups; numbers are
-//! positions by network and name. Where nobody has a group, nothing is kept.
+//! Invariants: groups are scoped to their network, so the same name in two networks is two groups;
+//! groups are indexed in order of network and name. If no partition has a group, nothing is stored.
 //!
 //! The shards of a process form a soft group, named after the first of them: see [`spread`](super::spread).
 
@@ -11,15 +11,15 @@ use quorate_core::{Name, internal::Shard};
 
 use super::view::PartitionSpec;
 
-/// Which partition is in which groups.
+/// The anti-affinity groups of each partition.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Groups {
-    /// By number.
+    /// The group names, by index.
     names: Vec<Name>,
     is_soft: Vec<bool>,
-    /// The groups of each partition, one after the other.
+    /// The groups of all partitions, concatenated.
     of: Vec<u32>,
-    /// Where those of a partition begin; one more than there are partitions. Empty: nobody has any.
+    /// Each partition's offset in `of`, plus the end. Empty if no partition has a group.
     starts: Vec<usize>,
 }
 
@@ -48,7 +48,7 @@ impl Groups {
         groups
     }
 
-    /// The groups of a partition.
+    /// Returns the groups of a partition.
     pub(super) fn of(&self, partition: u32) -> &[u32] {
         let at = partition as usize;
         if self.starts.is_empty() {
@@ -57,19 +57,18 @@ impl Groups {
         &self.of[self.starts[at]..self.starts[at + 1]]
     }
 
-    /// The partitions that are in any group, by number.
+    /// Returns the partitions that are in any group, in ascending order.
     pub(super) fn members(&self) -> Vec<u32> {
         let all = (0..).zip(self.starts.windows(2));
         all.filter(|(_, its)| its[0] < its[1]).map(|(partition, _)| partition).collect()
     }
 
-    /// What a group is called.
     pub(super) fn name(&self, group: u32) -> &Name {
         &self.names[group as usize]
     }
 }
 
-/// Which partitions of which group are on which worker.
+/// The locations of group members, as (group, worker, partition).
 #[derive(Debug, Clone, Default)]
 pub(super) struct GroupPlaces(BTreeSet<(u32, u32, u32)>);
 
@@ -84,7 +83,8 @@ impl GroupPlaces {
         }
     }
 
-    /// The first hard group of a partition of which a worker has another, and the first of those.
+    /// Returns the first hard group that `partition` shares with another partition on `worker`, and
+    /// the first such partition.
     pub(super) fn shared(
         &self,
         groups: &Groups,
@@ -95,7 +95,7 @@ impl GroupPlaces {
         hard.find_map(|group| Some((*group, self.others(*group, partition, worker).next()?)))
     }
 
-    /// How many other members of a partition's soft groups a worker has.
+    /// Counts the other members of a partition's soft groups on `worker`.
     pub(super) fn siblings(&self, groups: &Groups, partition: u32, worker: u32) -> usize {
         let soft = groups.of(partition).iter().filter(|it| groups.is_soft[**it as usize]);
         soft.map(|group| self.others(*group, partition, worker).count()).sum()

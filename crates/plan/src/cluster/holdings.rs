@@ -1,24 +1,24 @@
-//! What each worker has: its partitions, and the sums of what they need and use.
+//! Each worker's partitions, and the sums of their demand and observed usage.
 
 use std::{collections::BTreeSet, fmt};
 
 use super::view::ClusterView;
 
-/// Partitions on workers. Adding and removing one takes constant time.
+/// The partitions on each worker. Adding or removing one takes constant time.
 #[derive(Clone, Default)]
 pub(super) struct Holdings {
-    /// By worker, in no order that means anything.
+    /// Each worker's partitions, in arbitrary order.
     pub(super) members: Vec<Vec<u32>>,
-    /// Where each partition is among the members of its worker.
+    /// Each partition's index in its worker's `members`.
     place: Vec<u32>,
-    /// What is needed: by worker, then by resource.
+    /// Declared demand, by worker, then by resource.
     pub(super) used: Vec<u128>,
-    /// What is used, as far as it was seen: by worker, then by resource.
+    /// Observed usage (the demand where none was observed), by worker, then by resource.
     pub(super) busy: Vec<u128>,
 }
 
 impl Holdings {
-    /// Nobody has anything.
+    /// Creates holdings in which no worker has a partition.
     pub(super) fn empty(view: &ClusterView) -> Self {
         let nothing = vec![0; view.workers.len() * view.resources.len()];
         Self {
@@ -38,7 +38,7 @@ impl Holdings {
         add(&mut self.busy[start..], view.busy(partition));
     }
 
-    /// Takes a partition from the worker that it was added to last.
+    /// Removes a partition from the worker that it was last added to.
     pub(super) fn remove(&mut self, view: &ClusterView, partition: u32, worker: u32) {
         let (members, place) = (&mut self.members[worker as usize], self.place[partition as usize]);
         members.swap_remove(place as usize);
@@ -51,7 +51,7 @@ impl Holdings {
     }
 }
 
-/// The same for equal holdings, in whatever order they came about.
+/// Prints equal holdings identically, regardless of insertion order.
 impl fmt::Debug for Holdings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let members: Vec<_> = self.members.iter().map(BTreeSet::from_iter).collect();

@@ -27,29 +27,30 @@ use super::{
 const PPM: u64 = 1_000_000;
 /// Added to every reported load, so that nearly idle partitions are spread by count and not by noise.
 const BASE_LOAD_PPM: u64 = 10_000;
-/// Maximum number of worker pairs without a useful move that are tried for one fleet,
+/// Maximum number of worker pairs without a useful move that are tried for one fleet.
 const MISSES_MAX: usize = 8_000;
-/// but each joiner may try this many.
+/// Number of such pairs that each joiner may try, regardless of `MISSES_MAX`.
 const MISSES_MIN: usize = 8;
 
 /// Workers that registered recently.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Joiners {
-    /// They get their share now.
+    /// Workers that get their share now.
     pub due: BTreeSet<Name>,
-    /// They will be due shortly. Their share is left where it is, so that it moves only once.
+    /// Workers that will be due shortly. Their share is left where it is, so that it moves only
+    /// once.
     pub expected: BTreeSet<Name>,
-    /// They keep restarting, and get nothing.
+    /// Workers that keep restarting. They get nothing.
     pub unstable: BTreeSet<Name>,
     /// Partitions that an operator has just moved. No joiner takes or returns them.
     pub pinned: BTreeSet<PartitionId>,
 }
 
-/// Plans the moves that can start now. O(all log all) when a joiner is due.
+/// Plans the moves that can start now. O(n log n) in the size of the cluster when a joiner is due.
 ///
 /// # Errors
-/// None for a state whose invariants hold.
+/// Never fails for a state whose invariants hold.
 pub fn share_with(state: &State, joiners: &Joiners) -> Result<Vec<Move>, ClusterError> {
     let policy = BalancePolicy::of(state.settings());
     let traffic = from_state::traffic(state);
@@ -113,7 +114,8 @@ fn fleets_of(state: &State, joiners: &Joiners) -> Vec<Fleet> {
 }
 
 impl Fleet {
-    /// Partitions that declare no needs weigh nothing beside those that do, so they are spread separately.
+    /// Separates the partitions that declare no needs. They would weigh nothing compared with the
+    /// others, so they are spread by count.
     fn split_by_demand(self) -> Vec<Self> {
         // Anti-affinity groups must stay in one view.
         let constrained: BTreeSet<Name> = (self.partitions.iter())
@@ -150,7 +152,8 @@ impl Fleet {
         ClusterView::new(self.workers, self.partitions, &inside)
     }
 
-    /// A need of 1 would round every reported load down to 0.
+    /// Gives every partition a synthetic demand of one million. A demand of 1 would round every
+    /// reported load down to 0.
     fn count_in_millionths(&mut self) {
         let counted = Name::new(COUNTED).expect("the constant is a valid name");
         let amount = |count: u64| -> Resources {
@@ -244,7 +247,8 @@ fn take(draft: &mut Draft<'_>, givers: &mut Givers, takers: Vec<u32>, stop: u64)
     }
 }
 
-/// A joiner has too much when it was granted the partitions of a departing worker while its share was in flight.
+/// Moves a joiner's excess to other workers. An excess arises when the joiner was granted the
+/// partitions of a departing worker while its share was in flight.
 fn give_back(draft: &mut Draft<'_>, givers: &mut Givers, from: u32, unstable: &BTreeSet<u32>) {
     loop {
         let takers = draft.by_load().filter(|it| !unstable.contains(it)).take(MISSES_MIN);

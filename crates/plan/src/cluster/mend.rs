@@ -1,6 +1,6 @@
-//! Moves that rules ask for: labels, groups, and what workers give.
+//! Mandatory moves that repair violated constraints: labels, anti-affinity groups and capacities.
 //!
-//! Each starts from where partitions are when it is its turn; who has been moved is not moved again.
+//! Each step starts from the placement that the previous one left. No partition moves twice.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
@@ -9,7 +9,7 @@ use quorate_core::plan::MoveReason;
 use super::{rebalance::Draft, sums::FEW};
 
 impl Draft<'_> {
-    /// Partitions whose worker lacks a label that they require.
+    /// Moves the partitions whose worker lacks a label that they require.
     pub(super) fn mend_labels(&mut self) {
         let view = self.usage.view;
         for &partition in &view.sums.mislabelled {
@@ -19,8 +19,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Partitions whose worker has another of their group: the higher numbers move first, until one is
-    /// left.
+    /// Moves partitions that share a worker with another of their anti-affinity group, highest
+    /// index first, until one is left.
     pub(super) fn mend_groups(&mut self) {
         let view = self.usage.view;
         for partition in view.groups.members().into_iter().rev() {
@@ -33,7 +33,7 @@ impl Draft<'_> {
         }
     }
 
-    /// The group of a partition of which its worker has another.
+    /// Returns the anti-affinity group that a partition violates on its worker, if any.
     pub(super) fn shares(&self, partition: u32) -> Option<u32> {
         if self.usage.view.groups.of(partition).is_empty() {
             return None;
@@ -42,13 +42,13 @@ impl Draft<'_> {
         self.usage.shared(partition, worker).map(|(group, _)| group)
     }
 
-    /// Where a partition is that need not leave its worker, and has not moved.
+    /// Returns a partition's worker, if that worker is active and the partition has not moved.
     fn settled_on(&self, partition: u32) -> Option<u32> {
         let worker = self.usage.of(partition)?;
         (!self.moved[partition as usize] && self.usage.view.takes(worker)).then_some(worker)
     }
 
-    /// Workers of which more is needed than they give.
+    /// Moves partitions off the workers whose capacity is exceeded.
     pub(super) fn mend_overload(&mut self) {
         let takers = self.usage.view.worker_numbers().filter(|it| self.usage.view.takes(*it));
         for worker in takers.collect::<Vec<_>>() {
@@ -60,9 +60,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Takes partitions from a worker until it gives enough of a resource, if that can be had: those
-    /// first that lose the least traffic for what they free. What was looked at is looked at again when it
-    /// is its turn, or when a neighbor has left.
+    /// Moves partitions off `worker` until `resource` is within capacity, and returns whether that
+    /// succeeded. Picks the least added traffic cost per amount freed first. Prices are recomputed
+    /// lazily: when a candidate is popped, or when a neighbor has moved.
     fn relieve(&mut self, worker: u32, resource: usize) -> bool {
         let mut heap = BinaryHeap::new();
         for partition in self.usage.members(worker).to_vec() {
@@ -87,8 +87,8 @@ impl Draft<'_> {
         true
     }
 
-    /// The traffic that is lost for what is freed, if a partition leaves an overloaded worker; and where
-    /// it would go.
+    /// Prices moving a partition off an overloaded worker. Returns the added traffic cost per
+    /// amount freed, the partition and its target.
     fn price(&mut self, partition: u32, worker: u32, resource: usize) -> Option<(i128, u32, u32)> {
         let frees = self.usage.view.needs(partition)[resource];
         let there = self.usage.of(partition) == Some(worker);

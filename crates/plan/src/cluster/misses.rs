@@ -1,37 +1,39 @@
-//! What was looked for in vain, so that the like need not be looked for again.
+//! A negative cache of failed placement searches, so that similar partitions skip the search.
 //!
-//! Invariant: as long as nothing leaves a worker that takes partitions, what fits on one only gets less.
-//! So what found no place finds none later, nor does what needs as much; a move from such a worker
-//! clears everything.
+//! Invariant: while no partition leaves an active worker, free capacity only shrinks. A partition
+//! that fit nowhere will not fit later, nor will one that needs at least as much. A move off an
+//! active worker clears the cache.
 
 use std::collections::BTreeMap;
 
 use super::usage::Usage;
 
-/// So many combinations of needs are remembered for partitions that are alike.
+/// Number of demand vectors cached for each class of partitions.
 const REMEMBERED: usize = 16;
 
-/// What partitions have in common that may be on the same workers: the labels that they require, their
-/// groups, and the worker that they are on and have to leave.
+/// The class of partitions that are eligible for the same workers: their required labels, their
+/// groups, and the worker that they must leave.
 type Likeness<'a> = (&'a BTreeMap<String, String>, &'a [u32], Option<u32>);
 
-/// The searches that were in vain.
+/// The failed searches, by class.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Misses<'a>(BTreeMap<Likeness<'a>, Miss>);
 
-/// What is known about partitions that are alike.
+/// The cached bounds for one class of partitions.
 #[derive(Debug, Clone, Default)]
 struct Miss {
-    /// By resource, the most that any worker on which they may be has left. Empty: there is none.
+    /// For each resource, the most free capacity on any eligible worker. Empty if no worker is
+    /// eligible.
     most: Vec<u128>,
-    /// The most bytes that any of them has left.
+    /// The most record bytes that any eligible worker has left.
     bytes: u64,
-    /// Needs that no worker could serve, though each alone would be within the above.
+    /// Demands and record sizes that fit on no worker, even if each amount alone is within the
+    /// bounds above.
     needs: Vec<(Vec<u64>, u64)>,
 }
 
 impl<'a> Misses<'a> {
-    /// Whether it is known that no worker can take a partition.
+    /// Returns whether a partition is known to fit on no worker.
     pub(super) fn has(&self, usage: &Usage<'a>, partition: u32) -> bool {
         if self.0.is_empty() {
             return false;
@@ -47,7 +49,7 @@ impl<'a> Misses<'a> {
             })
     }
 
-    /// No worker can take this partition.
+    /// Records that a partition fits on no worker.
     pub(super) fn add(&mut self, usage: &Usage<'a>, partition: u32) {
         let key = likeness(usage, partition);
         let view = usage.view;
@@ -72,7 +74,7 @@ impl<'a> Misses<'a> {
         miss.needs.push((view.needs(partition).to_vec(), usage.bytes_least(partition)));
     }
 
-    /// Something has left a worker that takes partitions.
+    /// Invalidates the cache. Call it when a partition leaves an active worker.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }

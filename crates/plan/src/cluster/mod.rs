@@ -1,18 +1,19 @@
-//! Placement: which worker has which partition, and what should be moved.
+//! Placement: assigns partitions to workers, and plans moves.
 //!
 //! ```text
 //! State -> ClusterView -> rebalance -> Plan { waves of moves, each with its reason }
 //!          ^          \-> explain, what_if_lost
 //! ```
 //!
-//! Objective, in this order: labels, groups, capacities and counts are kept; shards of a process are spread; loads of workers are about their
-//! fair shares; partitions that exchange much are near each other; little is moved.
+//! Objectives, by priority: respect labels, anti-affinity groups, capacities and partition limits;
+//! spread the shards of a process; keep workers' loads near their fair shares; co-locate partitions
+//! with heavy traffic; minimize moves.
 //!
-//! Invariants: the same view and policy give the same plan on every machine; every prefix of a plan's
-//! moves keeps what workers give.
+//! Invariants: the same view and policy give the same plan on every machine; every prefix of a
+//! plan's moves respects the workers' capacities.
 //!
-//! What it does not do: it never swaps partitions between two workers that are both full. Whether something fits
-//! depends on what partitions declare; what they were seen to use counts for balance.
+//! Partitions are never swapped between two full workers. Whether a partition fits depends on its
+//! declared demand; its observed usage counts for balance.
 
 mod balance;
 mod basis;

@@ -1,26 +1,28 @@
-//! How near workers are to each other, and what pulls a partition to them.
+//! The topology distance between workers, and the traffic cost of a partition on each.
 //!
-//! Workers are leaves of a tree: below its root one node for each value of the furthest label, below each
-//! of those one for each value of the next, and so on. Two workers are as far apart as their paths have
-//! different nodes. So what a partition's traffic costs on a worker follows from how much of it goes to
-//! each node, whatever the number of its neighbors.
+//! Workers are the leaves of a tree. The root has one child for each value of the coarsest label,
+//! each of those has one for each value of the next label, and so on. The distance between two
+//! workers is the number of levels at which their paths differ. A partition's traffic cost on a
+//! worker thus follows from its traffic to each tree node, in time independent of its number of
+//! neighbors.
 
 use std::collections::BTreeMap;
 
 use super::view::WorkerSpec;
 
-/// The paths of workers.
+/// Each worker's path in the topology tree.
 #[derive(Debug, Clone)]
 pub(super) struct Nearness {
-    /// How long a path is.
+    /// The number of nodes in each path.
     length: usize,
-    /// By worker: the nodes from the furthest label to the worker, whose node is its own number.
+    /// For each worker, the nodes from the coarsest label down to the worker, whose node id is its
+    /// own index.
     paths: Vec<u32>,
     workers: u32,
 }
 
 impl Nearness {
-    /// By these labels, from the furthest to the nearest.
+    /// Builds the tree from `labels`, ordered from coarsest to finest.
     pub(super) fn new(workers: &[WorkerSpec], labels: &[String]) -> Self {
         let mut nodes: BTreeMap<(u32, Option<&String>), u32> = BTreeMap::new();
         let mut paths = Vec::with_capacity(workers.len() * (labels.len() + 1));
@@ -42,23 +44,23 @@ impl Nearness {
         &self.paths[at * self.length..(at + 1) * self.length]
     }
 
-    /// How far apart two workers are.
+    /// Returns the topology distance between two workers.
     pub(super) fn distance(&self, a: u32, b: u32) -> u32 {
         let pairs = self.path(a).iter().zip(self.path(b));
         pairs.map(|(a, b)| u32::from(a != b)).sum()
     }
 }
 
-/// How much of a partition's traffic goes where.
+/// A partition's traffic, aggregated by topology node.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pull {
     total: i128,
-    /// By node: how much goes below it, and to how many neighbors.
+    /// For each node, the traffic into its subtree and the number of neighbors there.
     below: BTreeMap<u32, (i128, u32)>,
 }
 
 impl Pull {
-    /// A neighbor has come to a worker.
+    /// Records that a neighbor was placed on `worker`.
     pub(super) fn add(&mut self, nearness: &Nearness, worker: u32, rate: i64) {
         self.total += i128::from(rate);
         for node in nearness.path(worker) {
@@ -68,7 +70,7 @@ impl Pull {
         }
     }
 
-    /// A neighbor has left a worker.
+    /// Records that a neighbor left `worker`.
     pub(super) fn remove(&mut self, nearness: &Nearness, worker: u32, rate: i64) {
         self.total -= i128::from(rate);
         for node in nearness.path(worker) {
@@ -81,14 +83,14 @@ impl Pull {
         }
     }
 
-    /// What all of it costs on a worker.
+    /// Returns the cost of the partition's traffic if it ran on `worker`.
     pub(super) fn cost(&self, nearness: &Nearness, worker: u32) -> i64 {
         let below = |node: &u32| self.below.get(node).map_or(0, |(sum, _)| *sum);
         let cost: i128 = nearness.path(worker).iter().map(|node| self.total - below(node)).sum();
         i64::try_from(cost).unwrap_or(i64::MAX)
     }
 
-    /// The workers that have neighbors.
+    /// Returns the workers that host a neighbor.
     pub(super) fn workers(&self, nearness: &Nearness) -> impl Iterator<Item = u32> {
         self.below.range(..nearness.workers).map(|(worker, _)| *worker)
     }

@@ -1,8 +1,8 @@
-//! Which moves wait for which.
+//! Orders moves into waves by their dependencies.
 //!
-//! Invariant: when a move waits for nothing, its worker has room for it beside everything that goes there
-//! before it, even if nothing has left; else it waits for all that leaves that worker before it, and for all that
-//! was asked to leave it earlier and still runs there.
+//! Invariant: a move has no dependencies only if its target has capacity for it and for all earlier
+//! arrivals, even if nothing has left. Otherwise it waits for all earlier departures from that
+//! worker, including partitions that were asked to leave before this plan and still run there.
 
 use quorate_core::plan::Move;
 
@@ -12,7 +12,7 @@ use super::{
     view::ClusterView,
 };
 
-/// Sorts steps into waves. Their order stays within a wave.
+/// Groups steps into waves, preserving their order within a wave.
 pub(super) fn waves(view: &ClusterView, steps: Vec<Step>) -> Vec<Vec<Move>> {
     if steps.is_empty() {
         return Vec::new();
@@ -44,7 +44,8 @@ pub(super) fn waves(view: &ClusterView, steps: Vec<Step>) -> Vec<Vec<Move>> {
     waves
 }
 
-/// By worker: what still runs there and is on its way elsewhere. It is added up there, too.
+/// Returns, for each worker, the moving partitions that still run there, and charges them to that
+/// worker in `arrived`.
 fn still_there(view: &ClusterView, arrived: &mut Usage<'_>) -> Vec<Vec<u32>> {
     let mut there: Vec<Vec<u32>> = vec![Vec::new(); view.workers.len()];
     for partition in view.partition_numbers() {

@@ -1,4 +1,4 @@
-//! Grants for partitions that nobody owns.
+//! Placement of unowned partitions.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +10,26 @@ use super::{
     view::{Bytes, ClusterError, ClusterView, Wish},
 };
 
-/// A worker that takes partitions.
+/// A worker that accepts partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its session.
+    /// The worker's session.
     pub session: SessionId,
-    /// How many partitions it owns.
+    /// The number of partitions that the worker owns.
     pub owned: u64,
-    /// How many more it may be granted.
+    /// The number of further partitions that the worker may be granted.
     pub room: u64,
-    /// How many bytes the records of what it is granted may add to what ends with its session, as
+    /// The number of bytes that new grants may add to the records bound to the worker's session, as
     /// [`State::bytes_of_grant`] counts them.
     pub bytes_left: u64,
 }
 
-/// Grants these partitions, which nobody owns, to workers that have room for them now, by id. Those that
-/// have no place are left out. What must leave its worker counts where it is until it has left.
+/// Assigns the unowned partitions in `waiting` to workers that have capacity now, and returns the
+/// grants sorted by partition id. Partitions that fit nowhere are omitted. A moving partition
+/// counts at its old worker until it has left.
 ///
 /// # Errors
-/// None for a state whose invariants hold.
+/// Never fails for a state whose invariants hold.
 pub fn place(
     state: &State,
     waiting: &BTreeMap<PartitionId, Wish>,
@@ -37,7 +38,8 @@ pub fn place(
     Ok(grant(&mut ClusterView::of_owners(state)?, state, waiting, candidates))
 }
 
-/// The same, in a view [of owners](ClusterView::of_owners) that was kept up with the state.
+/// Like `place`, but uses a view [of owners](ClusterView::of_owners) that was kept up to date with
+/// `state`.
 #[must_use]
 pub fn grant(
     view: &mut ClusterView,
@@ -50,7 +52,7 @@ pub fn grant(
         let known = state.worker(&worker.name).map_or(WorkerState::Down, |it| it.state);
         (worker.state, worker.partitions_max) = match candidates.get(&worker.name) {
             Some(Candidate { owned, room, .. }) => (known, owned.saturating_add(*room)),
-            // It keeps what it has, and takes no more.
+            // Not a candidate: it keeps its partitions, but accepts no more.
             None if known == WorkerState::Active => (WorkerState::Joining, partitions_max),
             None => (known, partitions_max),
         };
@@ -76,8 +78,8 @@ pub fn grant(
     grants
 }
 
-/// What the records of grants would take, and what there is for them. The name of the owner is in the
-/// record once, so that it counts apart.
+/// Computes the record size of each grant and each worker's byte budget. The record contains the
+/// owner's name once, so that length is counted separately.
 fn bytes(
     state: &State,
     view: &ClusterView,

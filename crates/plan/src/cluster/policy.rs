@@ -1,40 +1,41 @@
-//! What placement is to keep to.
+//! The policy that bounds placement and balancing.
 
 use quorate_core::Settings;
 
 use crate::multilevel::Tolerance;
 
-/// What placement is to keep to.
+/// The tolerances and move budgets of a placement plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BalancePolicy {
-    /// How far loads of workers may be from their fair share before anything is moved for balance.
-    /// Once something is, until they are within four fifths of it, so that the next small change
-    /// moves nothing.
+    /// How far a worker's load may deviate from its fair share before balancing starts. Balancing
+    /// then continues until loads are within 80% of the tolerance (hysteresis), so that the next
+    /// small change moves nothing.
     pub tolerance: Tolerance,
-    /// How many of all partitions may be moved in one plan, parts per million; at least one.
-    /// Partitions that must leave their worker, or have none, do not count.
+    /// The share of all partitions that one plan may move, in parts per million; one move is always
+    /// allowed. Mandatory moves and grants of unowned partitions do not count.
     pub moved_ppm_max: u32,
-    /// How much of all load may be moved in one plan, parts per million; at least one partition.
+    /// The share of the total load that one plan may move, in parts per million; one partition is
+    /// always allowed.
     pub moved_load_ppm_max: u32,
-    /// Nothing is moved for traffic whose gain is below this share of all traffic, parts per million.
+    /// The minimum gain of a move for locality, in parts per million of the total traffic cost.
     pub gain_ppm_min: u32,
-    /// Whether anything is moved that could stay.
+    /// Which kinds of moves a plan may contain.
     pub moves: MoveScope,
 }
 
-/// What may be moved.
+/// The kinds of moves that a plan may contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MoveScope {
-    /// What nobody has.
+    /// Only grants of unowned partitions.
     Grants,
-    /// That, and what must leave its worker.
+    /// Grants, and mandatory moves of partitions that must leave their worker.
     Needed,
-    /// That, and what is worth it for balance and traffic.
+    /// Grants, mandatory moves, and optional moves that improve balance or traffic.
     Worthwhile,
 }
 
 impl BalancePolicy {
-    /// What the settings of a cluster allow.
+    /// Returns the policy that a cluster's settings specify.
     #[must_use]
     pub fn of(settings: &Settings) -> Self {
         let ppm = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
@@ -52,8 +53,8 @@ impl BalancePolicy {
 }
 
 impl Default for BalancePolicy {
-    /// 5% above and 10% below; 5% of partitions and 9% of load in one plan; gains from a ten-thousandth
-    /// of all traffic on.
+    /// Tolerates 5% above and 10% below the fair share, moves at most 5% of the partitions and 9%
+    /// of the load per plan, and requires a gain of 0.01% of all traffic.
     fn default() -> Self {
         Self {
             tolerance: Tolerance::default(),

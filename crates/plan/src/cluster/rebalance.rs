@@ -1,15 +1,17 @@
-//! From where partitions are to where they should be.
+//! Plans the moves from the current placement to the desired one.
 //!
 //! ```text
 //! nobody's and leaving ones -> labels -> groups -> overload -> spread -> balance -> traffic
 //! \---------------- needed ---------------------------------/  \-------- worthwhile --------/
 //! ```
 //!
-//! Each step makes one move after the other, and each move keeps what workers give: so does every prefix
-//! of the plan. A partition is moved once at most. What is worthwhile is bounded by the policy.
+//! Each phase makes one move at a time, and each move respects the workers' capacities, so every
+//! prefix of the plan does too. A partition moves at most once. The policy bounds the optional
+//! ("worthwhile") moves.
 //!
-//! Costs, for each move that is needed: the partition's neighbors and a few workers, more workers when none
-//! of those will do, and next to nothing when the like was looked for in vain. Ties go to the lower number.
+//! A mandatory move examines the partition's neighbors and a few workers, and more workers only if
+//! none of those is suitable. It costs almost nothing if a similar search has already failed. Ties
+//! go to the lower index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,20 +30,20 @@ use super::{
     view::{ClusterView, Wish},
 };
 
-/// So many of the least loaded workers are looked at for each partition, beside those that have its
-/// neighbors.
+/// Number of least loaded workers that are considered for each partition, in addition to those that
+/// host its neighbors.
 const LEAST_LOADED: usize = 16;
 
-/// So many are tried at least, when all are beyond the ceiling.
+/// Minimum number of eligible workers to try when all are above the ceiling.
 const TRIED: usize = 64;
-/// For so many combinations of labels that partitions require, the workers that have them are kept apart.
+/// Maximum number of required label sets for which the matching workers are indexed.
 const COMBINATIONS: usize = 16;
 
-/// Workers by load, and then by how many partitions they have.
+/// Workers, ordered by load and then by number of partitions.
 type ByLoad = BTreeSet<(u64, usize, u32)>;
 
-/// Plans where partitions go. What is needed comes first; then, as far as the policy allows it, what is
-/// worthwhile. A balanced cluster gives a plan without moves.
+/// Plans the placement of partitions: mandatory moves first, then optional ones as far as the
+/// policy allows. A balanced cluster yields a plan without moves.
 #[must_use]
 pub fn rebalance(view: &ClusterView, policy: &BalancePolicy) -> Plan {
     let mut draft = Draft::new(view, *policy);
@@ -70,7 +72,7 @@ pub fn rebalance(view: &ClusterView, policy: &BalancePolicy) -> Plan {
     Plan { basis, before, after, waves, rejected }
 }
 
-/// What a step decided.
+/// One planned move, by partition and worker index.
 #[derive(Debug, Clone)]
 pub(super) struct Step {
     pub(super) partition: u32,
@@ -81,24 +83,24 @@ pub(super) struct Step {
     pub(super) cost: i64,
 }
 
-/// A plan in the making.
+/// A plan under construction.
 #[derive(Debug, Clone)]
 pub(super) struct Draft<'a> {
     pub(super) usage: Usage<'a>,
     pub(super) policy: BalancePolicy,
     pub(super) moves: Vec<Step>,
     pub(super) moved: Vec<bool>,
-    /// What all partitions need, by resource.
+    /// The total usage of all partitions, by resource.
     pub(super) totals: Vec<u128>,
-    /// The load that every worker should have. No move changes it.
+    /// The fair share: the load that every worker should have. No move changes it.
     pub(super) fair: u64,
-    /// No worker should have more.
+    /// The highest acceptable load: the fair share plus the tolerance.
     pub(super) ceiling: u64,
-    /// The workers that take partitions.
+    /// The active workers.
     by_load: ByLoad,
-    /// Those of them that have what is required, for some of what is.
+    /// The active workers that match a set of required labels, for up to `COMBINATIONS` sets.
     having: BTreeMap<&'a BTreeMap<String, String>, ByLoad>,
-    /// What has found no place yet.
+    /// The partitions that need a worker but have fit nowhere so far.
     pub(super) open: Vec<(u32, MoveReason)>,
     is_open: Vec<bool>,
     misses: Misses<'a>,
@@ -127,7 +129,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Moves a partition.
+    /// Adds a move to the draft and applies it to the usage and the indexes.
     pub(super) fn shift(&mut self, partition: u32, to: u32, reason: MoveReason) {
         let from = self.usage.of(partition);
         let gain = from.map_or(0, |from| {
@@ -154,7 +156,7 @@ impl<'a> Draft<'a> {
         self.moves.push(Step { partition, from, to, reason, gain, cost });
     }
 
-    /// The workers that take partitions, from the least loaded on.
+    /// Returns the active workers, least loaded first.
     pub(super) fn by_load(&self) -> impl DoubleEndedIterator<Item = u32> {
         self.by_load.iter().map(|(.., worker)| *worker)
     }
@@ -179,7 +181,8 @@ impl<'a> Draft<'a> {
         ((self.fair, self.ceiling), self.by_load) = (whole, all);
     }
 
-    /// The place for a partition: the one that is wished for, or else the best.
+    /// Chooses a worker for a partition: its preferred target if it fits there, or else the best
+    /// one.
     pub(super) fn choose(&mut self, partition: u32) -> Option<u32> {
         if self.misses.has(&self.usage, partition) {
             return None;
@@ -200,7 +203,7 @@ impl<'a> Draft<'a> {
         place
     }
 
-    /// Keeps those workers apart that have what a partition requires.
+    /// Indexes the workers that have a partition's required labels, if the index has space.
     fn look_for_labels(&mut self, partition: u32) {
         let view = self.usage.view;
         let requires = &view.partitions[partition as usize].requires;
@@ -211,8 +214,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The best place for a partition but for one worker: away from sibling shards, within the ceiling if there is one, near
-    /// what it exchanges with, and then where there is most room.
+    /// Returns the best worker for a partition, excluding `avoid`: away from sibling shards, within
+    /// the ceiling if possible, then with the lowest traffic cost, then with the lowest load.
     fn best(&self, partition: u32, avoid: Option<u32>) -> Option<u32> {
         let home = self.usage.of(partition);
         let may = |worker: &u32| avoid != Some(*worker) && home != Some(*worker);
@@ -227,7 +230,8 @@ impl<'a> Draft<'a> {
         }
         let mut tried = 0;
         for (load, _, worker) in by_load.iter().filter(|it| may(&it.2)) {
-            // The load there only grows, and so does that of all after it.
+            // Adding a partition only raises a worker's load, and later workers are at least as
+            // loaded.
             let is_worse =
                 best.is_some_and(|(_, over, ..)| load.saturating_sub(self.ceiling) > over);
             let is_crowded = best.is_some_and(|(siblings, ..)| siblings > 0);
@@ -241,7 +245,8 @@ impl<'a> Draft<'a> {
         best.map(|(.., worker)| worker)
     }
 
-    /// How good a worker is for a partition, if it can take it; less is better.
+    /// Returns a worker's rank for a partition (lower is better), or `None` if the partition does
+    /// not fit.
     fn rank(&self, partition: u32, worker: u32) -> Option<(usize, u64, i64, u64, usize, u32)> {
         if !self.usage.fits(partition, worker) {
             return None;
@@ -259,7 +264,7 @@ impl<'a> Draft<'a> {
         ))
     }
 
-    /// Nobody's partitions, and those whose worker must give them away: the largest first.
+    /// Places the unowned partitions and those of draining or down workers, largest first.
     pub(super) fn give_homes(&mut self) {
         let view = self.usage.view;
         let closed = view.worker_numbers().filter(|worker| !view.takes(*worker));
@@ -271,14 +276,14 @@ impl<'a> Draft<'a> {
         let sized = homeless.map(|(it, why)| (self.usage.size(it, &self.totals), it, why));
         let mut homeless: Vec<_> = sized.collect();
         homeless.sort_by(|a, b| (b.0, a.1).cmp(&(a.0, b.1)));
-        // What had a worker comes before what never had one.
+        // Evacuated partitions go before unowned ones.
         homeless.sort_by_key(|(_, _, why)| *why == MoveReason::Place);
         for (_, partition, why) in homeless {
             self.give(partition, why);
         }
     }
 
-    /// Gives a partition a place, now or when there is one.
+    /// Moves a partition to the best worker, or queues it for a retry if it fits nowhere.
     pub(super) fn give(&mut self, partition: u32, why: MoveReason) {
         match self.choose(partition) {
             Some(to) => self.shift(partition, to, why),
@@ -289,24 +294,26 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Whether a partition may be moved that could stay.
+    /// Returns whether a partition is eligible for an optional move.
     pub(super) fn is_free(&self, partition: u32) -> bool {
         let at = partition as usize;
         !self.moved[at] && !self.is_open[at] && !self.usage.view.partitions[at].rests
     }
 
-    /// Whether a partition has found no place yet.
+    /// Returns whether a partition needs a worker but has fit nowhere so far.
     pub(super) fn is_waiting(&self, partition: u32) -> bool {
         self.is_open[partition as usize]
     }
 
-    /// Tries again what found no place: others have left since. As long as that makes room for more.
+    /// Retries the unplaced partitions, since later moves may have freed capacity. Repeats while
+    /// that makes progress.
     fn settle(&mut self) {
         let mut before = usize::MAX;
         while self.open.len() < before {
             before = self.open.len();
             for (partition, why) in std::mem::take(&mut self.open) {
-                // It may have left an overloaded worker since, or been left by the other of its group.
+                // The partition may have moved off an overloaded worker since, or the other member
+                // of its group may have left.
                 let at = partition as usize;
                 let shares = !matches!(why, MoveReason::AntiAffinity { .. })
                     || self.shares(partition).is_some();
@@ -319,7 +326,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Why a partition must get another worker; None: it need not.
+    /// Returns why a partition needs a new worker, or `None` if it can stay.
     fn homeless(&self, partition: u32) -> Option<MoveReason> {
         let view = self.usage.view;
         match self.usage.of(partition) {
@@ -328,7 +335,7 @@ impl<'a> Draft<'a> {
                 WorkerState::Down => Some(MoveReason::Evacuate(EvacuationCause::Down)),
                 _ => None,
             },
-            // Its worker is not known any more.
+            // The partition's worker no longer exists.
             None if view.partitions[partition as usize].worker.is_some() => {
                 Some(MoveReason::Evacuate(EvacuationCause::Down))
             }
@@ -341,13 +348,13 @@ fn by_load(usage: &Usage<'_>, worker: u32) -> (u64, usize, u32) {
     (usage.load(worker), usage.members(worker).len(), worker)
 }
 
-/// So many millionths of a load.
+/// Returns `ppm` parts per million of `load`.
 pub(super) fn part(load: u64, ppm: u64) -> u64 {
     let product = u128::from(load) * u128::from(ppm) / 1_000_000;
     u64::try_from(product).unwrap_or(u64::MAX)
 }
 
-/// The move of a step, without what it waits for.
+/// Converts a step to a `Move`, leaving `waits_for` empty.
 pub(super) fn to_move(view: &ClusterView, step: &Step) -> Move {
     let name = |worker: u32| view.workers[worker as usize].name.clone();
     let partition = &view.partitions[step.partition as usize];

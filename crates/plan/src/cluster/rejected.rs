@@ -1,4 +1,4 @@
-//! Which partitions have no place, and why.
+//! Reports the partitions that fit on no worker, and why.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use quorate_core::plan::{Obstacle, RejectedPartition};
 
 use super::{rebalance::Draft, rules::Rule};
 
-/// What has no place, by id.
+/// Returns the unplaced partitions, sorted by id.
 pub(super) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
     let view = draft.usage.view;
     let mut open: Vec<u32> = draft.open.iter().map(|(partition, _)| *partition).collect();
     open.sort_unstable();
-    // Those that are alike in all that rules look at have the same answer.
+    // Partitions that are equal in everything that the rules check have the same obstacle.
     let mut known = BTreeMap::new();
     let rejected = open.into_iter().map(|it| {
         let requires = &view.partitions[it as usize].requires;
@@ -25,7 +25,7 @@ pub(super) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
     rejected.collect()
 }
 
-/// The rule that keeps a partition from most workers, at its least.
+/// Returns the rule that blocks a partition on the most workers, with its smallest violation.
 fn why_nowhere(draft: &Draft<'_>, partition: u32) -> Obstacle {
     let mut rules: Vec<(Rule<'_>, u32)> = Vec::new();
     let takers = draft.by_load().filter(|worker| draft.usage.of(partition) != Some(*worker));

@@ -1,13 +1,13 @@
-//! What keeps a partition from a worker.
+//! The constraints that can block a partition from a worker.
 //!
-//! Invariant: what a rule is called is worked out only for those who ask for it; to know that one is in
-//! the way costs as much as the partition has labels, groups and resources.
+//! Invariant: names are resolved only on request. Checking the rules takes time linear in the
+//! partition's labels, groups and resources.
 
 use quorate_core::plan::Obstacle;
 
 use super::usage::Usage;
 
-/// A rule that is in the way, in numbers. In the order of [`Obstacle`].
+/// A violated constraint, with indexes instead of names. Variants are in the order of [`Obstacle`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rule<'a> {
     NotActive,
@@ -18,7 +18,7 @@ pub(super) enum Rule<'a> {
 }
 
 impl Rule<'_> {
-    /// Whether both are the same, but for how much is missing.
+    /// Returns whether both are the same kind of violation, ignoring the missing amount.
     pub(super) fn is_like(&self, other: &Rule<'_>) -> bool {
         match (self, other) {
             (Rule::Capacity { resource: a, .. }, Rule::Capacity { resource: b, .. }) => a == b,
@@ -29,7 +29,7 @@ impl Rule<'_> {
 }
 
 impl<'a> Usage<'a> {
-    /// What keeps a partition from a worker that it is not on: the first of the rules.
+    /// Returns the first rule that blocks a partition from a worker that it is not on.
     pub(super) fn rule(&self, partition: u32, worker: u32) -> Option<Rule<'a>> {
         if let Some(rule) = self.rule_beside_amounts(partition, worker) {
             return Some(rule);
@@ -45,7 +45,7 @@ impl<'a> Usage<'a> {
         None
     }
 
-    /// The same, but for what is needed and how much of that there is.
+    /// Like `rule`, but ignores resource capacities.
     pub(super) fn rule_beside_amounts(&self, partition: u32, worker: u32) -> Option<Rule<'a>> {
         let view = self.view;
         if !view.takes(worker) {
@@ -62,18 +62,19 @@ impl<'a> Usage<'a> {
         full.then_some(Rule::Full(partitions_max))
     }
 
-    /// Whether a worker that a partition is not on can take it, and its record.
+    /// Returns whether a partition, including its record's bytes, fits on a worker that it is not
+    /// on.
     pub(super) fn fits(&self, partition: u32, worker: u32) -> bool {
         self.rule(partition, worker).is_none()
             && self.bytes(partition, worker) <= self.bytes_left(worker)
     }
 
-    /// What keeps a partition from a worker that it is not on, by name.
+    /// Like `rule`, but returns an `Obstacle` with names.
     pub(super) fn blocked(&self, partition: u32, worker: u32) -> Option<Obstacle> {
         self.rule(partition, worker).map(|rule| self.named(rule))
     }
 
-    /// What a rule is called.
+    /// Resolves a rule's indexes to names.
     pub(super) fn named(&self, rule: Rule<'_>) -> Obstacle {
         match rule {
             Rule::NotActive => Obstacle::NotActive,

@@ -1,7 +1,8 @@
 //! Spreads the shards of a process over workers.
 //!
-//! This ranks above balance and traffic and below every rule: shards share a worker when no other can take them. Invariant:
-//! no optional move puts a shard beside more of its siblings, so spreading and balancing cannot undo each other.
+//! This ranks above balance and traffic and below every hard constraint: shards share a worker when
+//! no other can take them. Invariant: no optional move co-locates a shard with more of its
+//! siblings, so spreading and balancing cannot undo each other.
 
 use quorate_core::plan::MoveReason;
 

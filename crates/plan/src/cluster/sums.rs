@@ -1,7 +1,8 @@
-//! What every plan begins with, kept with its view so that no plan adds up all partitions again.
+//! Aggregates that every plan starts from, cached in the view so that no plan sums over all
+//! partitions.
 //!
-//! Invariant: they are those of the view as it is. A partition or an edge is taken out of them before it
-//! changes, and put in again after.
+//! Invariant: the sums always match the view. A partition or edge is subtracted before it changes,
+//! and added again afterwards.
 
 use std::collections::BTreeSet;
 
@@ -10,28 +11,29 @@ use super::{
     view::ClusterView,
 };
 
-/// What pulls a partition that has more neighbors than this is kept as it changes, rather than added up anew.
+/// A partition with more neighbors than this is a hub: its traffic cost is maintained incrementally
+/// instead of recomputed.
 pub(super) const FEW: usize = 32;
 
-/// Sums over all partitions, each at home.
+/// Sums over all partitions, at their current workers.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sums {
     pub(super) holdings: Holdings,
-    /// What all use, with or without a worker: by resource.
+    /// The total usage of all partitions, with or without a worker, by resource.
     pub(super) busy: Vec<u128>,
-    /// Those without a worker that is known.
+    /// The partitions without a known worker.
     pub(super) homeless: BTreeSet<u32>,
-    /// Those whose worker lacks a label that they require.
+    /// The partitions whose worker lacks a label that they require.
     pub(super) mislabelled: BTreeSet<u32>,
-    /// Those with more than a [`FEW`] neighbors.
+    /// The partitions with more than [`FEW`] neighbors.
     pub(super) hubs: Vec<u32>,
-    /// Pairs of partitions that exchange something,
+    /// The number of connected pairs of partitions.
     pub(super) edges: u128,
-    /// how much that is,
+    /// The total rate of those pairs.
     pub(super) rates: u128,
-    /// and what it costs: rates times distances.
+    /// The total traffic cost: rates times distances.
     pub(super) traffic: u128,
-    /// By partition: what its own edges cost.
+    /// The traffic cost of each partition's own edges.
     pub(super) costs: Vec<u128>,
 }
 
@@ -94,14 +96,14 @@ impl Sums {
     }
 }
 
-/// How far apart the workers of two partitions are; 0 when one has none.
+/// Returns the distance between the workers of two partitions, or 0 if either has none.
 fn distance(view: &ClusterView, one: u32, other: u32) -> u128 {
     let homes = view.home[one as usize].zip(view.home[other as usize]);
     homes.map_or(0, |(one, other)| view.distance(one, other).into())
 }
 
 impl ClusterView {
-    /// Changes where one partition is, or what it requires or uses.
+    /// Applies a change to one partition's location, requirements or usage, and updates the sums.
     pub(super) fn change(&mut self, partition: u32, change: impl FnOnce(&mut Self)) {
         let mut sums = std::mem::take(&mut self.sums);
         sums.remove(self, partition);
@@ -112,7 +114,7 @@ impl ClusterView {
         self.sums = sums;
     }
 
-    /// Counts another rate for an edge.
+    /// Updates the sums for an edge whose rate changed from `before` to `now`.
     pub(super) fn recount(&mut self, (one, other): (u32, u32), before: i64, now: i64) {
         let mut sums = std::mem::take(&mut self.sums);
         sums.remove_edge(self, one, (other, before));

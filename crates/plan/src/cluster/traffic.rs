@@ -1,17 +1,17 @@
-//! Brings together what exchanges much, where loads allow it.
+//! Locality: co-locates partitions with heavy traffic, where loads allow it.
 //!
-//! A move costs as much as the traffic of so many mean edges as its size is times the mean size. How many,
-//! lambda, is the smallest of four for which all moves that are worth it are within the policy's bounds;
-//! if none is, the best moves are made.
+//! The price of a move is lambda times the mean edge rate, times the partition's size relative to
+//! the mean size. Lambda is the smallest of four values for which all profitable moves fit the
+//! policy's budget. If none does, the best moves are made.
 //!
-//! The best move of all is made next, by what moves were worth when they were looked at last; that is looked
-//! at again before a move is made, and when a neighbor has moved. Who has many neighbors is looked at
-//! again only when a part of them has moved, and at the end: so a plan costs about as much as there are
-//! connections.
+//! The search is greedy with lazy evaluation: the move with the best cached profit is next, and is
+//! re-evaluated before it is made. A partition is also re-evaluated when a neighbor moves; a hub
+//! only after a fraction of its neighbors has moved, and at the end. A plan therefore takes time
+//! roughly linear in the number of connections.
 //!
-//! Invariant: what is balanced stays balanced. Where loads cannot be balanced, because partitions are too
-//! large, of two workers neither the higher nor then the lower load grows. So planning again and again
-//! ends: loads never get worse, and traffic always gets less.
+//! Invariant: a balanced cluster stays balanced. If partitions are too large for balance, a move
+//! never raises the two workers' loads, comparing the higher one first and then the lower. Repeated
+//! planning therefore converges: loads never get worse, and traffic strictly decreases.
 
 use std::{
     cmp::Reverse,
@@ -26,14 +26,14 @@ use super::{
     sums::FEW,
 };
 
-/// Lambda, in quarters.
+/// The values of lambda to try, in units of 1/4.
 const LAMBDAS: [i64; 4] = [1, 4, 16, 64];
-/// Who has many neighbors is looked at again when one in so many of them has moved,
+/// A hub is re-evaluated once `1 / MOVED_PART` of its neighbors have moved.
 const MOVED_PART: usize = 16;
-/// and so many times when nothing else is to be done.
+/// Bounds the rounds in which stale hubs are re-evaluated after the heap has run empty.
 const LAST_LOOKS: u32 = 4;
 
-/// Makes the moves that are worth it. `all`: what all traffic costs now.
+/// Makes the profitable moves for locality. `all` is the current total traffic cost.
 pub(super) fn bring_together(draft: &mut Draft<'_>, all: u64) {
     if all == 0 {
         return;
@@ -52,7 +52,8 @@ pub(super) fn bring_together(draft: &mut Draft<'_>, all: u64) {
     }
 }
 
-/// Makes the moves that are worth it at a price, the best first. Whether they were within the bounds.
+/// Makes the profitable moves at the search's prices, best first. Returns whether they all fit the
+/// budget.
 fn improve(draft: &mut Draft<'_>, mut search: Search) -> bool {
     let mut budget = Budget::of(draft);
     while let Some((partition, to)) = search.next(draft) {
@@ -68,12 +69,12 @@ fn improve(draft: &mut Draft<'_>, mut search: Search) -> bool {
     true
 }
 
-/// Who could move.
+/// The state of the greedy search for moves.
 struct Search {
     prices: Prices,
-    /// What a move is worth, of whom, and to where.
+    /// Candidate moves, as (profit, partition, target).
     heap: BinaryHeap<(i64, Reverse<u32>, u32)>,
-    /// Those of many neighbors that are to be looked at again, and how many of their neighbors have moved.
+    /// Hubs that need re-evaluation, and how many of their neighbors have moved.
     stale: BTreeMap<u32, usize>,
     last_looks: u32,
 }
@@ -87,7 +88,8 @@ impl Search {
             stale: BTreeMap::new(),
             last_looks: LAST_LOOKS,
         };
-        // Nobody gains more than its traffic costs, which is known as long as all are at home.
+        // A move gains at most the partition's traffic cost. The cached costs are valid until the
+        // first move.
         let gain_min = u128::from(search.prices.gain_min.unsigned_abs());
         for (partition, cost) in (0..).zip(&draft.usage.view.sums.costs) {
             if *cost >= gain_min || !draft.moves.is_empty() {
@@ -97,7 +99,7 @@ impl Search {
         search
     }
 
-    /// Looks at all places where a partition could go.
+    /// Evaluates a partition's possible targets, and queues its best move.
     fn look(&mut self, draft: &Draft<'_>, partition: u32) {
         if let Some((worth, to)) = self.prices.best(draft, partition) {
             self.heap.push((worth, Reverse(partition), to));
@@ -117,7 +119,7 @@ impl Search {
         self.look(draft, partition);
     }
 
-    /// The best move.
+    /// Returns the most profitable remaining move, as (partition, target).
     fn next(&mut self, draft: &Draft<'_>) -> Option<(u32, u32)> {
         loop {
             while let Some((worth, Reverse(partition), to)) = self.heap.pop() {
@@ -133,7 +135,7 @@ impl Search {
         }
     }
 
-    /// Looks again at what a partition was to do. Of those of many neighbors, at this move only.
+    /// Re-evaluates a queued move. For a hub, only the target `to` is evaluated.
     fn again(&mut self, draft: &Draft<'_>, partition: u32, to: u32) -> Option<(i64, u32)> {
         if draft.usage.view.neighbors(partition).len() <= FEW {
             return self.prices.best(draft, partition);
@@ -146,9 +148,9 @@ impl Search {
     }
 }
 
-/// What a move must bring.
+/// The prices and thresholds that decide whether a move is profitable.
 struct Prices {
-    /// In quarters.
+    /// The price factor, in units of 1/4.
     lambda: i64,
     mean_rate: i64,
     mean_size: u64,
@@ -172,7 +174,8 @@ impl Prices {
         }
     }
 
-    /// The best move of a partition to where a neighbor is, with what it is worth beyond its price.
+    /// Returns the profit (gain minus price) and target of a partition's best move to a neighbor's
+    /// worker.
     fn best(&self, draft: &Draft<'_>, partition: u32) -> Option<(i64, u32)> {
         let (from, now, price) = self.of(draft, partition)?;
         let mut best: Option<(i64, Reverse<u32>)> = None;
@@ -190,7 +193,7 @@ impl Prices {
         best.map(|(worth, Reverse(to))| (worth, to))
     }
 
-    /// What a move is worth beyond its price.
+    /// Returns the profit of moving a partition to `to`, if that is allowed and profitable.
     fn one(&self, draft: &Draft<'_>, partition: u32, to: u32) -> Option<i64> {
         let (from, now, price) = self.of(draft, partition)?;
         let gain = now.saturating_sub(draft.usage.traffic(partition, to));
@@ -199,7 +202,7 @@ impl Prices {
         (is_worth && self.may(draft, partition, from, to)).then_some(worth)
     }
 
-    /// Where a partition that may be moved is, what its traffic costs there, and the price of a move.
+    /// Returns a movable partition's worker, its traffic cost there, and the price of moving it.
     fn of(&self, draft: &Draft<'_>, partition: u32) -> Option<(u32, i64, i64)> {
         let from = draft.usage.of(partition)?;
         let now = draft.usage.traffic(partition, from);
@@ -218,7 +221,7 @@ impl Prices {
             && !draft.usage.crowds(partition, from, to)
     }
 
-    /// Whether loads allow a move.
+    /// Returns whether the resulting loads allow a move.
     fn allows(&self, draft: &Draft<'_>, partition: u32, from: u32, to: u32) -> bool {
         let usage = &draft.usage;
         let (keeps, gets) = (usage.load_without(from, partition), usage.load_with(to, partition));

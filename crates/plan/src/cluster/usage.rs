@@ -1,10 +1,12 @@
-//! Who has what, and what that means for loads and traffic.
+//! A tentative placement, with the loads and traffic costs that follow from it.
 //!
-//! Invariant: what workers have given away is what their partitions need, whatever was moved; whether one more
-//! fits depends on nothing else. Loads are of what partitions were seen to use, or else need, on one scale: a
-//! worker's load is the largest share that its partitions use of what it gives, parts per million; where
-//! one gives without limit what others limit, their mean counts. What nobody limits does not count,
-//! unless nobody limits anything: then equal shares of what is needed do.
+//! Invariant: after any moves, a worker's allocated capacity equals the declared demand of its
+//! partitions, and only that decides whether another partition fits. Loads use observed usage, or
+//! the demand where there is none. A worker's load is its dominant share: the largest ratio of
+//! usage to capacity, in parts per million. If a worker does not limit a resource that others
+//! limit, the mean of their capacities is used. A resource that no worker limits is ignored, unless
+//! no resource is limited at all: then each worker counts as having an equal share of the total
+//! usage.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,26 +21,28 @@ use super::{
 };
 use crate::facts::imbalance_ppm;
 
-/// Partitions on workers. Where nobody has many neighbors, or a group, nothing is kept of that.
+/// A mutable assignment of partitions to workers. Hub and group indexes are empty if there are no
+/// hubs or groups.
 #[derive(Debug, Clone)]
 pub(super) struct Usage<'a> {
     pub(super) view: &'a ClusterView,
-    /// Where each partition is.
+    /// The worker of each partition.
     of: Vec<Option<u32>>,
     holdings: Holdings,
-    /// What counts as what a worker gives: by worker, then by resource. Never 0.
+    /// The effective capacity for computing loads, by worker, then by resource. Never 0.
     weight: Vec<u128>,
     spread: GroupPlaces,
-    /// What pulls those that have more than a few neighbors.
+    /// The aggregated traffic of each hub.
     pulls: BTreeMap<u32, Pull>,
-    /// By worker: the bytes of what has come. Empty: nobody asks.
+    /// The record bytes of the partitions that were moved to each worker. Empty if the view has no
+    /// byte limits.
     bytes: Vec<u64>,
 }
 
 const PPM: u128 = 1_000_000;
 
 impl<'a> Usage<'a> {
-    /// Everybody at home.
+    /// Starts with every partition on its current worker.
     pub(super) fn new(view: &'a ClusterView) -> Self {
         let pull = |hub: u32| {
             let mut pull = Pull::default();
@@ -55,7 +59,7 @@ impl<'a> Usage<'a> {
         }
     }
 
-    /// Everybody at home, for those who do not ask about traffic.
+    /// Like `new`, but skips the hub index, for callers that need no traffic costs.
     pub(super) fn without_traffic(view: &'a ClusterView) -> Self {
         let mut spread = GroupPlaces::default();
         for partition in view.groups.members() {
@@ -74,12 +78,12 @@ impl<'a> Usage<'a> {
         }
     }
 
-    /// Where a partition is.
+    /// Returns the worker of a partition.
     pub(super) fn of(&self, partition: u32) -> Option<u32> {
         self.of[partition as usize]
     }
 
-    /// The partitions of a worker, in no order that means anything.
+    /// Returns the partitions of a worker, in arbitrary order.
     pub(super) fn members(&self, worker: u32) -> &[u32] {
         &self.holdings.members[worker as usize]
     }
@@ -107,7 +111,7 @@ impl<'a> Usage<'a> {
         self.pulled(partition, |pull, rate| pull.add(&view.nearness, to, rate));
     }
 
-    /// Tells those of a partition's neighbors that have many.
+    /// Applies `tell` to the aggregated traffic of each hub among a partition's neighbors.
     fn pulled(&mut self, partition: u32, tell: impl Fn(&mut Pull, i64)) {
         if self.pulls.is_empty() {
             return;
@@ -119,40 +123,43 @@ impl<'a> Usage<'a> {
         }
     }
 
-    /// The first group of a partition of which a worker has another, and that.
+    /// Returns the first hard group that `partition` shares with another partition on `worker`, and
+    /// that partition.
     pub(super) fn shared(&self, partition: u32, worker: u32) -> Option<(u32, u32)> {
         self.spread.shared(&self.view.groups, partition, worker)
     }
 
-    /// How many shards a worker has of the same processes as a partition, apart from its own.
+    /// Counts the sibling shards of `partition` on `worker`, excluding the partition itself.
     pub(super) fn siblings(&self, partition: u32, worker: u32) -> usize {
         self.spread.siblings(&self.view.groups, partition, worker)
     }
 
-    /// Whether a move would put a shard beside more of its siblings.
+    /// Returns whether a move would co-locate a shard with more of its siblings.
     pub(super) fn crowds(&self, partition: u32, from: u32, to: u32) -> bool {
         self.siblings(partition, to) > self.siblings(partition, from)
     }
 
-    /// The bytes that a partition's record takes on a worker; 0 when nobody asks.
+    /// Returns the size of a partition's record if `worker` owns it, or 0 if the view has no byte
+    /// limits.
     pub(super) fn bytes(&self, partition: u32, worker: u32) -> u64 {
         let bytes = self.view.bytes.as_ref();
         bytes.map_or(0, |it| it.need[partition as usize].saturating_add(it.extra[worker as usize]))
     }
 
-    /// The bytes that a partition's record takes on any worker.
+    /// Returns a lower bound of the size of a partition's record, on any worker.
     pub(super) fn bytes_least(&self, partition: u32) -> u64 {
         self.view.bytes.as_ref().map_or(0, |it| it.need[partition as usize])
     }
 
-    /// The bytes that a worker has left.
+    /// Returns a worker's remaining byte budget for records.
     pub(super) fn bytes_left(&self, worker: u32) -> u64 {
         let at = worker as usize;
         let bytes = self.view.bytes.as_ref();
         bytes.map_or(u64::MAX, |it| it.left[at].saturating_sub(self.bytes[at]))
     }
 
-    /// Adds a partition to a worker without taking it from where it is. Whether it fits there.
+    /// Adds a partition to a worker without removing it from its current one. Returns whether it
+    /// fit.
     pub(super) fn adds_up(&mut self, partition: u32, to: u32) -> bool {
         let fits = self.fits(partition, to);
         self.put(partition, to);
@@ -169,39 +176,39 @@ impl<'a> Usage<'a> {
         &self.weight[worker as usize * count..(worker as usize + 1) * count]
     }
 
-    /// The first resource of which a worker's partitions need more than it gives.
+    /// Returns the first resource whose demand on `worker` exceeds the capacity.
     pub(super) fn overloaded(&self, worker: u32) -> Option<usize> {
         let pairs = self.used(worker).iter().zip(self.view.capacity(worker));
         pairs.into_iter().position(|(used, gives)| used > gives)
     }
 
-    /// What a worker's partitions use, by resource.
+    /// Returns the usage of a worker's partitions, by resource.
     fn busy(&self, worker: u32) -> &[u128] {
         let count = self.view.resources.len();
         &self.holdings.busy[worker as usize * count..(worker as usize + 1) * count]
     }
 
-    /// A worker's load.
+    /// Returns a worker's load, in parts per million.
     pub(super) fn load(&self, worker: u32) -> u64 {
         share(self.busy(worker).iter().copied().zip(self.weight(worker)))
     }
 
-    /// A worker's load with one partition more.
+    /// Returns the load that a worker would have with `partition` added.
     pub(super) fn load_with(&self, worker: u32, partition: u32) -> u64 {
         let uses = self.view.busy(partition).iter().map(|it| u128::from(*it));
         let sums = self.busy(worker).iter().zip(uses).map(|(busy, uses)| busy + uses);
         share(sums.zip(self.weight(worker)))
     }
 
-    /// A worker's load with one of its partitions less.
+    /// Returns the load that a worker would have without `partition`, which must be on it.
     pub(super) fn load_without(&self, worker: u32, partition: u32) -> u64 {
         let uses = self.view.busy(partition).iter().map(|it| u128::from(*it));
         let rests = self.busy(worker).iter().zip(uses).map(|(busy, uses)| busy - uses);
         share(rests.zip(self.weight(worker)))
     }
 
-    /// The load that every worker would have if all could be divided: the largest share that all
-    /// partitions need of what the workers that take any give.
+    /// Returns the fair share: every worker's load if partitions were divisible. It is the largest
+    /// ratio of total usage to the active workers' total capacity.
     pub(super) fn fair(&self) -> u64 {
         let count = self.view.resources.len();
         let shares = (0..count).map(|resource| {
@@ -213,7 +220,7 @@ impl<'a> Usage<'a> {
         share(shares.iter().map(|(need, gives)| (*need, gives)))
     }
 
-    /// The same among these workers, of what they have.
+    /// Like `fair`, but only for `workers` and their partitions.
     pub(super) fn fair_among(&self, workers: &[u32]) -> u64 {
         let sum = |of: &dyn Fn(u32) -> u128| {
             workers.iter().map(|worker| of(*worker)).fold(0, u128::saturating_add)
@@ -224,8 +231,8 @@ impl<'a> Usage<'a> {
         share(shares.iter().map(|(need, gives)| (*need, gives)))
     }
 
-    /// What a partition would cost on a worker: what it exchanges with each other partition times how
-    /// far that one is. What has no place does not count.
+    /// Returns a partition's traffic cost on `worker`: the sum of rate times distance over its
+    /// neighbors. Unplaced neighbors are ignored.
     pub(super) fn traffic(&self, partition: u32, worker: u32) -> i64 {
         if let Some(pull) = self.pull(partition) {
             return pull.cost(&self.view.nearness, worker);
@@ -245,7 +252,7 @@ impl<'a> Usage<'a> {
         many.then(|| self.pulls.get(&partition)).flatten()
     }
 
-    /// The workers that have neighbors of a partition.
+    /// Returns the workers that host a neighbor of `partition`.
     pub(super) fn near(&self, partition: u32) -> BTreeSet<u32> {
         if let Some(pull) = self.pull(partition) {
             return pull.workers(&self.view.nearness).collect();
@@ -254,7 +261,7 @@ impl<'a> Usage<'a> {
         neighbors.filter_map(|(neighbor, _)| self.of(*neighbor)).collect()
     }
 
-    /// What all traffic costs; each pair counts once.
+    /// Returns the total traffic cost, counting each pair once.
     pub(super) fn all_traffic(&self) -> u64 {
         if self.of == self.view.home {
             return u64::try_from(self.view.sums.traffic).unwrap_or(u64::MAX);
@@ -265,13 +272,13 @@ impl<'a> Usage<'a> {
         u64::try_from(sum / 2).unwrap_or(u64::MAX)
     }
 
-    /// A partition's largest share of what all use, parts per million.
+    /// Returns a partition's dominant share of the total usage, in parts per million.
     pub(super) fn size(&self, partition: u32, totals: &[u128]) -> u64 {
         let uses = self.view.busy(partition).iter().map(|it| u128::from(*it));
         share(uses.zip(totals))
     }
 
-    /// What all partitions use, by resource; at least 1.
+    /// Returns the total usage of all partitions by resource, each at least 1.
     pub(super) fn totals(&self) -> Vec<u128> {
         self.view.sums.busy.iter().map(|total| (*total).max(1)).collect()
     }
@@ -291,7 +298,7 @@ impl<'a> Usage<'a> {
     }
 }
 
-/// The largest of some parts of their wholes, parts per million.
+/// Returns the largest of the (part, whole) ratios, in parts per million.
 fn share<'b>(of: impl Iterator<Item = (u128, &'b u128)>) -> u64 {
     let shares = of.map(|(part, whole)| part.saturating_mul(PPM) / (*whole).max(1));
     u64::try_from(shares.max().unwrap_or(0)).unwrap_or(u64::MAX)

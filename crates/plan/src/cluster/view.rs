@@ -1,7 +1,7 @@
-//! A cluster as placement sees it: workers and partitions by number.
+//! The input of placement: a cluster's workers and partitions, addressed by index.
 //!
-//! Invariants: numbers are positions by name and by id; a need and a capacity of one resource have the
-//! same column; all of it is checked once, when the view is made.
+//! Invariants: workers are indexed in name order and partitions in id order; a resource has the
+//! same column in needs and capacities; the input is validated once, when the view is built.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,51 +9,53 @@ use quorate_core::{Key, Name, PartitionId, Resources, Revision, WorkerState};
 
 use super::{fleets::Fleets, groups::Groups, nearness::Nearness, sums::Sums};
 
-/// A worker, as it was reported.
+/// A worker as input for placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkerSpec {
-    /// Its name.
+    /// The worker's name.
     pub name: Name,
-    /// The revision that changed its record last.
+    /// The revision that last modified the worker's record.
     pub version: Revision,
-    /// What it gives. A resource that is not named is not limited.
+    /// The worker's capacity. An absent resource is unlimited.
     pub capacity: Resources,
-    /// What is said of it, such as zone=a.
+    /// The worker's labels, such as `zone=a`.
     pub labels: BTreeMap<String, String>,
-    /// How many partitions it may have.
+    /// The maximum number of partitions on the worker.
     pub partitions_max: u64,
-    /// Whether it takes partitions, and keeps what it has.
+    /// Whether the worker accepts new partitions, and whether it keeps its current ones.
     pub state: WorkerState,
 }
 
-/// A partition, as it is.
+/// A partition as input for placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionSpec {
-    /// Its id.
+    /// The partition's id.
     pub id: PartitionId,
-    /// The revision that changed its record last.
+    /// The revision that last modified the partition's record.
     pub version: Revision,
-    /// What it needs, and is given.
+    /// The declared resource needs, which are reserved on its worker.
     pub demand: Resources,
-    /// What it was seen to use of it, parts per million. None: it was not seen yet, and counts as if it
-    /// used all.
+    /// The observed usage, in parts per million of `demand`. `None` if not observed yet, which
+    /// counts as full usage.
     pub observed_ppm: Option<u64>,
-    /// The worker that has it, or is about to get it. None: nobody.
+    /// The current or next owner. `None` if the partition is unowned.
     pub worker: Option<Name>,
     /// The labels that its worker must have.
     pub requires: BTreeMap<String, String>,
-    /// Groups of its network's partitions that it belongs to: no two of one group may be on one worker.
+    /// The partition's anti-affinity groups within its network. No two members of a group may share
+    /// a worker.
     pub apart: BTreeSet<Name>,
-    /// The worker that still runs it while it is on its way to another.
+    /// The worker that still runs the partition while it is moving to another.
     pub leaving: Option<Name>,
-    /// Whether it stays where it is unless it must leave: it is moving, or moved lately.
+    /// Whether the partition is exempt from optional moves, because it is moving or in its
+    /// cooldown.
     pub rests: bool,
-    /// Where it should go when it needs a worker.
+    /// The placement preference that applies when the partition needs a worker.
     pub wish: Wish,
 }
 
 impl PartitionSpec {
-    /// One that nobody has, and that may be anywhere.
+    /// Creates an unowned partition without constraints.
     #[must_use]
     pub fn new(id: PartitionId, version: Revision, demand: Resources) -> Self {
         Self {
@@ -71,16 +73,16 @@ impl PartitionSpec {
     }
 }
 
-/// Where a partition that needs a worker should go.
+/// A placement preference (hint) for a partition that needs a worker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wish {
-    /// The worker that is to have it, if it can take it.
+    /// The preferred worker, chosen if the partition fits there.
     pub target: Option<Name>,
-    /// The worker that is to have it only if no other can take it.
+    /// A worker to choose only if the partition fits on no other.
     pub avoid: Option<Name>,
 }
 
-/// What one partition sends to another.
+/// The traffic from one partition to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Traffic {
     /// The sender.
@@ -91,7 +93,7 @@ pub struct Traffic {
     pub rate: u64,
 }
 
-/// The cluster is not one that can be planned for.
+/// Invalid input for a cluster view.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
@@ -101,7 +103,7 @@ pub enum ClusterError {
     /// Two partitions have the same id.
     #[error("partition {0} occurs twice")]
     PartitionTwice(PartitionId),
-    /// Traffic of a partition that does not exist.
+    /// Traffic refers to a partition that does not exist.
     #[error("traffic {from} -> {to}: there is no partition {missing}")]
     MissingPartition {
         /// The sender.
@@ -111,88 +113,91 @@ pub enum ClusterError {
         /// The one of the two that does not exist.
         missing: PartitionId,
     },
-    /// More than numbers can count.
+    /// There are more workers or partitions than a `u32` can index.
     #[error("{what} exceed the maximum of {max}", max = u32::MAX)]
     TooMany {
-        /// What there is too much of.
+        /// Either "workers" or "partitions".
         what: &'static str,
     },
 }
 
-/// Where a partition counts that is on its way.
+/// The worker that a moving partition is charged to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CountedAt {
-    /// Where it goes.
+    /// The target of the move.
     Target,
-    /// Where it still runs; one that its network does not have any more, too.
+    /// The worker that still runs it. Partitions that were removed from their network count too.
     Owner,
 }
 
-/// A cluster by numbers.
+/// An indexed snapshot of a cluster's workers, partitions and traffic, for planning.
 #[derive(Debug, Clone)]
 pub struct ClusterView {
-    /// Where partitions count that are on their way.
+    /// The worker that moving partitions are charged to.
     pub(super) counted: CountedAt,
-    /// By name.
+    /// Sorted by name.
     pub(super) workers: Vec<WorkerSpec>,
-    /// By id.
+    /// Sorted by id.
     pub(super) partitions: Vec<PartitionSpec>,
-    /// The resources that anybody needs.
+    /// The resources that any partition needs.
     pub(super) resources: Vec<Name>,
-    /// By partition, then by resource.
+    /// Declared demand, by partition, then by resource.
     pub(super) needs: Vec<u64>,
-    /// What each partition uses of what it needs: by partition, then by resource. None: all of it.
+    /// Observed usage, by partition, then by resource. `None` if equal to `needs` because nothing
+    /// was observed.
     pub(super) busy: Option<Vec<u64>>,
-    /// By worker, then by resource. [`UNLIMITED`]: as much as anybody wants.
+    /// Capacity, by worker, then by resource. May be [`UNLIMITED`].
     pub(super) capacity: Vec<u128>,
-    /// Where each partition is. Who is not known any more has nothing.
+    /// The worker of each partition. `None` if it is unowned or its worker is unknown.
     pub(super) home: Vec<Option<u32>>,
-    /// What each partition exchanges, both ways together: with whom, and how much. Sorted.
+    /// Sorted adjacency lists of (neighbor, rate), with both directions summed.
     neighbors: Vec<(u32, i64)>,
-    /// Where the neighbors of a partition begin; one more than there are partitions.
+    /// Each partition's offset in `neighbors`, plus the end.
     starts: Vec<usize>,
-    /// How near workers are.
+    /// The topology of the workers.
     pub(super) nearness: Nearness,
-    /// The groups of partitions that must be on different workers.
+    /// The anti-affinity groups.
     pub(super) groups: Groups,
-    /// By worker: its fleet.
+    /// The fleet of each worker.
     pub(super) fleets: Vec<usize>,
-    /// What all partitions add up to.
+    /// Cached aggregates over all partitions.
     pub(super) sums: Sums,
-    /// What records may take. None: as much as they need.
+    /// The byte limits for the records of grants. `None` means unlimited.
     pub(super) bytes: Option<Bytes>,
-    /// The revisions that changed the networks last, as far as they are known.
+    /// The modification revisions of the networks, where known.
     pub(super) networks: BTreeMap<Name, Revision>,
-    /// The settings that bound what workers may have, likewise.
+    /// The modification revisions of the settings that limit workers, where known.
     pub(super) settings: Vec<(Key, Revision)>,
 }
 
-/// How many bytes the records of what is granted take, and may take.
+/// The record sizes of grants, and the workers' byte budgets for them.
 #[derive(Debug, Clone)]
 pub(super) struct Bytes {
-    /// By partition.
+    /// The record size of each partition, excluding the owner's name.
     pub(super) need: Vec<u64>,
-    /// By worker: how much more it takes of each.
+    /// For each worker, the bytes that its name adds to each record.
     pub(super) extra: Vec<u64>,
-    /// By worker: how much it has room for.
+    /// Each worker's remaining budget.
     pub(super) left: Vec<u64>,
 }
 
-/// The labels that say how near two workers are, unless others are given.
+/// The default topology labels that determine the distance between workers.
 pub const DISTANCE_LABELS: [&str; 2] = ["zone", "rack"];
 
-/// A capacity that is not limited.
+/// The capacity of an unlimited resource.
 pub(super) const UNLIMITED: u128 = u128::MAX;
 
-/// What partitions are counted by where nobody needs anything.
+/// The synthetic resource that counts partitions when none declares any needs.
 pub(super) const COUNTED: &str = "partitions";
 
 impl ClusterView {
-    /// Checks a cluster and numbers it. Traffic may be given in parts, and within one partition; both
-    /// directions count alike. O(all log all).
+    /// Validates and indexes a cluster. Traffic entries for the same pair are summed over both
+    /// directions, and traffic within one partition is ignored. O(n log n) in the size of the
+    /// input.
     ///
     /// # Errors
-    /// [`ClusterError`] when a name occurs twice, or traffic is of nobody.
+    /// [`ClusterError`] if a worker or partition occurs twice, or traffic refers to an unknown
+    /// partition.
     pub fn new(
         mut workers: Vec<WorkerSpec>,
         mut partitions: Vec<PartitionSpec>,
@@ -253,14 +258,15 @@ impl ClusterView {
         Ok(Self { sums: Sums::of(&view), ..view })
     }
 
-    /// With other labels that say how near workers are, from the furthest to the nearest.
+    /// Replaces the topology labels, which are ordered from coarsest to finest.
     #[must_use]
     pub fn with_distance(self, labels: Vec<String>) -> Self {
         let view = Self { nearness: Nearness::new(&self.workers, &labels), ..self };
         Self { sums: Sums::of(&view), ..view }
     }
 
-    /// With some partitions that stay where they are unless they must leave, beside those that do already.
+    /// Exempts the partitions that `rests` selects from optional moves, in addition to those
+    /// already exempt.
     #[must_use]
     pub fn resting(mut self, mut rests: impl FnMut(&PartitionId) -> bool) -> Self {
         for partition in &mut self.partitions {
@@ -269,51 +275,52 @@ impl ClusterView {
         self
     }
 
-    /// Says of one partition whether it stays where it is unless it must leave.
+    /// Sets whether a partition is exempt from optional moves.
     pub fn rest(&mut self, id: &PartitionId, rests: bool) {
         if let Some(partition) = self.partition(id) {
             self.partitions[partition as usize].rests = rests;
         }
     }
 
-    /// The workers, by name.
+    /// Returns the workers, sorted by name.
     #[must_use]
     pub fn workers(&self) -> &[WorkerSpec] {
         &self.workers
     }
 
-    /// The partitions, by id.
+    /// Returns the partitions, sorted by id.
     #[must_use]
     pub fn partitions(&self) -> &[PartitionSpec] {
         &self.partitions
     }
 
-    /// The number of a worker.
+    /// Returns the index of a worker.
     #[must_use]
     pub fn worker(&self, name: &Name) -> Option<u32> {
         self.workers.binary_search_by(|worker| worker.name.cmp(name)).ok().map(number)
     }
 
-    /// The number of a partition.
+    /// Returns the index of a partition.
     #[must_use]
     pub fn partition(&self, id: &PartitionId) -> Option<u32> {
         self.partitions.binary_search_by(|it| it.id.cmp(id)).ok().map(number)
     }
 
-    /// How far apart two workers are: 0 for the same, 1 when all labels are the same, one more for each
-    /// label from the nearest to the furthest that differs.
+    /// Returns the distance between two workers: 0 for the same worker, 1 if all topology labels
+    /// match, and one more for each level from the finest up to the coarsest label that differs.
     #[must_use]
     pub fn distance(&self, a: u32, b: u32) -> u32 {
         self.nearness.distance(a, b)
     }
 
-    /// What a partition exchanges with others.
+    /// Returns a partition's neighbors, each with the rate of both directions.
     pub(super) fn neighbors(&self, partition: u32) -> &[(u32, i64)] {
         let at = partition as usize;
         &self.neighbors[self.starts[at]..self.starts[at + 1]]
     }
 
-    /// Two partitions exchange this much from now on. False: they did not exchange anything.
+    /// Sets the rate between two partitions to the sum of `rates`. Returns false if they are not
+    /// neighbors.
     pub(super) fn exchange(
         &mut self,
         (a, b): (u32, u32),
@@ -330,30 +337,30 @@ impl ClusterView {
         true
     }
 
-    /// What a partition uses, by resource, as far as it was seen.
+    /// Returns a partition's observed usage by resource, or its demand if none was observed.
     pub(super) fn busy(&self, partition: u32) -> &[u64] {
         let (at, count) = (partition as usize, self.resources.len());
         &self.busy.as_ref().unwrap_or(&self.needs)[at * count..(at + 1) * count]
     }
 
-    /// What a partition needs, by resource.
+    /// Returns a partition's declared demand, by resource.
     pub(super) fn needs(&self, partition: u32) -> &[u64] {
         let (at, count) = (partition as usize, self.resources.len());
         &self.needs[at * count..(at + 1) * count]
     }
 
-    /// What a worker gives, by resource.
+    /// Returns a worker's capacity, by resource.
     pub(super) fn capacity(&self, worker: u32) -> &[u128] {
         let (at, count) = (worker as usize, self.resources.len());
         &self.capacity[at * count..(at + 1) * count]
     }
 
-    /// Whether a worker takes partitions.
+    /// Returns whether a worker is active, and so accepts partitions.
     pub(super) fn takes(&self, worker: u32) -> bool {
         self.workers[worker as usize].state == WorkerState::Active
     }
 
-    /// The first label that a partition requires and a worker lacks.
+    /// Returns the first label that a partition requires and a worker lacks.
     pub(super) fn lacks(&self, partition: u32, worker: u32) -> Option<(&str, &str)> {
         let labels = &self.workers[worker as usize].labels;
         let mut requires = self.partitions[partition as usize].requires.iter();
@@ -370,12 +377,12 @@ impl ClusterView {
     }
 }
 
-/// Lengths were checked when the view was made.
+/// Converts an index to `u32`. Lengths were checked when the view was built.
 fn number(at: usize) -> u32 {
     u32::try_from(at).unwrap_or(u32::MAX)
 }
 
-/// What partitions use of their needs. None: nobody was seen.
+/// Returns the usage of all partitions, or `None` if none has an observed load.
 pub(super) fn busy(partitions: &[PartitionSpec], needs: &[u64]) -> Option<Vec<u64>> {
     partitions.iter().any(|it| it.observed_ppm.is_some()).then(|| {
         let resources = needs.len() / partitions.len().max(1);
@@ -386,7 +393,7 @@ pub(super) fn busy(partitions: &[PartitionSpec], needs: &[u64]) -> Option<Vec<u6
     })
 }
 
-/// What a partition uses of its needs.
+/// Scales a partition's needs by its observed load.
 pub(super) fn uses(partition: &PartitionSpec, needs: &[u64]) -> impl Iterator<Item = u64> {
     let ppm = u128::from(partition.observed_ppm.unwrap_or(1_000_000));
     needs
@@ -399,7 +406,7 @@ fn resources(partitions: &[PartitionSpec]) -> Vec<Name> {
     names.collect::<BTreeSet<_>>().into_iter().cloned().collect()
 }
 
-/// A rate of which many can be added up.
+/// Clamps a rate so that sums of many rates do not overflow.
 fn bounded(rate: u64) -> i64 {
     i64::try_from(rate.min(1 << 40)).unwrap_or(1 << 40)
 }

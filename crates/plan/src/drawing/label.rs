@@ -1,13 +1,14 @@
-//! How a name is written into its box, in a font whose characters are equally wide.
+//! Labels of boxes, measured for a monospace font.
 
 /// Width of a character, in pixels.
 const CHARACTER: i64 = 7;
-/// Characters of a label; longer ones are cut in the middle, since names often differ at the end.
+/// Maximum number of characters in a label. Longer names are abbreviated in the middle, since they
+/// often differ at the end.
 const LABEL_MAX: usize = 26;
-/// Room beside a label.
+/// Padding on each side of a label, in pixels.
 pub const PADDING: i64 = 8;
 
-/// A name that fits into a box.
+/// Returns `name`, abbreviated to fit into a box.
 #[must_use]
 pub fn label(name: &str) -> String {
     let letters: Vec<char> = name.chars().collect();
@@ -19,13 +20,13 @@ pub fn label(name: &str) -> String {
     head.iter().chain(&['…']).chain(tail).collect()
 }
 
-/// How wide a text is.
+/// Returns the width of `text`, in pixels.
 #[must_use]
 pub fn text_width(text: &str) -> i64 {
     text.chars().map(|_| CHARACTER).sum()
 }
 
-/// How wide the box of a label is.
+/// Returns the width of the box for `label`, in pixels.
 #[must_use]
 pub fn box_width(label: &str) -> i64 {
     text_width(label) + 2 * PADDING

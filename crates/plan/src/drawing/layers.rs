@@ -1,32 +1,33 @@
-//! The column of each process, and the points at which lines pass the columns between.
+//! Layer assignment: the column of each process, and dummy points where lines cross the columns in
+//! between.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A line over more columns than this passes behind whatever is there: else a long network had more points than
-/// processes.
+/// A line that spans more columns than this gets no dummy points and may pass behind boxes.
+/// Otherwise a long network would have more points than processes.
 pub(super) const SPAN_MAX: usize = 40;
 
-/// Processes and the points of lines, together called items: first all processes, then the points.
+/// The layered graph. Its items are all processes, followed by the dummy points of lines.
 #[derive(Debug, Clone)]
 pub(super) struct Layers {
-    /// The items of each layer, from above.
+    /// The items of each layer, from top to bottom.
     pub(super) layers: Vec<Vec<usize>>,
     /// The layer of each item.
     pub(super) layer_of: Vec<usize>,
-    /// How many items are processes.
+    /// The number of items that are processes.
     pub(super) processes: usize,
-    /// What connects items of neighboring layers, the left one first.
+    /// The links between items of adjacent layers, as (left, right).
     pub(super) links: Vec<(usize, usize)>,
-    /// The way of each edge.
+    /// The route of each edge.
     pub(super) routes: Vec<Route>,
 }
 
-/// The way of an edge.
+/// The route of an edge through the layers.
 #[derive(Debug, Clone)]
 pub(super) struct Route {
     pub(super) from: usize,
     pub(super) to: usize,
-    /// The points between, in its direction.
+    /// The dummy points, in the direction of the edge.
     pub(super) between: Vec<usize>,
 }
 
@@ -62,7 +63,7 @@ impl Layers {
         Self { layers, layer_of, processes, links, routes }
     }
 
-    /// The neighbors of each item: in the layer before it, and in the one behind it.
+    /// Returns each item's neighbors in the previous layer and in the next one.
     pub(super) fn neighbors(&self) -> [Vec<Vec<usize>>; 2] {
         let mut before = vec![Vec::new(); self.layer_of.len()];
         let mut behind = before.clone();
@@ -74,8 +75,9 @@ impl Layers {
     }
 }
 
-/// How many steps each process is from where data comes in, on the longest way; whoever gets nothing stands right before
-/// the first that it sends to. A cycle is entered where it is reached first; the edge that closes it does not count.
+/// Returns each process's layer: its longest path from a source. A process without inputs is placed
+/// directly before its earliest receiver. A cycle is entered where it is first reached, and its
+/// back edge is ignored.
 fn depths(processes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
     let mut waits: BTreeMap<usize, usize> = (0..processes).map(|process| (process, 0)).collect();
     let mut next = vec![Vec::new(); processes];

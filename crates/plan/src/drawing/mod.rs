@@ -1,12 +1,12 @@
-//! Where the processes of a network are drawn, and the lines between them.
+//! Layered graph layout of a network's processes and edges.
 //!
 //! ```text
 //! edges --layers--> columns, and points where lines pass them --order--> few crossings --rows--> short lines
 //! ```
 //!
-//! The method is that of Sugiyama, Tagawa and Toda, "Methods for Visual Understanding of Hierarchical System
-//! Structures" (1981). Invariants: boxes do not overlap, and a line passes behind no box unless it is over
-//! 40 columns long. Must not know what is written into the boxes.
+//! The method is that of Sugiyama, Tagawa and Toda, "Methods for Visual Understanding of
+//! Hierarchical System Structures" (1981). Invariants: boxes do not overlap, and a line passes
+//! behind no box unless it spans more than 40 columns. Must not know the text in the boxes.
 
 mod label;
 mod layers;
@@ -18,46 +18,46 @@ use self::layers::{Layers, Route};
 
 /// Height of a box.
 const BOX_HEIGHT: i64 = 24;
-/// Room between two columns, for the lines.
+/// Space between two columns, for the lines.
 const GAP: i64 = 70;
-/// Room around everything.
+/// Space around the whole drawing.
 const MARGIN: i64 = 20;
 
-/// A place in a drawing: to the right, and down.
+/// A position in a drawing, in pixels from the top left corner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Point {
-    /// From the left.
+    /// The distance from the left edge.
     pub x: i64,
-    /// From above.
+    /// The distance from the top edge.
     pub y: i64,
 }
 
 /// The box of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProcessBox {
-    /// The corner on the left, above.
+    /// The top left corner.
     pub corner: Point,
-    /// How wide it is.
+    /// The width, in pixels.
     pub width: i64,
-    /// How high.
+    /// The height, in pixels.
     pub height: i64,
 }
 
-/// A drawing.
+/// The layout of a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Drawing {
-    /// How wide it is.
+    /// The total width, in pixels.
     pub width: i64,
-    /// How high.
+    /// The total height, in pixels.
     pub height: i64,
     /// The box of each process.
     pub boxes: Vec<ProcessBox>,
-    /// The line of each edge, from its first process to its second. Between two points it is a curve that begins and
-    /// ends sideways.
+    /// The line of each edge, from sender to receiver. Consecutive points are joined by a curve
+    /// with horizontal tangents at both ends.
     pub lines: Vec<Vec<Point>>,
 }
 
-/// Draws processes, each of which needs this width, and edges between them, by their numbers.
+/// Lays out processes with the given minimum `widths`. `edges` refer to processes by index.
 #[must_use]
 pub fn draw(widths: &[i64], edges: &[(usize, usize)]) -> Drawing {
     let mut layers = Layers::new(widths.len(), edges);
@@ -77,7 +77,8 @@ pub fn draw(widths: &[i64], edges: &[(usize, usize)]) -> Drawing {
             let (x, y) = (sides(from).1, middles[from]);
             return vec![Point { x, y: y - BOX_HEIGHT / 4 }, Point { x, y: y + BOX_HEIGHT / 4 }];
         }
-        // Backwards, it leaves on the left and arrives on the right; within a column both are on the right.
+        // A backward edge leaves on the left and arrives on the right. Within a column, both ends
+        // are on the right.
         let backwards = layers.layer_of[from] > layers.layer_of[to];
         let ahead = layers.layer_of[from] < layers.layer_of[to];
         let mut points = vec![at(from, if backwards { sides(from).0 } else { sides(from).1 })];
@@ -95,7 +96,7 @@ pub fn draw(widths: &[i64], edges: &[(usize, usize)]) -> Drawing {
     Drawing { width, height, boxes, lines }
 }
 
-/// From where to where each column goes.
+/// Returns the left and right x coordinates of each column.
 fn columns(layers: &Layers, widths: &[i64]) -> Vec<(i64, i64)> {
     let mut left = MARGIN;
     let column = |layer: &Vec<usize>| {

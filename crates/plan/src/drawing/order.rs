@@ -1,13 +1,14 @@
-//! The order within columns, so that few lines cross.
+//! Crossing minimization: orders the items within each column.
 
 use super::layers::Layers;
 
-/// How often all columns are looked at, to and fro.
+/// Number of sweeps over all columns, in alternating directions.
 const SWEEPS: usize = 16;
-/// Averages are told this finely.
+/// Fixed-point scale of the barycenters.
 const FINE: usize = 1 << 10;
 
-/// Sorts each column by where its neighbors are, again and again, and keeps the best.
+/// Repeatedly sorts each column by the barycenter of its items' neighbors, and keeps the order with
+/// the fewest crossings.
 pub(super) fn untangle(layers: &mut Layers) {
     let neighbors = layers.neighbors();
     let mut best = (crossings(layers), layers.layers.clone());
@@ -22,7 +23,7 @@ pub(super) fn untangle(layers: &mut Layers) {
                 let sum: usize = beside.iter().map(|it| places[*it] * FINE).sum();
                 sum.checked_div(beside.len()).unwrap_or(places[*item] * FINE)
             };
-            // Stable: what wants the same place keeps its order.
+            // The sort is stable, so items with equal barycenters keep their order.
             layers.layers[layer].sort_by_cached_key(wanted);
             for (place, item) in layers.layers[layer].iter().enumerate() {
                 places[*item] = place;
@@ -36,7 +37,7 @@ pub(super) fn untangle(layers: &mut Layers) {
     layers.layers = best.1;
 }
 
-/// The place of each item in its layer.
+/// Returns each item's position in its layer.
 fn places(layers: &Layers) -> Vec<usize> {
     let mut places = vec![0; layers.layer_of.len()];
     for layer in &layers.layers {
@@ -47,7 +48,7 @@ fn places(layers: &Layers) -> Vec<usize> {
     places
 }
 
-/// How many pairs of links cross.
+/// Counts the pairs of links that cross.
 fn crossings(layers: &Layers) -> usize {
     let places = places(layers);
     let mut links: Vec<_> = layers.links.clone();
@@ -62,7 +63,7 @@ fn crossings(layers: &Layers) -> usize {
         .sum()
 }
 
-/// How many pairs of these numbers, all below a limit, are in the wrong order: with a Fenwick tree of those before.
+/// Counts the inversions in `numbers`, which are all below `limit`, with a Fenwick tree.
 fn inversions(numbers: impl Iterator<Item = usize>, limit: usize) -> usize {
     let mut tree = vec![0_usize; limit + 1];
     let mut wrong = 0;

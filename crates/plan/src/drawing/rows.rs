@@ -1,21 +1,21 @@
-//! How far down each item is, so that lines are short and straight.
+//! Coordinate assignment: the y position of each item, chosen to keep lines short and straight.
 
 use super::{BOX_HEIGHT, MARGIN, layers::Layers};
 
-/// From the middle of a box to that of the next one, at least.
+/// Minimum distance between the centers of adjacent boxes.
 const ROW: i64 = 36;
-/// From a line to the next one.
+/// Minimum distance between adjacent lines.
 const LINE: i64 = 12;
-/// How often all columns are looked at, to and fro.
+/// Number of sweeps over all columns, in alternating directions.
 const SWEEPS: usize = 12;
 
-/// The middle of each item.
+/// Returns the y coordinate of each item's center.
 pub(super) fn middles(layers: &Layers) -> Vec<i64> {
     let [before, behind] = layers.neighbors();
     let mut middles = vec![0; layers.layer_of.len()];
     let distance = |one: usize, next: usize| match one.max(next) < layers.processes {
         true => ROW,
-        // Around a box there is a little more than its half.
+        // A line stays a little more than half a box's height away from the box's center.
         false if one.min(next) < layers.processes => BOX_HEIGHT / 2 + LINE,
         false => LINE,
     };
@@ -48,9 +48,10 @@ pub(super) fn middles(layers: &Layers) -> Vec<i64> {
     middles.into_iter().map(|middle| middle - highest + MARGIN + BOX_HEIGHT / 2).collect()
 }
 
-/// The ascending numbers that are nearest to these: neighbors in the wrong order get their average.
+/// Returns the nearest non-decreasing sequence (isotonic regression): adjacent values that are out
+/// of order are replaced by their mean.
 fn ascending(numbers: &[i64]) -> Vec<i64> {
-    // Blocks of equal numbers: their sum, and how many they are.
+    // Pooled blocks, as (sum, count).
     let mut blocks: Vec<(i64, i64)> = Vec::new();
     for number in numbers {
         let mut block = (*number, 1);

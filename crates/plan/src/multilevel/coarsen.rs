@@ -1,9 +1,9 @@
-//! Smaller and smaller graphs in which heavy edges are hidden.
+//! Coarsening: builds successively smaller graphs by contracting heavy edges.
 //!
-//! Vertices join the neighboring group to which they have the heaviest connection for its size;
-//! those without one join others that hang on the same neighbor, or that hang on nothing. A group
-//! never gets larger than a cap, so that balance stays possible, and a level at most 2.5 times
-//! smaller than the one before, so that groups grow evenly.
+//! Each vertex joins the neighboring group with the heaviest connection relative to its size.
+//! Unmatched vertices are merged with others that share their heaviest neighbor, or with other
+//! isolated vertices. Group sizes are capped so that balance stays possible, and each level shrinks
+//! by a factor of at most 2.5 so that groups grow evenly.
 //!
 //! Source of the rating: M. Holtgrewe, P. Sanders, C. Schulz, "Engineering a scalable high quality
 //! graph partitioner", IPDPS 2010 (weight over the product of the sizes).
@@ -14,28 +14,28 @@ use super::{
 };
 use crate::loads::WHOLE;
 
-/// The graphs from fine to coarse, without the one that they begin with.
+/// The coarsened graphs from fine to coarse, excluding the input graph.
 pub(super) struct Levels {
     levels: Vec<Level>,
 }
 
-/// A coarser graph, and the vertex of it that each vertex of the finer one is in.
+/// A coarser graph, and the mapping from the finer graph's vertices to its own.
 pub(super) struct Level {
     pub(super) graph: Graph,
     pub(super) groups: Vec<u32>,
 }
 
-/// What may be put together.
+/// The limits of coarsening.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Goal {
-    /// Stop at so many vertices.
+    /// The vertex count at which coarsening stops.
     pub(super) vertices: u32,
-    /// The most that a group may have of any resource.
+    /// The maximum load of a group, in any resource.
     pub(super) size_max: i64,
 }
 
 impl Goal {
-    /// To come down to some vertices, none much larger than the average of them.
+    /// Aims at `vertices` vertices, none larger than 1.5 times their average.
     pub(super) fn vertices(graph: &Graph, vertices: u32) -> Self {
         let largest_total = graph.totals().into_iter().max().unwrap_or(0);
         let size_max = largest_total / i64::from(vertices.max(1)) * 3 / 2;
@@ -44,8 +44,8 @@ impl Goal {
 }
 
 impl Levels {
-    /// Coarsens until the goal is reached or nothing much changes any more. Where parts are given,
-    /// no group crosses them.
+    /// Coarsens until the goal is reached or a level barely shrinks. If `parts` is given, no group
+    /// spans two parts.
     pub(super) fn of(graph: &Graph, parts: Option<&[u32]>, goal: Goal, draw: &mut Draw) -> Self {
         let mut levels: Vec<Level> = Vec::new();
         let mut parts = parts.map(<[u32]>::to_vec);
@@ -55,7 +55,7 @@ impl Levels {
                 break;
             }
             let (groups, count) = group(finest, parts.as_deref(), goal, draw);
-            // Less than a twentieth gone: not worth a level.
+            // A level that removes less than 5% of the vertices is not worth keeping.
             if u64::from(count) * 20 > u64::from(finest.len()) * 19 {
                 break;
             }
@@ -66,12 +66,12 @@ impl Levels {
         Self { levels }
     }
 
-    /// The coarsest graph.
     pub(super) fn coarsest<'a>(&'a self, finest: &'a Graph) -> &'a Graph {
         self.levels.last().map_or(finest, |level| &level.graph)
     }
 
-    /// From coarse to fine: the graph below each level, and the groups of its vertices.
+    /// Iterates from coarse to fine, yielding each level's finer graph and the group of each of its
+    /// vertices.
     pub(super) fn down<'a>(
         &'a self,
         finest: &'a Graph,
@@ -82,7 +82,7 @@ impl Levels {
         })
     }
 
-    /// The parts of the coarsest graph's vertices, when no group crosses a part.
+    /// Projects `parts` onto the coarsest graph. No group may span two parts.
     pub(super) fn parts_of_coarsest(&self, parts: &[u32]) -> Vec<u32> {
         self.levels.iter().fold(parts.to_vec(), |parts, level| {
             parts_of_groups(&parts, &level.groups, level.graph.len())
@@ -100,7 +100,7 @@ fn parts_of_groups(parts: &[u32], groups: &[u32], count: u32) -> Vec<u32> {
 
 const NOBODY: u32 = u32::MAX;
 
-/// One level's groups while they form. Each is known by the vertex that began it.
+/// The groups of one level while they are formed. Each is identified by its first vertex.
 struct Grouping<'a> {
     graph: &'a Graph,
     parts: Option<&'a [u32]>,
@@ -112,7 +112,8 @@ struct Grouping<'a> {
     sums: Sums,
 }
 
-/// The group of each vertex, counted from 0, and how many there are.
+/// Forms one level's groups. Returns the group of each vertex, numbered from 0, and the number of
+/// groups.
 fn group(graph: &Graph, parts: Option<&[u32]>, goal: Goal, draw: &mut Draw) -> (Vec<u32>, u32) {
     let count = graph.len();
     let loads = (0..count).flat_map(|vertex| graph.loads(vertex).iter().copied()).collect();
@@ -160,7 +161,7 @@ impl Grouping<'_> {
         self.count -= 1;
     }
 
-    /// Joins a vertex to the group to which it is connected best.
+    /// Adds a vertex to the neighboring group with the best rating.
     fn join_heaviest(&mut self, vertex: u32) {
         for &(neighbor, weight) in self.graph.neighbors(vertex) {
             self.sums.add(self.group[neighbor as usize], weight);
@@ -170,7 +171,7 @@ impl Grouping<'_> {
             if group == vertex || !self.fits(group, vertex) {
                 continue;
             }
-            // Below the average size, smaller makes no difference.
+            // Sizes below a quarter of the average all rate the same.
             let least = WHOLE / i64::from(self.graph.len()) / 4 + 1;
             let rating = (i128::from(weight) << 60) / i128::from(self.size(group).max(least));
             if best.is_none_or(|(best, other)| (rating, other) > (best, group)) {
@@ -183,8 +184,8 @@ impl Grouping<'_> {
         }
     }
 
-    /// Joins vertices that found nobody: those that hang on the same neighbor most, and those that
-    /// hang on nothing.
+    /// Merges unmatched vertices that share their heaviest neighbor (two-hop matching), and
+    /// isolated vertices.
     fn join_left_over(&mut self, order: &[u32], least: u32) {
         let mut waiting = vec![NOBODY; self.graph.len() as usize + 1];
         for &vertex in order {
@@ -201,7 +202,7 @@ impl Grouping<'_> {
                 NOBODY => waiting[place] = vertex,
                 group if self.fits(group, vertex) => {
                     self.join(group, vertex);
-                    // Pairs, but for those that hang on nothing.
+                    // Merge only pairs, except for isolated vertices.
                     if place < self.graph.len() as usize {
                         waiting[place] = NOBODY;
                     }

@@ -1,9 +1,9 @@
-//! Lots, drawn the same way on every machine.
+//! A pseudorandom number generator that gives the same sequence on every machine.
 //!
 //! Source: SplitMix64, G. Steele, D. Lea, C. Flood, "Fast splittable pseudorandom number
 //! generators", OOPSLA 2014.
 
-/// A sequence of lots that its seed decides.
+/// A deterministic, seeded pseudorandom number generator.
 #[derive(Debug, Clone)]
 pub(super) struct Draw(u64);
 
@@ -12,7 +12,7 @@ impl Draw {
         Self(seed)
     }
 
-    /// Lots of their own for a part of the work.
+    /// Forks an independent generator for a subtask.
     pub(super) fn split(&mut self) -> Self {
         Self(self.next())
     }
@@ -24,14 +24,14 @@ impl Draw {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `end`, which is not 0.
+    /// Returns a random number below `end`, which must not be 0.
     pub(super) fn below(&mut self, end: u32) -> u32 {
         // Lemire's multiplication; its bias of end / 2^32 does not matter here.
         let scaled = (self.next() >> 32) * u64::from(end);
         (scaled >> 32).try_into().unwrap_or(0)
     }
 
-    /// The numbers below `end` in random order.
+    /// Returns a random permutation of `0..end`.
     pub(super) fn order(&mut self, end: u32) -> Vec<u32> {
         let mut order: Vec<u32> = (0..end).collect();
         for last in (1..end).rev() {

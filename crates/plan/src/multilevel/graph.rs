@@ -1,14 +1,14 @@
-//! A network as the partitioner works on it: undirected, with loads on one scale.
+//! The partitioner's graph: undirected, with normalized loads.
 //!
-//! Invariants: every edge stands at both of its ends with the same weight; no edge joins a vertex
-//! to itself, no two join the same pair.
+//! Invariants: every edge is stored at both ends with the same weight; there are no self-loops and
+//! no parallel edges.
 
 use crate::{loads::Loads, view::NetworkView};
 
-/// What all edge weights add up to, at most.
+/// The maximum sum of all edge weights.
 const WEIGHT_MAX: u64 = 1 << 50;
 
-/// Vertices by number, in compressed rows.
+/// A weighted graph in compressed sparse row (CSR) form.
 #[derive(Debug, Clone)]
 pub(super) struct Graph {
     starts: Vec<usize>,
@@ -19,13 +19,14 @@ pub(super) struct Graph {
 }
 
 impl Graph {
-    /// The graph of a network.
+    /// Builds the graph of a network.
     pub(super) fn of(view: &NetworkView<'_>) -> Self {
         let Loads { of, resources } = Loads::of(view);
         Self::build(view.len(), resources, of, &pairs(view))
     }
 
-    /// From edges that stand once each, in any order; those of one pair are added up.
+    /// Builds a graph from edges that are each listed in one direction, in any order. Parallel
+    /// edges are summed.
     pub(super) fn build(
         count: u32,
         resources: usize,
@@ -55,38 +56,38 @@ impl Graph {
         Self { starts, neighbors, loads, resources, count }
     }
 
-    /// How many vertices there are.
+    /// Returns the number of vertices.
     pub(super) fn len(&self) -> u32 {
         self.count
     }
 
-    /// How many edges there are.
+    /// Returns the number of edges.
     pub(super) fn edges(&self) -> usize {
         self.neighbors.len() / 2
     }
 
-    /// How many resources there are, at least 1.
+    /// Returns the number of resources, at least 1.
     pub(super) fn resources(&self) -> usize {
         self.resources
     }
 
-    /// The neighbors of a vertex, by number, with the weights of the edges.
+    /// Returns the neighbors of a vertex, as (vertex, edge weight).
     pub(super) fn neighbors(&self, vertex: u32) -> &[(u32, i64)] {
         &self.neighbors[self.starts[vertex as usize]..self.starts[vertex as usize + 1]]
     }
 
-    /// The loads of a vertex, by resource.
+    /// Returns the loads of a vertex, by resource.
     pub(super) fn loads(&self, vertex: u32) -> &[i64] {
         let start = vertex as usize * self.resources;
         &self.loads[start..start + self.resources]
     }
 
-    /// The largest load of a vertex.
+    /// Returns the largest load of a vertex.
     pub(super) fn size(&self, vertex: u32) -> i64 {
         self.loads(vertex).iter().copied().max().unwrap_or(0)
     }
 
-    /// What all vertices have together, by resource.
+    /// Returns the total load of all vertices, by resource.
     pub(super) fn totals(&self) -> Vec<i64> {
         let mut totals = vec![0; self.resources];
         for loads in self.loads.chunks_exact(self.resources) {
@@ -95,8 +96,7 @@ impl Graph {
         totals
     }
 
-    /// The graph in which the vertices of each group are one. `groups` counts from 0 to below
-    /// `count`, without a gap.
+    /// Contracts each group into one vertex. `groups` must use every number in `0..count`.
     pub(super) fn contract(&self, groups: &[u32], count: u32) -> Self {
         let resources = self.resources;
         let mut loads = vec![0; count as usize * resources];
@@ -125,7 +125,7 @@ impl Graph {
         Self { starts, neighbors, loads, resources, count }
     }
 
-    /// The graph of some of the vertices, in their order, and the edges between them.
+    /// Returns the subgraph induced by `vertices`, numbered in their order.
     pub(super) fn part(&self, vertices: &[u32]) -> Self {
         const OUTSIDE: u32 = u32::MAX;
         let mut numbers = vec![OUTSIDE; self.count as usize];
@@ -148,8 +148,8 @@ impl Graph {
     }
 }
 
-/// The edges that carry something, once each, and their weights. Where none carries anything, all
-/// count alike.
+/// Returns the edges with traffic, once each, with their weights. If no edge has traffic, all get
+/// weight 1.
 fn pairs(view: &NetworkView<'_>) -> Vec<(u32, u32, i64)> {
     let total: u128 = view.edges().iter().map(|edge| u128::from(edge.rate)).sum();
     let mut shift = 0;
@@ -166,7 +166,7 @@ fn pairs(view: &NetworkView<'_>) -> Vec<(u32, u32, i64)> {
     pairs.filter(|(_, _, weight)| *weight > 0).collect()
 }
 
-/// Adds up what stands for the same pair in each row.
+/// Merges the parallel edges in each row by summing their weights.
 fn merge_rows(count: u32, starts: &[usize], rows: &[(u32, i64)]) -> (Vec<usize>, Vec<(u32, i64)>) {
     let mut merged = Vec::with_capacity(rows.len());
     let mut merged_starts = Vec::with_capacity(starts.len());
@@ -182,7 +182,7 @@ fn merge_rows(count: u32, starts: &[usize], rows: &[(u32, i64)]) -> (Vec<usize>,
     (merged_starts, merged)
 }
 
-/// Sums by number, of which few are in use at a time.
+/// A sparse accumulator: sums by index, of which few are nonzero at a time.
 pub(super) struct Sums {
     of: Vec<i64>,
     used: Vec<u32>,
@@ -193,7 +193,7 @@ impl Sums {
         Self { of: vec![0; count as usize], used: Vec::new() }
     }
 
-    /// Adds something positive.
+    /// Adds `weight`, which must be positive.
     pub(super) fn add(&mut self, number: u32, weight: i64) {
         let sum = &mut self.of[number as usize];
         if *sum == 0 {
@@ -202,12 +202,12 @@ impl Sums {
         *sum += weight;
     }
 
-    /// One sum.
+    /// Returns the sum at `number`.
     pub(super) fn of(&self, number: u32) -> i64 {
         self.of[number as usize]
     }
 
-    /// All sums, in the order in which their numbers were first added.
+    /// Iterates over the nonzero sums, in order of first insertion.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, i64)> {
         self.used.iter().map(|&number| (number, self.of[number as usize]))
     }
@@ -225,7 +225,7 @@ impl Sums {
     }
 }
 
-/// The members of groups, in order.
+/// The vertices of each group, in ascending order.
 struct Members {
     starts: Vec<usize>,
     members: Vec<u32>,

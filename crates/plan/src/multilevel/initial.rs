@@ -1,7 +1,7 @@
-//! Parts for a graph that has none: split in two, and each side again, as often as is needed.
+//! Initial partitioning by recursive bisection.
 //!
-//! A split is a small partitioning of its own: coarsened further, grown from a random vertex several
-//! times, the best one refined on the way back.
+//! Each bisection is itself multilevel: the graph is coarsened further, a side is grown from a
+//! random vertex several times, and the best result is refined during uncoarsening.
 //!
 //! Source of the growing: G. Karypis, V. Kumar, "A fast and high quality multilevel scheme for
 //! partitioning irregular graphs", SIAM J. Sci. Comput. 1998, section 3.2 (greedy graph growing).
@@ -18,26 +18,27 @@ use super::{
     repair::repair,
 };
 
-/// At how many vertices a split is grown.
+/// The vertex count to coarsen to before a bisection is grown.
 const GROWN_AT: u32 = 160;
-/// How often it is grown; the best one counts.
+/// Number of growing attempts. The best one is kept.
 const GROWN_TIMES: u32 = 12;
-/// How often a whole split is made, unless the graph has many edges; the best one counts.
+/// Number of attempts for each bisection, unless the graph has more than `SPLIT_EDGES` edges. The
+/// best one is kept.
 const SPLITS: u32 = 3;
 const SPLIT_EDGES: usize = 40_000;
-/// Every split may be off by this much at least, in parts per million.
+/// Minimum imbalance allowed in each bisection, in parts per million.
 const SLACK_MIN_PPM: i64 = 2_000;
 
 const EFFORT: Effort = Effort { rounds: 6, seeds: usize::MAX, patience: 120, worth: 1_000 };
 
-/// Some of the vertices, and the parts that they are to fill.
+/// A subset of the vertices, and the range of parts to divide it into.
 struct Task {
     vertices: Vec<u32>,
     first: u32,
     parts: u32,
 }
 
-/// Gives each vertex a part with the targets of `limits`.
+/// Assigns each vertex to a part, aiming at the targets of `limits`.
 pub(super) fn split_all(
     graph: &Graph,
     limits: &Limits,
@@ -65,7 +66,8 @@ pub(super) fn split_all(
     of
 }
 
-/// What the two sides of a split may have, so that the splits after it can keep the tolerance.
+/// Returns the load limits for the two sides of a bisection, leaving enough of the tolerance for
+/// later bisections.
 fn side_limits(
     part: &Graph,
     limits: &Limits,
@@ -78,7 +80,7 @@ fn side_limits(
     };
     let (target_left, target) = (sum(task.first, left), sum(task.first, task.parts));
     let load = part.totals().into_iter().max().unwrap_or(0);
-    // How many millionths the whole may still be off, spread over the splits that follow.
+    // The remaining tolerance in parts per million, to be divided among the bisections that follow.
     let above = PPM + i64::from(tolerance.above_ppm);
     let rest = ratio(ratio(target, above, PPM), PPM, load) - PPM;
     let depth = i64::from(task.parts.next_power_of_two().trailing_zeros());
@@ -88,7 +90,7 @@ fn side_limits(
     Limits::sides(targets, targets.map(|side| ratio(side, slack, PPM)))
 }
 
-/// The side of each vertex: the best of several splits.
+/// Returns the side of each vertex, from the best of several bisections.
 fn split(graph: &Graph, limits: &Limits, draw: &mut Draw) -> Vec<u32> {
     let tries = if graph.edges() > SPLIT_EDGES { 1 } else { SPLITS };
     let split = |_| split_once(graph, limits, &mut draw.split());
@@ -122,8 +124,8 @@ fn improve(sides: &mut Parts<'_>, draw: &mut Draw) {
     refine(sides, EFFORT, draw);
 }
 
-/// Side 0 grows from a random vertex, by the vertex that is connected to it best, until it has
-/// what it should have.
+/// Grows side 0 from a random vertex by adding the best connected vertex, until it reaches its
+/// target load.
 fn grow(graph: &Graph, limits: &Limits, draw: &mut Draw) -> Vec<u32> {
     let mut sides = Parts::new(graph, limits, vec![1; graph.len() as usize]);
     let resources = i64::try_from(graph.resources()).unwrap_or(i64::MAX);

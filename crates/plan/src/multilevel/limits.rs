@@ -1,42 +1,43 @@
-//! How much each part may have.
+//! The balance constraints: lower and upper load limits of each part.
 //!
-//! Invariant: `least <= target <= most`, for every part. All resources are on the same scale, so one
-//! number holds for all: none may be above `most`, and the largest should not be below `least`. Held to
-//! both, the standard deviation of the parts' loads is at most the root of the product of the two
-//! tolerances, as a share of their mean.
+//! Invariant: `least <= target <= most`, for every part. All resources have the same scale, so one
+//! limit applies to all: none may exceed `most`, and the largest should not be below `least`.
+//! Within both limits, the standard deviation of the parts' loads, relative to their mean, is at
+//! most the square root of the product of the two tolerances.
 
 use crate::{facts::COARSE_PPM, loads::targets};
 
-/// Shares in parts per million.
+/// 100%, in parts per million.
 pub(super) const PPM: i64 = 1_000_000;
 
-/// How far loads may be from their targets, in parts per million of them.
+/// How far loads may deviate from their targets, in parts per million of the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tolerance {
-    /// How far above.
+    /// The allowed deviation above the target.
     pub above_ppm: u32,
-    /// How far below.
+    /// The allowed deviation below the target.
     pub below_ppm: u32,
 }
 
 impl Default for Tolerance {
-    /// 5% above and 10% below: a deviation of 7.1% at most.
+    /// Allows 5% above and 10% below, which bounds the standard deviation at 7.1%.
     fn default() -> Self {
         Self { above_ppm: 50_000, below_ppm: 100_000 }
     }
 }
 
 impl Tolerance {
-    /// A fifth more, so that what was just balanced is not moved for the next small change. Of the
-    /// default: a deviation of 8.5% at most.
+    /// Widens the tolerance by 20% (hysteresis), so that a small change does not move what was just
+    /// balanced. For the default, this bounds the standard deviation at 8.5%.
     pub(super) fn widened(self) -> Self {
         let widened = |ppm: u32| ppm.saturating_add(ppm / 5);
         Self { above_ppm: widened(self.above_ppm), below_ppm: widened(self.below_ppm) }
     }
 
-    /// For coarse loads, of which some parts have these shares of their targets, in parts per
-    /// million: as far above the largest, but at least [`COARSE_PPM`], and as far below the smallest
-    /// as this is above and below the target; nowhere less than this.
+    /// Relaxes the tolerance for coarse-grained loads. The arguments are the smallest and largest
+    /// achieved loads, in parts per million of their targets. A bound that was violated is applied
+    /// relative to that load instead of the target, the upper one with at least [`COARSE_PPM`]. The
+    /// result is never tighter than this tolerance.
     pub(super) fn beyond(self, smallest: i64, largest: i64) -> Self {
         let above = i64::from(self.above_ppm.max(COARSE_PPM));
         let to_ppm = |share: i64| u32::try_from(share.max(0)).unwrap_or(u32::MAX);
@@ -51,7 +52,7 @@ impl Tolerance {
     }
 }
 
-/// What the parts may have, by part.
+/// The target, minimum and maximum load of each part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) target: Vec<i64>,
@@ -60,7 +61,8 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// For `count` parts of these shares; none: all alike.
+    /// Returns the limits of `count` parts with relative sizes `shares`. Empty shares mean equal
+    /// sizes.
     pub(super) fn of(count: u32, shares: &[u32], tolerance: Tolerance) -> Self {
         let target = targets(count, shares);
         let part = |target: i64, ppm: u32| mul_ppm(target, i64::from(ppm));
@@ -71,19 +73,19 @@ impl Limits {
         Self { target, least, most }
     }
 
-    /// The same, and one part more that is to have nothing.
+    /// Appends a part with all limits 0, the limbo that holds unassigned vertices.
     pub(super) fn with_limbo(&self) -> Self {
         let with = |of: &[i64]| of.iter().copied().chain([0]).collect();
         Self { target: with(&self.target), least: with(&self.least), most: with(&self.most) }
     }
 
-    /// Of two sides, none with less than nothing.
+    /// Returns the limits of a bisection, which has no lower bounds.
     pub(super) fn sides(target: [i64; 2], most: [i64; 2]) -> Self {
         Self { target: target.to_vec(), least: vec![0; 2], most: most.to_vec() }
     }
 }
 
-/// So many millionths of a load.
+/// Returns `ppm` parts per million of `load`.
 pub(super) fn mul_ppm(load: i64, ppm: i64) -> i64 {
     ratio(load, ppm, PPM)
 }

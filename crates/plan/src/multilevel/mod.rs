@@ -1,4 +1,4 @@
-//! The multilevel strategy: little traffic between partitions that are about equally loaded.
+//! The multilevel strategy: minimizes the edge cut between partitions of about equal load.
 //!
 //! ```text
 //! network -> graph -> coarser .. coarsest -> split in two, again and again
@@ -6,15 +6,15 @@
 //!              best of several <- finer, repaired and refined on every level
 //! ```
 //!
-//! Objective, in this order: loads within their limits, for every resource; little traffic between
-//! partitions. O(rounds * edges * log processes). Where single processes are too large for the
-//! limits, they are loosened around the balance that can be reached: the last bit of it is not worth
-//! any amount of traffic.
+//! Objectives, by priority: loads within their limits, for every resource; little traffic between
+//! partitions. O(rounds * edges * log processes). If single processes are too large for the limits,
+//! the limits are relaxed around the achievable balance, because the last bit of balance is not
+//! worth an arbitrary amount of traffic.
 //!
-//! A network that has partitions already keeps them: see `replan`. One with processes that must not meet
-//! gets them apart afterwards: see `rules`.
+//! A network that already has partitions is repartitioned incrementally: see `replan`. Conflicting
+//! processes are separated afterwards: see `rules`.
 //!
-//! Invariants: the same network, count and seed give the same answer on every machine; integers
+//! Invariants: the same network, count and seed give the same result on every machine; integers
 //! only; no partition is empty.
 //!
 //! Sources: G. Karypis, V. Kumar, "Multilevel k-way partitioning scheme for irregular graphs", JPDC
@@ -48,29 +48,30 @@ use self::{
 use crate::facts::COARSE_PPM;
 use crate::strategy::{BalanceStrategy, PartitionRequest, StrategyFailure};
 
-/// See the module.
+/// The default strategy: a multilevel graph partitioner that balances loads, then minimizes the
+/// traffic between partitions.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Multilevel {
     tolerance: Tolerance,
 }
 
-/// At how many vertices the first partition is made, at least, and for each part.
+/// Size of the coarsest graph for the initial partitioning: a minimum, and vertices per part.
 const COARSEST_MIN: u32 = 3_000;
 const COARSEST_PER_PART: u32 = 40;
 
-/// Smaller networks are partitioned several times, and the best one counts.
+/// Smaller networks are partitioned several times, and the best result is kept.
 const TRIES_MAX: u32 = 6;
 const TRIED_VERTICES: u32 = 20_000;
-/// With how many vertices searches begin: at first, and each time that a network is gone through
-/// once more within its parts. Networks with many processes or edges do that only once.
+/// Number of seed vertices per local search: in the first pass, and in each V-cycle (re-coarsening
+/// within the current parts). Networks with many processes or edges get only one V-cycle.
 const SEEDS: usize = 16;
 const CYCLES: [usize; 6] = [SEEDS, SEEDS, SEEDS, SEEDS, 1, 1];
 const CYCLED_EDGES: usize = 60_000;
-/// Down to how many vertices, at least, and for each part.
+/// Size of the coarsest graph in a V-cycle: a minimum, and vertices per part.
 const CYCLED_MIN: u32 = 600;
 const CYCLED_PER_PART: u32 = 20;
 
-/// Searches are fewer and shorter on larger graphs.
+/// Returns the refinement effort. Larger graphs get fewer and shorter searches.
 fn effort(graph: &Graph) -> Effort {
     match graph.edges() {
         0..60_000 => Effort { rounds: 8, seeds: SEEDS, patience: 30, worth: 1_000 },
@@ -80,10 +81,10 @@ fn effort(graph: &Graph) -> Effort {
 }
 
 impl Multilevel {
-    /// The name it is registered under.
+    /// The strategy's name in the registry.
     pub const NAME: &'static str = "multilevel";
 
-    /// One that keeps loads closer to or further from their targets.
+    /// Creates the strategy with a custom load tolerance.
     #[must_use]
     pub fn with_tolerance(tolerance: Tolerance) -> Self {
         Self { tolerance }
@@ -120,7 +121,7 @@ fn nothing() -> StrategyFailure {
 }
 
 impl Multilevel {
-    /// A network that has no partitions yet.
+    /// Partitions a network from scratch.
     fn fresh(
         &self,
         graph: &Graph,
@@ -137,7 +138,7 @@ impl Multilevel {
         Ok(if better { loose } else { strict }.into_of())
     }
 
-    /// The best of several tries.
+    /// Returns the best of several attempts, improved by perturbation.
     fn best<'a>(&self, graph: &'a Graph, limits: &'a Limits, draw: &mut Draw) -> Option<Parts<'a>> {
         let tries = (TRIED_VERTICES / graph.len()).clamp(1, TRIES_MAX);
         let tries = (0..tries).map(|_| {
@@ -172,9 +173,9 @@ impl Multilevel {
         Parts::new(graph, limits, of)
     }
 
-    /// Where single processes are so large that loads cannot be kept within their limits: a
-    /// strategy that tolerates as much beyond the balance that was reached as this one does beyond
-    /// a perfect one. None where loads are within their limits or processes are small.
+    /// Returns a strategy with a relaxed tolerance if single processes are too large for the
+    /// limits. It tolerates as much beyond the achieved balance as this one does beyond a perfect
+    /// one. `None` if loads are within their limits or processes are small.
     fn loosened(&self, best: &Parts<'_>) -> Option<Self> {
         if best.excess() == 0 || best.graph.len() >= TRIED_VERTICES {
             return None;
@@ -188,7 +189,8 @@ impl Multilevel {
         let mean = (0..best.count()).map(|part| best.load(part)).sum::<i64>();
         let mean = mean / i64::from(best.count());
         let coarse = largest.iter().any(|size| *size > mul_ppm(mean, COARSE_PPM.into()));
-        // A process that is beyond the limit by itself says nothing about the others.
+        // Skip parts with a process that alone exceeds the limit: they say nothing about the other
+        // parts.
         let counts = (0..).zip(&largest);
         let counts = counts.filter(|(part, size)| **size <= limits.most[*part as usize]);
         let share = |part| ratio(best.load(part), PPM, limits.target[part as usize]);
@@ -220,7 +222,7 @@ fn uncoarsen(
     of
 }
 
-/// Gives every empty part the lightest vertex of the part that has the most.
+/// Fills each empty part with the lightest vertex of the part that has the most vertices.
 fn fill_empty(parts: &mut Parts<'_>) {
     for part in 0..parts.count() {
         if parts.members(part) > 0 {

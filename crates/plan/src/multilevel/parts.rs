@@ -1,6 +1,6 @@
-//! Which part each vertex is in, and what that means for loads.
+//! A mutable assignment of vertices to parts, with each part's loads.
 //!
-//! Invariant: the loads are those of the vertices, whatever was moved.
+//! Invariant: after any moves, a part's loads equal the sum of its vertices' loads.
 
 use std::cmp::Reverse;
 
@@ -10,10 +10,11 @@ use super::{
 };
 use crate::{tags::PartitionTags, view::NetworkView};
 
-/// Vertices with more edges than this, or than there are parts, have their connections kept.
+/// A vertex with more edges than this, or than there are parts, is a hub: its edge weight to each
+/// part is cached.
 pub(super) const HUB_DEGREE: usize = 48;
 
-/// Vertices in parts.
+/// An assignment of vertices to parts.
 #[derive(Debug, Clone)]
 pub(super) struct Parts<'a> {
     pub(super) graph: &'a Graph,
@@ -22,19 +23,18 @@ pub(super) struct Parts<'a> {
     loads: Vec<i64>,
     members: Vec<u32>,
     hubs: Hubs,
-    /// None: everybody may be anywhere.
+    /// The conflict constraints. `None` if any vertex may be in any part.
     rules: Option<Rules<'a>>,
 }
 
-/// Who must not meet.
+/// The tags that keep conflicting vertices in different parts.
 #[derive(Debug, Clone)]
 struct Rules<'a> {
     view: &'a NetworkView<'a>,
     held: PartitionTags,
 }
 
-/// What vertices with many edges have to each part, so that nobody needs to go through their
-/// neighbors again and again.
+/// The cached edge weight from each hub to each part, which avoids rescanning its neighbors.
 #[derive(Debug, Clone, Default)]
 struct Hubs {
     /// The row of each vertex; empty when there are no hubs.
@@ -69,7 +69,7 @@ impl Hubs {
         Some(&self.rows[row * parts..(row + 1) * parts])
     }
 
-    /// A vertex moves; its neighbors' rows follow.
+    /// Updates the rows of a moved vertex's neighbors.
     fn follow(&mut self, graph: &Graph, vertex: u32, from: u32, to: u32, parts: usize) {
         if self.row_of.is_empty() {
             return;
@@ -85,23 +85,23 @@ impl Hubs {
     }
 }
 
-/// A way to move a vertex.
+/// A candidate move of a vertex.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Move {
-    /// The part to move it to.
+    /// The target part.
     pub(super) to: u32,
-    /// By how much the cut gets smaller.
+    /// The reduction of the cut.
     pub(super) gain: i64,
-    /// By how much loads get further beyond their limits; negative: less so.
+    /// The change in excess load beyond the limits. Negative is an improvement.
     pub(super) excess: i64,
 }
 
-/// What it does to a part to get some load.
+/// The effect of adding load to a part.
 enum LoadEffect {
     Harmless,
-    /// A load gets beyond its limit, or further beyond.
+    /// A load exceeds its limit, or exceeds it further.
     Harmful,
-    /// It has too little so far.
+    /// The part is below its minimum, so the effect must be computed.
     Depends,
 }
 
@@ -124,7 +124,8 @@ impl<'a> Parts<'a> {
         parts
     }
 
-    /// From now on [`Parts::may`] forbids what the network forbids. Nobody meets whom it must not meet.
+    /// Makes [`Parts::may`] enforce the network's conflict constraints. The current assignment must
+    /// satisfy them.
     pub(super) fn keeping(mut self, view: &'a NetworkView<'a>) -> Self {
         if view.has_conflicts() {
             let mut held = PartitionTags::default();
@@ -134,12 +135,12 @@ impl<'a> Parts<'a> {
         self
     }
 
-    /// Whether a vertex may move to a part.
+    /// Returns whether the conflict constraints let a vertex move to a part.
     pub(super) fn may(&self, vertex: u32, to: u32) -> bool {
         self.rules.as_ref().is_none_or(|rules| rules.held.fits(rules.view.tags(vertex), to))
     }
 
-    /// How many parts there are.
+    /// Returns the number of parts.
     pub(super) fn count(&self) -> u32 {
         u32::try_from(self.limits.target.len()).unwrap_or(u32::MAX)
     }
@@ -148,12 +149,12 @@ impl<'a> Parts<'a> {
         self.limits
     }
 
-    /// The part of a vertex.
+    /// Returns the part of a vertex.
     pub(super) fn of(&self, vertex: u32) -> u32 {
         self.of[vertex as usize]
     }
 
-    /// How many vertices a part has.
+    /// Returns the number of vertices in a part.
     pub(super) fn members(&self, part: u32) -> u32 {
         self.members[part as usize]
     }
@@ -162,18 +163,18 @@ impl<'a> Parts<'a> {
         self.of
     }
 
-    /// The loads of a part, by resource.
+    /// Returns the loads of a part, by resource.
     pub(super) fn loads(&self, part: u32) -> &[i64] {
         let start = part as usize * self.graph.resources();
         &self.loads[start..start + self.graph.resources()]
     }
 
-    /// The largest load of a part.
+    /// Returns the largest load of a part.
     pub(super) fn load(&self, part: u32) -> i64 {
         self.loads(part).iter().copied().max().unwrap_or(0)
     }
 
-    /// What the edges between parts weigh.
+    /// Returns the edge cut: the total weight of the edges between parts.
     pub(super) fn cut(&self) -> i64 {
         let cut_of = |vertex| {
             let away = self.graph.neighbors(vertex).iter();
@@ -183,12 +184,12 @@ impl<'a> Parts<'a> {
         (0..self.graph.len()).map(cut_of).sum::<i64>() / 2
     }
 
-    /// By how much all loads together are beyond their limits.
+    /// Returns the total amount by which loads violate their limits.
     pub(super) fn excess(&self) -> i64 {
         (0..self.count()).map(|part| self.excess_of(part, self.loads(part).iter().copied())).sum()
     }
 
-    /// By how much one part's loads are beyond its limits.
+    /// Returns the amount by which one part's loads violate its limits.
     pub(super) fn excess_at(&self, part: u32) -> i64 {
         self.excess_of(part, self.loads(part).iter().copied())
     }
@@ -203,13 +204,13 @@ impl<'a> Parts<'a> {
         above + (least - largest).max(0)
     }
 
-    /// Whether any neighbor of a vertex is in another part.
+    /// Returns whether any neighbor of a vertex is in another part.
     pub(super) fn is_on_border(&self, vertex: u32) -> bool {
         let part = self.of(vertex);
         self.graph.neighbors(vertex).iter().any(|(other, _)| self.of(*other) != part)
     }
 
-    /// By how much loads get further beyond limits when a vertex moves.
+    /// Returns the change in excess if `vertex` moved to `to`.
     pub(super) fn excess_of_move(&self, vertex: u32, to: u32) -> i64 {
         let (from, moved) = (self.of(vertex), self.graph.loads(vertex));
         let (left, joined) = (self.loads(from), self.loads(to));
@@ -219,9 +220,8 @@ impl<'a> Parts<'a> {
             - self.excess_at(to)
     }
 
-    /// The best move of a vertex to a part that it has neighbors in, of those after which loads are
-    /// no further beyond limits than before. Of equals, to the part that is further below its
-    /// target, then to the lower.
+    /// Returns the best move of a vertex to an adjacent part that does not increase the excess.
+    /// Ties go to the part that is further below its target, then to the lower number.
     pub(super) fn best_move(&self, vertex: u32, sums: &mut Sums) -> Option<Move> {
         let from = self.of(vertex);
         if self.members(from) == 1 {
@@ -237,7 +237,7 @@ impl<'a> Parts<'a> {
         best
     }
 
-    /// The best move of those to parts with their connections.
+    /// Returns the best move among the `connected` parts, given as (part, edge weight).
     fn best_of(
         &self,
         vertex: u32,
@@ -269,7 +269,7 @@ impl<'a> Parts<'a> {
         best.map(|(found, _)| found)
     }
 
-    /// Whether a part that loses some load has been and stays within its limits.
+    /// Returns whether a part is within its limits both before and after losing `loads`.
     #[inline]
     fn may_leave(&self, part: u32, loads: &[i64]) -> bool {
         let (least, most) = (self.limits.least[part as usize], self.limits.most[part as usize]);
@@ -283,7 +283,7 @@ impl<'a> Parts<'a> {
         rest >= least
     }
 
-    /// What it does to a part to get some load.
+    /// Classifies the effect of adding `loads` to a part.
     #[inline]
     fn joining(&self, part: u32, loads: &[i64]) -> LoadEffect {
         let (least, most) = (self.limits.least[part as usize], self.limits.most[part as usize]);
@@ -299,7 +299,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Adds up what a vertex's edges to each part weigh.
+    /// Adds the vertex's edge weight to each part into `sums`.
     pub(super) fn sum_connections(&self, vertex: u32, sums: &mut Sums) {
         if let Some(row) = self.hubs.row(vertex, self.members.len()) {
             for (part, &weight) in (0..).zip(row).filter(|(_, weight)| **weight > 0) {
@@ -312,7 +312,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// What a vertex's edges to its own part and to another weigh.
+    /// Returns a vertex's edge weight to its own part and to `to`.
     pub(super) fn connections(&self, vertex: u32, to: u32) -> (i64, i64) {
         let (from, mut inside, mut outside) = (self.of(vertex), 0, 0);
         if let Some(row) = self.hubs.row(vertex, self.members.len()) {

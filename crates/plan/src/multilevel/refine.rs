@@ -1,8 +1,8 @@
-//! Moves vertices at the border of parts to where they are better connected.
+//! Refinement: moves boundary vertices to the parts that they are better connected to.
 //!
-//! Many small searches: each begins with a few vertices, moves the best one though the cut gets larger,
-//! goes on with its neighbors, and keeps the best of what it came through. A vertex that a search has
-//! moved rests until the next round.
+//! Runs many localized searches. Each starts from a few vertices, makes the best move even if the
+//! cut grows, continues with that vertex's neighbors, and rolls back to the best state seen. A
+//! moved vertex is locked until the next round.
 //!
 //! Sources: C. Fiduccia, R. Mattheyses, "A linear-time heuristic for improving network partitions",
 //! DAC 1982; P. Sanders, C. Schulz, "Engineering multilevel graph partitioning algorithms", ESA 2011
@@ -12,25 +12,25 @@ use std::collections::BinaryHeap;
 
 use super::{draw::Draw, graph::Sums, parts::Parts};
 
-/// How thorough to be.
+/// Bounds on the work of refinement.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Effort {
-    /// The most rounds.
+    /// The maximum number of rounds.
     pub(super) rounds: u32,
-    /// With how many vertices a search begins.
+    /// The number of vertices that each search starts from.
     pub(super) seeds: usize,
-    /// After how many moves without an improvement a search ends.
+    /// The number of moves without improvement after which a search ends.
     pub(super) patience: usize,
-    /// A round must make the cut smaller by one part in so many, or it is the last.
+    /// Refinement ends after a round that reduces the cut by less than `1 / worth`.
     pub(super) worth: i64,
 }
 
-/// Improves until a round is not worth it, or the rounds are over.
+/// Refines until a round gains too little or the round limit is reached.
 pub(super) fn refine(parts: &mut Parts<'_>, effort: Effort, draw: &mut Draw) {
     refine_some(parts, effort, draw, |_| true);
 }
 
-/// Improves by moving some of the vertices only.
+/// Like `refine`, but moves only the vertices that `may_move` allows.
 pub(super) fn refine_some(
     parts: &mut Parts<'_>,
     effort: Effort,
@@ -55,8 +55,8 @@ pub(super) fn refine_some(
 struct Search<'a, 'g> {
     parts: &'a mut Parts<'g>,
     sums: Sums,
-    /// The gain with which a vertex waits; only that entry of the heap counts. It may be less by now:
-    /// that shows when it is its turn.
+    /// The gain with which each vertex is queued; heap entries with another gain are stale. The
+    /// true gain may have dropped, which is detected when the vertex is popped.
     waiting: Vec<i64>,
     rests: Vec<bool>,
     heap: BinaryHeap<(i64, u32)>,
@@ -65,8 +65,8 @@ struct Search<'a, 'g> {
 
 const NOT_WAITING: i64 = i64::MIN;
 
-/// A search does not go on to the neighbors of vertices that have more than this: it ends long
-/// before their turn.
+/// A search does not expand from a vertex with more neighbors than this, since it would end long
+/// before reaching them.
 const SPREADING_DEGREE: usize = 100;
 
 impl<'a, 'g> Search<'a, 'g> {
@@ -82,8 +82,8 @@ impl<'a, 'g> Search<'a, 'g> {
         }
     }
 
-    /// One search after the other until every vertex at a border was in one. Gives by how much the
-    /// cut got smaller.
+    /// Runs searches until every boundary vertex has been part of one. Returns the reduction of the
+    /// cut.
     fn round(&mut self, effort: Effort, draw: &mut Draw, may_move: &impl Fn(u32) -> bool) -> i64 {
         for (vertex, rests) in (0..).zip(&mut self.rests) {
             *rests = !may_move(vertex);
@@ -117,7 +117,7 @@ impl<'a, 'g> Search<'a, 'g> {
             self.moves.push((vertex, from));
             gained += found.gain;
             excess += found.excess;
-            // What is as good counts as well: borders drift until they find a shorter way.
+            // Accept ties too, so that boundaries can drift until they find a smaller cut.
             if (-excess, gained) >= best {
                 best = (-excess, gained);
                 kept = self.moves.len();
@@ -138,15 +138,14 @@ impl<'a, 'g> Search<'a, 'g> {
         best.1
     }
 
-    /// The neighbors of a vertex that was moved may gain more than they wait with, or wait for the
-    /// first time.
+    /// Raises the queued gains of a moved vertex's neighbors, or queues them for the first time.
     fn touch_neighbors(&mut self, vertex: u32, from: u32) {
         let (graph, to) = (self.parts.graph, self.parts.of(vertex));
         let neighbors = graph.neighbors(vertex);
         let spreads = neighbors.len() <= SPREADING_DEGREE;
         for &(neighbor, weight) in neighbors {
             let (part, gain) = (self.parts.of(neighbor), self.waiting[neighbor as usize]);
-            // Those in the part that it moved to gain less than before.
+            // Neighbors in the target part only lose gain.
             if part == to || self.rests[neighbor as usize] {
                 continue;
             }
@@ -159,7 +158,7 @@ impl<'a, 'g> Search<'a, 'g> {
         }
     }
 
-    /// Lets a vertex wait with what it would gain, if it may move anywhere.
+    /// Queues a vertex with the gain of its best move, if it has one.
     fn consider(&mut self, vertex: u32) {
         match self.parts.best_move(vertex, &mut self.sums) {
             Some(found) if self.waiting[vertex as usize] != found.gain => {

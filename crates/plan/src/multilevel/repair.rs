@@ -1,10 +1,11 @@
-//! Brings loads back within their limits, at the smallest loss for what it brings.
+//! Rebalancing: brings loads back within their limits, with the least cut increase per unit of
+//! excess removed.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 use super::{graph::Sums, parts::Parts};
 
-/// The most times that all vertices are looked at.
+/// Maximum number of passes over all vertices.
 const ROUNDS: u32 = 6;
 
 /// Moves vertices until no load is beyond its limits, or no single move helps.
@@ -21,7 +22,8 @@ pub(super) fn repair(parts: &mut Parts<'_>) {
     }
 }
 
-/// A move that helps: what it loses for how much it brings, and where to.
+/// A move that reduces the excess: its cut increase per unit of excess removed, and its target
+/// part.
 type Help = (i128, u32);
 
 fn round(parts: &mut Parts<'_>, mut excess: i64) {
@@ -46,8 +48,8 @@ fn round(parts: &mut Parts<'_>, mut excess: i64) {
     }
 }
 
-/// The cheapest move of a vertex that brings loads closer to their limits: to a part next to it, or
-/// to the one with the most room.
+/// Returns the cheapest move of a vertex that reduces the excess: to an adjacent part, or to the
+/// part that is furthest below its target.
 fn help(parts: &Parts<'_>, vertex: u32, sums: &mut Sums) -> Option<Help> {
     let from = parts.of(vertex);
     if parts.members(from) == 1 {

@@ -1,11 +1,11 @@
-//! Another plan for a network that has one: what is somewhere stays there, if it can.
+//! Incremental repartitioning: processes stay in their current partitions where possible.
 //!
 //! ```text
 //! who is nowhere -> limbo, a part that must have nothing -> repaired -> refined, who moved only
 //! ```
 //!
-//! Invariants: no process that has a partition moves unless a load is beyond its limits, which are
-//! wider here, it must not meet others any more, or a partition would be empty.
+//! Invariant: an assigned process moves only if a load violates its limits (which are wider here),
+//! it now conflicts with another process, or a partition would be empty.
 
 use super::{
     draw::Draw,
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{seating::NoPlace, view::NetworkView};
 
-/// Gives each vertex a part, beginning with where it is.
+/// Assigns each vertex to a part, starting from the `current` assignment.
 pub(super) fn replan(
     graph: &Graph,
     limits: &Limits,
@@ -46,7 +46,8 @@ pub(super) fn replan(
     Ok(parts.into_of())
 }
 
-/// Who has no part yet, because nothing had room or it counts for nothing, gets the best one.
+/// Assigns the vertices that are still in limbo, because no part had capacity or they have no load,
+/// to their best part.
 fn leave_limbo(parts: &mut Parts<'_>, limbo: u32) {
     for vertex in 0..parts.graph.len() {
         if parts.of(vertex) != limbo {

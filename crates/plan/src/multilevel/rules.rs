@@ -1,8 +1,9 @@
-//! Takes processes apart that must not meet.
+//! Enforces the conflict constraints (labels and anti-affinity) on a partitioning.
 //!
-//! Parts are made without a look at that. Then who must leave moves to where it is connected best, and
-//! the parts are refined with moves that keep the rules. Parts whose processes require different values
-//! of a label are first claimed for one of them: so many for each value as its processes fill.
+//! Parts are first computed without the constraints. Conflicting vertices then move to the part
+//! that they are best connected to, and the parts are refined with moves that respect the
+//! constraints. If processes require different values of a label, each part is first claimed for
+//! one value: as many parts per value as its processes fill.
 
 use std::{
     cmp::Reverse,
@@ -19,7 +20,7 @@ use crate::{
     view::NetworkView,
 };
 
-/// Changes a partition of the graph so that it keeps the rules.
+/// Repairs a partitioning so that it satisfies the conflict constraints.
 pub(super) fn keep(
     graph: &Graph,
     limits: &Limits,
@@ -36,8 +37,8 @@ pub(super) fn keep(
     Ok(parts.into_of())
 }
 
-/// Finds parts for those that must not meet; they stay where they are, if they can. Who has no part
-/// and no conflicts is in limbo, the part after all others.
+/// Assigns parts to the vertices with conflicts, keeping them in their `homes` where possible.
+/// Unassigned vertices without conflicts go to limbo, the part after the last.
 pub(super) fn settle(
     graph: &Graph,
     limits: &Limits,
@@ -75,8 +76,8 @@ impl Seats for PartSeats<'_> {
 
 type Rank = (bool, i64, i64, Reverse<u32>);
 
-/// How good a part is for a vertex that has none: it goes where it is connected best, if there is room,
-/// and among equals where there is most room.
+/// Ranks a part for an unassigned vertex: the best connected part with enough capacity wins, and
+/// ties go to the most free capacity.
 pub(super) fn rank(parts: &Parts<'_>, vertex: u32, part: u32) -> Rank {
     let room = parts.limits().target[part as usize] - parts.load(part);
     let (_, connection) = parts.connections(vertex, part);
@@ -84,7 +85,7 @@ pub(super) fn rank(parts: &Parts<'_>, vertex: u32, part: u32) -> Rank {
     (fits, if fits { connection } else { 0 }, room, Reverse(part))
 }
 
-/// For which value of a label each part is.
+/// Returns the label values that each part is claimed for.
 fn claims(
     graph: &Graph,
     limits: &Limits,
@@ -100,7 +101,8 @@ fn claims(
     claims
 }
 
-/// The values that have most in a part get it, as long as enough are left for the others.
+/// Claims parts for the values of one label. A part goes to the value with the most load in it, as
+/// long as enough parts remain for the other values.
 fn claim(
     graph: &Graph,
     limits: &Limits,
@@ -141,7 +143,8 @@ fn claim(
     }
 }
 
-/// How many parts the vertices of each tag fill: 1 at least, and not more together than there are.
+/// Returns how many parts the vertices of each tag fill: at least 1 each, and in total no more than
+/// exist.
 fn parts_needed(totals: BTreeMap<Tag, i64>, limits: &Limits) -> BTreeMap<Tag, usize> {
     let count = limits.target.len();
     let whole: i64 = limits.target.iter().sum();

@@ -1,24 +1,24 @@
-//! Small graphs once more, from a little beside the best that was found.
+//! Iterated local search for small graphs: perturbs the best result and refines it again.
 //!
-//! Some vertices are thrown into random parts, and what comes of it after repair and refinement
-//! counts when it is no worse. This finds what single moves do not: exchanges of several large
-//! vertices between parts that have no room.
+//! Some vertices are moved to random parts, and the result of repair and refinement is kept if it
+//! is no worse. This finds what single moves cannot: swaps of several large vertices between full
+//! parts.
 //!
 //! Source: H. Lourenço, O. Martin, T. Stützle, "Iterated local search", Handbook of Metaheuristics,
 //! 2003.
 
 use super::{draw::Draw, effort, fill_empty, parts::Parts, refine::refine, repair::repair};
 
-/// Up to how many vertices a graph is small.
+/// Maximum number of vertices of a graph that is perturbed.
 const SHAKEN_VERTICES: u32 = 2_000;
-/// How often it is shaken: at most, and in relation to what each time costs.
+/// Bounds on the number of perturbations: an absolute maximum, and a budget for their total cost.
 const TIMES_MAX: usize = 300;
 const COST_MAX: usize = 200_000;
 const COST_PER_PART: usize = 8;
-/// One vertex in so many is thrown, at most, and two more.
+/// A perturbation moves at most `1 / THROWN_SHARE` of the vertices, plus two.
 const THROWN_SHARE: u32 = 10;
 
-/// Tries to get better; never gets worse.
+/// Tries to improve `best` by perturbation. Never makes it worse.
 pub(super) fn shake(best: &mut Parts<'_>, draw: &mut Draw) {
     let count = best.graph.len();
     if count > SHAKEN_VERTICES {
@@ -39,7 +39,7 @@ pub(super) fn shake(best: &mut Parts<'_>, draw: &mut Draw) {
     }
 }
 
-/// Throws some vertices into random parts. No part gets empty.
+/// Moves some vertices to random parts, without emptying any part.
 fn throw(parts: &mut Parts<'_>, draw: &mut Draw) {
     let count = parts.graph.len();
     for _ in 0..2 + draw.below((count / THROWN_SHARE).max(1)) {

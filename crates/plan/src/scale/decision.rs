@@ -1,41 +1,41 @@
-//! What was decided about a process and why, for programs and for people.
+//! Scaling decisions and their reasons, both structured and as text.
 
 use std::fmt;
 
 use quorate_core::Name;
 
-/// How many instances of a process there should be. Its text is a line for a person.
+/// The scaling decision for one process. `Display` renders it as one human-readable line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScaleDecision {
     /// The process.
     pub process: Name,
-    /// How many instances run now.
+    /// The current number of instances.
     pub parallelism: u32,
-    /// How many there should be by the rule, within the bounds of the process. As many as run now, within
-    /// the bounds, when nothing was observed.
+    /// The rule's recommendation, clamped to the process's bounds. Without observations, the
+    /// current parallelism, also clamped.
     pub recommended: u32,
-    /// How many there should be now.
+    /// The number of instances to run now, after all limits.
     pub wanted: u32,
-    /// What the rule found.
+    /// The rule's assessment of the load.
     pub finding: Finding,
-    /// Why another rule than the policy's was used.
+    /// Why a rule other than the policy's was used, if one was.
     pub fallback: Option<Fallback>,
-    /// What changed the rule's answer, in the order in which it was changed.
+    /// The limits that changed the rule's result, in the order applied.
     pub limits: Vec<Limit>,
-    /// The rates from which it follows. None: it follows from load alone.
+    /// The measured rates behind the decision. `None` if it is based on load alone.
     pub rates: Option<MeasuredRates>,
 }
 
-/// What was measured of a process, in messages per 1,000 seconds.
+/// The measured rates of a process, in messages per 1,000 seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MeasuredRates {
-    /// What comes, or would come if everything before it kept up.
+    /// The input rate that the process would see if everything upstream kept up.
     pub offered: u64,
-    /// What an instance handles while it is busy.
+    /// The true processing rate: what one instance handles while it is busy.
     pub of_instance: u64,
 }
 
-/// What a rule found. Loads are in parts per million of capacity.
+/// A scaling rule's assessment of a process. Loads are in parts per million of capacity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Finding {
@@ -46,30 +46,30 @@ pub enum Finding {
         /// The target.
         target_ppm: u32,
     },
-    /// Half as many are enough.
+    /// The load is below half of the target, so half as many instances suffice.
     BelowHalf {
         /// The mean load.
         load_ppm: u64,
         /// The target.
         target_ppm: u32,
     },
-    /// Between half of the target and the target.
+    /// The load is between half of the target and the target.
     OnTarget {
         /// The mean load.
         load_ppm: u64,
         /// The target.
         target_ppm: u32,
     },
-    /// Beyond a bound by so little that nothing is changed.
+    /// The load is beyond a threshold but within the tolerance, so nothing changes.
     WithinTolerance {
-        /// The mean load, or that at the rate offered.
+        /// The mean load, or the load at the offered rate.
         load_ppm: u64,
         /// The target.
         target_ppm: u32,
     },
-    /// How many are needed follows from the rate that is offered and the rate of an instance.
+    /// The parallelism was computed from the offered rate and the rate of one instance.
     Rate {
-        /// The load that the present instances would have if they could process what is offered.
+        /// The load that the current instances would need in order to process the offered rate.
         load_ppm: u64,
         /// The target.
         target_ppm: u32,
@@ -82,46 +82,48 @@ pub enum Finding {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fallback {
-    /// It is on a cycle, and the policy says so.
+    /// The process is on a cycle, and the policy falls back for cycles.
     OnCycle,
-    /// Its cycle sends itself as much as it processes, so what leaves it does not tell what enters.
+    /// The process's cycle sends itself as much as it processes, so its external input rate cannot
+    /// be inferred.
     ClosedCycle,
-    /// It is not known how fast `process` (itself, one before it or one on its cycle) is.
+    /// The rates of `process` are unknown. That is the scaled process itself, an upstream one, or
+    /// one on its cycle.
     RatesUnknown {
         /// The process.
         process: Name,
     },
 }
 
-/// What changed a rule's answer.
+/// A limit that changed a rule's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Limit {
-    /// The process has at least so many instances.
+    /// The process's minimum parallelism.
     Least {
         /// The bound.
         min: u32,
     },
-    /// The process has at most so many instances.
+    /// The process's maximum parallelism.
     Most {
         /// The bound.
         max: u32,
     },
-    /// As many were recommended not long ago.
+    /// Scale-down stabilization: a recent recommendation was higher.
     HeldByStabilisation {
-        /// As many as this are kept.
+        /// The number of instances that are kept.
         at: u32,
-        /// Until then, in milliseconds of the caller's clock.
+        /// When the hold ends, in milliseconds of the caller's clock.
         until_ms: u64,
     },
-    /// It may not grow faster.
+    /// The scale-up rate limit.
     UpLimit {
-        /// To this.
+        /// The highest parallelism that the limit allows now.
         to: u32,
     },
 }
 
-/// Parts per million as percent, without a digit that says nothing.
+/// Formats parts per million as a percentage, without trailing zeros.
 struct Percent(u64);
 
 impl fmt::Display for Percent {
@@ -135,7 +137,7 @@ impl fmt::Display for Percent {
     }
 }
 
-/// Messages per 1,000 seconds as messages per second.
+/// Formats messages per 1,000 seconds as messages per second.
 struct PerSecond(u64);
 
 impl fmt::Display for PerSecond {

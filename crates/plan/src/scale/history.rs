@@ -1,27 +1,28 @@
-//! What a scaler must remember between two rounds, as a value that its caller keeps.
+//! The scaler's state between rounds, as a value that the caller keeps.
 //!
-//! Invariants: only what can still matter is kept. Recommendations are in order of time and each is
-//! lower than the one before, because a later one that is as high outlives and hides it: the first
-//! is the highest. What ran is the same the other way round. So a history of one process has at most
-//! as many entries as there are different numbers of instances.
+//! Invariants: only entries that can still matter are kept, in monotonic queues. Recommendations
+//! are in time order and strictly decreasing, because a later one that is as high supersedes an
+//! earlier one; the first is the maximum. Past parallelisms are strictly increasing, so the first
+//! is the minimum. A process's history therefore has at most one entry of each kind per distinct
+//! number of instances.
 
 use std::collections::BTreeMap;
 
 use quorate_core::Name;
 
-/// What was recommended and what ran, in all processes of a network. Begins empty.
+/// Recent recommendations and parallelisms of all processes of a network. Starts empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ScaleHistory {
-    /// When it was last added to.
+    /// The time of the last round.
     pub(super) time_ms: u64,
     pub(super) of_process: BTreeMap<Name, ProcessHistory>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ProcessHistory {
-    /// The highest recommendations of the time of down-stabilisation.
+    /// Sliding maximum of the recommendations in the scale-down stabilization window.
     pub(super) recommended: Vec<PastParallelism>,
-    /// The lowest parallelism of the up limit's period.
+    /// Sliding minimum of the parallelism in the period of the scale-up limit.
     pub(super) ran: Vec<PastParallelism>,
 }
 
@@ -33,28 +34,29 @@ pub(super) struct PastParallelism {
 }
 
 impl ScaleHistory {
-    /// Of a process that is seen for the first time, that it ran as it does now counts as a recommendation.
+    /// Returns a process's history. For a new process, its current parallelism counts as a
+    /// recommendation.
     pub(super) fn of(&self, process: &Name, now: PastParallelism) -> ProcessHistory {
         let first = || ProcessHistory { recommended: vec![now], ran: Vec::new() };
         self.of_process.get(process).cloned().unwrap_or_else(first)
     }
 }
 
-/// Adds to a list whose first entry is its highest.
+/// Pushes onto a monotonic queue whose first entry is the maximum.
 pub(super) fn add_high(past: &mut Vec<PastParallelism>, now: PastParallelism) {
     let stays = past.partition_point(|one| one.parallelism > now.parallelism);
     past.truncate(stays);
     past.push(now);
 }
 
-/// Adds to a list whose first entry is its lowest.
+/// Pushes onto a monotonic queue whose first entry is the minimum.
 pub(super) fn add_low(past: &mut Vec<PastParallelism>, now: PastParallelism) {
     let stays = past.partition_point(|one| one.parallelism < now.parallelism);
     past.truncate(stays);
     past.push(now);
 }
 
-/// Drops what is `span_ms` old or older.
+/// Drops the entries that are at least `span_ms` old.
 pub(super) fn forget(past: &mut Vec<PastParallelism>, now_ms: u64, span_ms: u64) {
     let old = past.partition_point(|one| now_ms.saturating_sub(one.time_ms) >= span_ms);
     past.drain(..old);

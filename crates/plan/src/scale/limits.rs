@@ -1,7 +1,9 @@
-//! From what a rule says to what is wanted now: bounds, down-stabilisation, up limit.
+//! Applies limits to a rule's recommendation: bounds, scale-down stabilization and the scale-up
+//! limit.
 //!
-//! Invariants: the bounds of the process hold whatever else does. Down-stabilisation only ever keeps
-//! parallelism up, and not above what runs; the up limit only ever keeps it down, and not below.
+//! Invariants: the process's bounds override everything else. Stabilization only raises the result,
+//! and never above the current parallelism; the scale-up limit only lowers it, and never below the
+//! current parallelism.
 
 use quorate_core::Parallelism;
 
@@ -11,7 +13,7 @@ use super::{
     policy::ScalePolicy,
 };
 
-/// A number of instances on its way through the limits.
+/// A recommended parallelism, and the limits that have changed it so far.
 #[derive(Debug)]
 pub(super) struct Recommendation {
     pub(super) wanted: u32,
@@ -23,7 +25,7 @@ impl Recommendation {
         Self { wanted, limits: Vec::new() }
     }
 
-    /// Within the bounds of the process.
+    /// Clamps to the process's bounds.
     pub(super) fn bound(&mut self, bounds: Parallelism) {
         if self.wanted < bounds.min {
             self.set(bounds.min, Limit::Least { min: bounds.min });
@@ -32,7 +34,8 @@ impl Recommendation {
         }
     }
 
-    /// Remembers what is recommended now, and does not go below the highest that is remembered.
+    /// Records the current recommendation, and prevents scaling down below the highest one in the
+    /// window.
     pub(super) fn stabilise(
         &mut self,
         policy: &ScalePolicy,
@@ -55,7 +58,7 @@ impl Recommendation {
         }
     }
 
-    /// Remembers what runs now, and does not grow faster than allowed.
+    /// Records the current parallelism, and applies the scale-up limit.
     pub(super) fn slow_down(
         &mut self,
         policy: &ScalePolicy,

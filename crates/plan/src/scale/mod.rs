@@ -1,4 +1,4 @@
-//! How many instances of each process there should be: from observed load to a decision.
+//! Autoscaling: derives the number of instances of each process from its observed load.
 //!
 //! ```text
 //! observations -> rule -> bounds -> down-stabilisation -> up limit -> bounds -> decision
@@ -6,19 +6,20 @@
 //!                                  recommended before    ran before      (ScaleHistory)
 //! ```
 //!
-//! The default rule looks at a process alone: as much more as its load is above the target, half
-//! when it is below half of it, and otherwise no change. The rule of true rates looks at the whole
-//! network (`true_rate.rs`). Everything after the rule makes changes rarer, slower or smaller.
+//! The default rule considers each process alone: above the target it scales up in proportion to
+//! the load, below half of the target it halves, and otherwise nothing changes. The true-rate rule
+//! considers the whole network (`true_rate.rs`). The stages after the rule only make changes rarer,
+//! slower or smaller.
 //!
-//! Source of tolerance, down-stabilisation and up limit, and of their defaults: the horizontal pod
-//! autoscaler of Kubernetes, `autoscaling/v2`.
+//! The tolerance, scale-down stabilization, scale-up limit and their defaults follow the Kubernetes
+//! horizontal pod autoscaler, `autoscaling/v2`.
 //!
-//! Invariants: a decision follows from the request alone, the caller's history included. Integers
-//! only; no input makes anything overflow: what does not fit saturates, and then meets the bounds
-//! of the process. Nothing is recursive. O((n + m) log n + observations).
+//! Invariants: a decision depends only on the request, including the caller's history. Integers
+//! only; no input overflows: values saturate, and are then clamped to the process's bounds. No
+//! recursion. O((n + m) log n + observations).
 //!
-//! Must not know who runs instances, and whether anybody follows a decision: what runs is told by the
-//! next request.
+//! Must not know what runs the instances, or whether a decision is carried out: the next request
+//! reports what is running.
 
 mod decision;
 mod history;
@@ -42,63 +43,63 @@ use history::{PastParallelism, ProcessHistory};
 use limits::Recommendation;
 use rules::{Judgement, by_demand, by_load};
 
-/// What [`scale`] is asked.
+/// The input of [`scale`].
 #[derive(Debug, Clone, Copy)]
 pub struct ScaleRequest<'a> {
     /// The network.
     pub view: &'a NetworkView<'a>,
-    /// What runs and what was seen of it, by process number.
+    /// The parallelism and observations of each process, indexed by process number.
     pub observed: &'a [ObservedProcess],
-    /// How to scale.
+    /// The scaling policy.
     pub policy: &'a ScalePolicy,
-    /// What the last round returned; the default before the first one. What it has of processes that
-    /// the network no longer has is dropped.
+    /// The history returned by the last round, or the default for the first. Entries of processes
+    /// that the network no longer has are dropped.
     pub history: &'a ScaleHistory,
-    /// The time, in milliseconds of a clock that does not go back.
+    /// The current time, in milliseconds of a monotonic clock.
     pub now_ms: u64,
 }
 
-/// The answer to a [`ScaleRequest`].
+/// The result of a [`ScaleRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scaling {
-    /// One for each process, by number.
+    /// One decision per process, indexed by process number.
     pub decisions: Vec<ScaleDecision>,
-    /// For the next round.
+    /// The history to pass to the next round.
     pub history: ScaleHistory,
 }
 
-/// A request that cannot be answered.
+/// An invalid scaling request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ScaleError {
-    /// The policy breaks a rule.
+    /// The policy is invalid.
     #[error("scaling policy: {0}")]
     Policy(#[from] InvalidScalePolicy),
-    /// Not as many processes were observed as there are: a bug of the caller.
+    /// `observed` does not have one item per process: a bug in the caller.
     #[error("{actual} observed processes were given for {processes} processes")]
     Observed {
-        /// How many were given.
+        /// The number of observed processes.
         actual: usize,
-        /// How many processes there are.
+        /// The number of processes in the network.
         processes: u32,
     },
-    /// The specification's bounds are none.
+    /// A process has invalid parallelism bounds.
     #[error("process {process}: parallelism from {min} to {max} is not 1 <= min <= max")]
     Bounds {
         /// The process.
         process: Name,
-        /// Its fewest instances.
+        /// The minimum parallelism.
         min: u32,
-        /// Its most instances.
+        /// The maximum parallelism.
         max: u32,
     },
-    /// There is nothing to scale.
+    /// A process has an observed parallelism of 0.
     #[error("process {process} has no instances")]
     NoInstances {
         /// The process.
         process: Name,
     },
-    /// Each observation is later than the one before it.
+    /// A process's observations are not in strictly increasing time order.
     #[error(
         "process {process}: the observation at {time_ms} ms is not later than the one before it"
     )]
@@ -108,7 +109,7 @@ pub enum ScaleError {
         /// The time of the observation.
         time_ms: u64,
     },
-    /// An observation has yet to be made.
+    /// An observation is later than the request's time.
     #[error("process {process}: the observation at {time_ms} ms is later than now, {now_ms} ms")]
     FromTheFuture {
         /// The process.
@@ -118,36 +119,37 @@ pub enum ScaleError {
         /// The time of the request.
         now_ms: u64,
     },
-    /// Not as many counts of records sent as edges that leave the process.
+    /// An observation does not have one count of sent records per outgoing edge.
     #[error("process {process}: {actual} counts of records sent over {edges} edges")]
     SentCounts {
         /// The process.
         process: Name,
-        /// How many counts there are.
+        /// The number of counts.
         actual: usize,
-        /// How many edges leave the process.
+        /// The number of outgoing edges.
         edges: usize,
     },
-    /// The history is from later.
+    /// The history is newer than the request's time.
     #[error("the time went back from {before_ms} ms to {now_ms} ms")]
     TimeWentBack {
         /// The time of the request.
         now_ms: u64,
-        /// The time of the one before it.
+        /// The time of the previous request.
         before_ms: u64,
     },
 }
 
-/// Decides for all processes of a network how many instances there should be.
+/// Decides the number of instances of every process of a network.
 ///
 /// # Errors
-/// [`ScaleError`] when the policy, the network's bounds or the observations break a rule, or the
-/// time went back.
+/// [`ScaleError`] if the policy, the network's bounds or the observations are invalid, or the clock
+/// went backwards.
 pub fn scale(request: &ScaleRequest<'_>) -> Result<Scaling, ScaleError> {
     scale_to(request, &BTreeMap::new())
 }
 
-/// The same, with other targets than the policy's for some processes, in parts per million of capacity.
+/// Like `scale`, but `targets` overrides the policy's target load for some processes, in parts per
+/// million of capacity.
 ///
 /// # Errors
 /// As [`scale`].
@@ -185,7 +187,7 @@ pub fn scale_to(
     Ok(Scaling { decisions, history })
 }
 
-/// Brings what a rule says about the process at `at` within all limits.
+/// Applies all limits to the rule's result for the process at index `at`.
 fn decide(
     request: &ScaleRequest<'_>,
     at: usize,

@@ -1,48 +1,48 @@
-//! What was seen of processes, and what of it counts now.
+//! Observations of processes, and their aggregation over the window.
 //!
-//! Invariant: sums saturate at the largest `u64`, so that no counter can overflow anything.
+//! Invariant: sums saturate at `u64::MAX`, so no counter can cause an overflow.
 
-/// One process of a network as it runs.
+/// The current parallelism and the observations of one process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObservedProcess {
-    /// How many instances run, at least 1.
+    /// The number of running instances, at least 1.
     pub parallelism: u32,
-    /// What was seen of them, the latest last.
+    /// The observations, oldest first.
     pub series: Vec<Observation>,
 }
 
-/// What was seen of a process in an interval in which its parallelism did not change.
+/// The measurements of a process over an interval in which its parallelism did not change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observation {
     /// The end of the interval, in milliseconds of the caller's clock.
     pub time_ms: u64,
-    /// How many instances ran. What was seen of another number than runs now does not count.
+    /// The number of instances in the interval. The observation is ignored if that differs from the
+    /// current parallelism.
     pub parallelism: u32,
     /// Busy time over capacity, in parts per million.
     pub load_ppm: u64,
-    /// What flowed through it. Only [`ScaleRule::TrueRate`](super::ScaleRule::TrueRate) looks at it.
+    /// The record counts. Only [`ScaleRule::TrueRate`](super::ScaleRule::TrueRate) uses them.
     pub flow: Option<FlowCounts>,
 }
 
-/// What flowed through all instances of a process in an interval.
+/// The record counts of a process over an interval, summed over its instances.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FlowCounts {
-    /// The length of the interval in milliseconds. 0: nothing is known.
+    /// The length of the interval, in milliseconds. 0 means that the counts are unknown.
     pub interval_ms: u64,
     /// Records processed.
     pub processed: u64,
-    /// How long instances were busy with them, all together, in microseconds: waiting for input or
-    /// for room in an output is not busy.
+    /// Busy time summed over all instances, in microseconds. Excludes waiting for input and
+    /// backpressure from an output.
     pub busy_us: u64,
-    /// Records that came, or would have come if they had been taken, from outside of the network.
+    /// Records that arrived from outside the network, or would have arrived without backpressure.
     pub arrived: u64,
-    /// Records sent over each edge that leaves the process, in order of the receivers' numbers.
+    /// Records sent over each outgoing edge, in order of the receivers' numbers.
     pub sent: Vec<u64>,
 }
 
 impl ObservedProcess {
-    /// The observations that count: of the present parallelism since it last changed, and not older than
-    /// the window.
+    /// Returns the observations within the window and since the last change of parallelism.
     pub(super) fn recent(&self, now_ms: u64, window_ms: u64) -> &[Observation] {
         let counts = |seen: &&Observation| {
             let is_fresh = now_ms.saturating_sub(seen.time_ms) < window_ms;
@@ -53,14 +53,14 @@ impl ObservedProcess {
     }
 }
 
-/// The mean load of observations. None: there are none.
+/// Returns the mean load, or `None` if there are no observations.
 pub(super) fn mean_load_ppm(seen: &[Observation]) -> Option<u64> {
     let sum: u128 = seen.iter().map(|one| u128::from(one.load_ppm)).sum();
     let mean = sum.checked_div(seen.len() as u128)?;
     Some(u64::try_from(mean).unwrap_or(u64::MAX))
 }
 
-/// The sums of what flowed. None: nothing is known of it.
+/// Sums the record counts. Returns `None` if no observation has any.
 pub(super) fn total_flow(seen: &[Observation]) -> Option<FlowCounts> {
     let flows = seen.iter().filter_map(|one| one.flow.as_ref());
     let mut flows = flows.filter(|flow| flow.interval_ms > 0);

@@ -1,74 +1,77 @@
-//! What an operator may choose about scaling, with its defaults and rules.
+//! The scaling policy, with its defaults and validation.
 //!
-//! Invariant: a policy that [`ScalePolicy::check`] accepts divides by nothing and lets every process
-//! grow to what it needs in the end.
+//! Invariant: a policy that [`ScalePolicy::check`] accepts causes no division by zero, and lets
+//! every process eventually grow to what it needs.
 
-/// Parts per million in a whole.
+/// 100%, in parts per million.
 pub(super) const WHOLE_PPM: u32 = 1_000_000;
 
 /// How the processes of a network are scaled. The default is the default rule with every option
 /// at its default; [`ScalePolicy::rule_only`] has no options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScalePolicy {
-    /// The load to aim at, in parts per million of capacity: 1 to 1,000,000. Default 700,000.
+    /// The target load, in parts per million of capacity: 1 to 1,000,000. Default 700,000.
     pub target_ppm: u32,
-    /// How far back observations count, in milliseconds: at least 1. Default 30,000.
+    /// The observation window, in milliseconds: at least 1. Default 30,000.
     pub window_ms: u64,
-    /// What parallelism follows from. Default [`ScaleRule::Load`].
+    /// The rule that computes parallelism. Default [`ScaleRule::Load`].
     pub rule: ScaleRule,
-    /// How far the load may be beyond a bound before anything changes, in parts per million of the
-    /// bound: less than 1,000,000; 0 is none. Default 100,000.
+    /// How far the load may pass a threshold before anything changes, in parts per million of the
+    /// threshold: less than 1,000,000; 0 disables it. Default 100,000.
     pub tolerance_ppm: u32,
-    /// For how long a recommendation keeps parallelism from going below it, in milliseconds; 0 is not
-    /// at all. Default 300,000.
+    /// The scale-down stabilization window: how long a recommendation keeps parallelism from
+    /// dropping below it, in milliseconds; 0 disables it. Default 300,000.
     pub down_stabilisation_ms: u64,
-    /// How fast parallelism may grow. None: at once. Default [`UpLimit::default`].
+    /// The scale-up rate limit; unlimited if absent. Default [`UpLimit::default`].
     pub up_limit: Option<UpLimit>,
 }
 
-/// What parallelism follows from.
+/// The rule that computes parallelism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScaleRule {
-    /// The default rule. Above the target, as much more as load is above it; below half of it, half.
-    /// A process that is saturated hides how much it lacks, so this may take several rounds.
+    /// The default rule: scales up in proportion to the load when it is above the target, and
+    /// halves below half of the target. The load of a saturated process hides its true demand, so
+    /// this may take several rounds.
     Load,
-    /// From what instances can process and what the network is offered, in one round. A process
-    /// whose rates are not known is scaled by [`ScaleRule::Load`].
+    /// Computes parallelism in one round from the true processing rate of an instance and the
+    /// network's offered load. A process with unknown rates is scaled by [`ScaleRule::Load`].
     TrueRate {
-        /// What becomes of processes on cycles.
+        /// How processes on cycles are handled.
         cycles: Cycles,
     },
 }
 
-/// What [`ScaleRule::TrueRate`] does about cycles: a network's order of flow ends at them.
+/// How [`ScaleRule::TrueRate`] handles cycles, which have no topological order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cycles {
-    /// A strongly connected component is taken for one process, whose members keep their
+    /// A strongly connected component is treated as one process, whose members keep their
     /// proportions.
     Condense,
-    /// Its members are scaled by [`ScaleRule::Load`]; what they feed is scaled for what they send now.
+    /// A cycle's members are scaled by [`ScaleRule::Load`], and downstream processes for what the
+    /// cycle sends now.
     FallBack,
 }
 
-/// Within any period parallelism becomes at most the larger of `times` as much as its lowest in
-/// the period and `plus` more. The default is twice or 4 more, in 15 seconds.
+/// The scale-up rate limit. Parallelism can reach at most the larger of `lowest * times` and
+/// `lowest + plus`, where `lowest` is its minimum over the last period. The default allows doubling
+/// or 4 more instances per 15 seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UpLimit {
-    /// How many times as much: at least 1, and at least 2 when `plus` is 0.
+    /// The growth factor: at least 1, and at least 2 when `plus` is 0.
     pub times: u32,
-    /// How many more.
+    /// The growth in instances.
     pub plus: u32,
-    /// In how many milliseconds: at least 1.
+    /// The period, in milliseconds: at least 1.
     pub period_ms: u64,
 }
 
-/// A policy that breaks a rule.
+/// A validation error of a scaling policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{field} must be {rule}")]
 pub struct InvalidScalePolicy {
-    /// The field, with those that it is in.
+    /// The path of the invalid field, such as `up_limit.times`.
     pub field: &'static str,
-    /// What holds for it.
+    /// The requirement that the field violates.
     pub rule: &'static str,
 }
 
@@ -90,7 +93,8 @@ impl Default for UpLimit {
 }
 
 impl ScalePolicy {
-    /// The default rule at the default target without tolerance, down-stabilisation or up limit.
+    /// Returns the default rule at the default target, without tolerance, scale-down stabilization
+    /// or scale-up limit.
     #[must_use]
     pub fn rule_only() -> Self {
         Self {
@@ -123,7 +127,7 @@ impl ScalePolicy {
 }
 
 impl UpLimit {
-    /// The most parallelism, when it was `lowest` in the period.
+    /// Returns the highest allowed parallelism, given the `lowest` one in the period.
     pub(super) fn most(self, lowest: u32) -> u32 {
         lowest.saturating_mul(self.times).max(lowest.saturating_add(self.plus))
     }

@@ -1,6 +1,7 @@
-//! How many instances a process needs, looking at nothing but the process itself.
+//! The scaling rules for one process, before limits are applied.
 //!
-//! Invariant: products are made in 128 bits of factors that fit; results saturate at the largest `u32`.
+//! Invariant: products are computed in 128 bits, from factors that cannot overflow them; results
+//! saturate at `u32::MAX`.
 
 use super::{
     decision::{Fallback, Finding, MeasuredRates},
@@ -9,7 +10,7 @@ use super::{
     true_rate::Demand,
 };
 
-/// What a rule says. No instances: it has nothing to say.
+/// The result of a rule. `instances` is `None` if the rule has no recommendation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Judgement {
     pub(super) finding: Finding,
@@ -18,7 +19,7 @@ pub(super) struct Judgement {
     pub(super) rates: Option<MeasuredRates>,
 }
 
-/// The default rule.
+/// Applies the default rule, which considers only load.
 pub(super) fn by_load(policy: &ScalePolicy, parallelism: u32, seen: &[Observation]) -> Judgement {
     let Some(load_ppm) = mean_load_ppm(seen) else {
         let finding = Finding::NoObservation;
@@ -40,8 +41,8 @@ pub(super) fn by_load(policy: &ScalePolicy, parallelism: u32, seen: &[Observatio
     Judgement { finding, fallback: None, instances: Some(instances), rates: None }
 }
 
-/// The rule of true rates; the default rule where there are none. Without an observation neither says
-/// anything.
+/// Applies the true-rate rule, or the default rule if the rates are unknown. Without observations
+/// there is no recommendation.
 pub(super) fn by_demand(
     policy: &ScalePolicy,
     parallelism: u32,

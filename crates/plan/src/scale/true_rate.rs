@@ -1,9 +1,10 @@
-//! How many instances each process needs for all that its network is offered, found in one pass.
+//! The true-rate rule: computes in one pass how many instances each process needs for the network's
+//! offered load.
 //!
-//! What an instance can do is told by the records that it processes in a second of being busy, and
-//! how much of a process's input becomes output by what it sends for what it processes. Neither depends
-//! on whether the process keeps up. So the rate offered from outside is followed through the
-//! network, in topological order:
+//! An instance's true processing rate is the records that it processes per busy second, and a
+//! process's selectivity is the records that it sends per record processed. Neither depends on
+//! whether the process keeps up. The rate offered from outside can therefore be propagated through
+//! the network, in topological order:
 //!
 //! ```text
 //! target rate of a process = offered from outside + sum over senders of
@@ -11,17 +12,17 @@
 //! instances = ceil(target rate / (records per busy second of an instance * target load))
 //! ```
 //!
-//! A cycle is condensed to one process. What entered it is what its members processed less what
-//! they sent each other; if it is offered g times that, each of them has to process g times what it
-//! does. While a queue on the cycle grows or shrinks this is an estimate that later rounds mend.
+//! A cycle is condensed to one process. Its input is what its members processed minus what they
+//! sent each other; if it is offered g times that, each member must process g times what it does
+//! now. While a queue on the cycle grows or shrinks, this is an estimate that later rounds correct.
 //!
 //! Source: V. Kalavri, J. Liagouris, M. Hoffmann, D. Dimitrova, M. Forshaw, T. Roscoe, "Three steps
 //! is all you need: fast, accurate, automatic scaling decisions for distributed streaming dataflows"
 //! (DS2), OSDI 2018, section 3. There, operators are assumed to be busy all the time (target load
 //! 1), the network to have no cycle, and all output to go to every receiver.
 //!
-//! Invariants: rates are in records per 1,000,000 seconds and saturate at the largest `u64` (18 * 10^12
-//! records a second); no product exceeds 128 bits; nothing is recursive.
+//! Invariants: rates are in records per 1,000,000 seconds and saturate at `u64::MAX` (18 * 10^12
+//! records per second); no product exceeds 128 bits; no recursion.
 
 use super::{
     ScaleRequest,
@@ -32,16 +33,16 @@ use super::{
 };
 use crate::topology::Condensation;
 
-/// What one process needs.
+/// The computed demand of one process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Demand {
     Needs {
-        /// To have the target load with all that is offered.
+        /// The instances needed to handle the offered rate at the target load.
         instances: u32,
-        /// What the present instances would have, in parts per million; more than 1,000,000 when they
-        /// cannot process it.
+        /// The load of the current instances at the offered rate, in parts per million. Above
+        /// 1,000,000 if they cannot keep up.
         load_ppm: u64,
-        /// From what that follows. None: nothing came.
+        /// The measured rates behind the result. `None` if the process was never busy.
         rates: Option<MeasuredRates>,
     },
     Unknown(Fallback),
@@ -49,7 +50,8 @@ pub(super) enum Demand {
 
 const NOTHING: Demand = Demand::Needs { instances: 0, load_ppm: 0, rates: None };
 
-/// What each process needs, by number. `recent` has the observations that count, by number.
+/// Returns the demand of each process. Both the result and `recent`, the observations in the
+/// window, are indexed by process number.
 pub(super) fn demands(
     request: &ScaleRequest<'_>,
     targets: &[u32],
@@ -71,21 +73,21 @@ pub(super) fn demands(
     demands
 }
 
-/// What comes to a process from others when everything keeps up.
+/// A process's input rate from other components if everything keeps up.
 #[derive(Debug, Clone, Default)]
 struct Inflow {
     rate: u64,
-    /// A process whose rates are not known, and on which this depends.
+    /// An upstream process whose rates are unknown.
     unknown: Option<u32>,
 }
 
-/// What becomes of a component.
+/// The result for one strongly connected component.
 enum Outcome {
-    /// It will process `offered / entered` of what it processes now.
+    /// The component will process `offered / entered` times its current rate.
     Grows { offered: u64, entered: u64 },
-    /// As the policy has it: what it sends stays as it is.
+    /// The policy falls back for this cycle, so its output rate is assumed to stay the same.
     Stays(Fallback),
-    /// Neither what it needs nor what it will send is known, because of this process.
+    /// The component's demand and output are unknown, because of the given process.
     Unknown(Fallback, u32),
 }
 
@@ -132,7 +134,7 @@ impl Pass<'_> {
         Outcome::Unknown(Fallback::RatesUnknown { process }, culprit)
     }
 
-    /// The rates at which members send each other, or themselves.
+    /// Returns the rates of the edges within a component, including self-loops.
     fn inner(&self, members: &[u32]) -> impl Iterator<Item = u64> {
         members.iter().flat_map(|member| {
             let edges = (0..).zip(self.request.view.edges_from(*member));
@@ -153,8 +155,8 @@ impl Pass<'_> {
         };
         let target = grown(self.rate(member, |flow| flow.processed), offered, entered);
         let busy = u128::from(target) * u128::from(flow.busy_us);
-        // Records, rates and microseconds: a million each for the units of rate and of busy time, and
-        // one back for that of load.
+        // Units: the rate and the busy time each carry a factor of a million, and the load keeps
+        // one.
         let per_load = 1_000_000 * u128::from(flow.processed.max(1));
         let parallelism = self.request.observed[member as usize].parallelism;
         let load = busy / (per_load * u128::from(parallelism));
@@ -169,7 +171,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Follows what a member will send to other components.
+    /// Propagates a member's projected output to other components.
     fn send(&mut self, member: u32, outcome: &Outcome) {
         for (at, edge) in self.request.view.edges_from(member).iter().enumerate() {
             if self.condensed.are_together(edge.from, edge.to) {
@@ -193,19 +195,19 @@ impl Pass<'_> {
         self.flows[process as usize].as_ref().map_or(0, |flow| rate(count(flow), flow.interval_ms))
     }
 
-    /// Over the edge at that place among those that leave the process.
+    /// Returns the rate on the process's outgoing edge at index `at`.
     fn sent_rate(&self, process: u32, at: usize) -> u64 {
         self.rate(process, |flow| flow.sent.get(at).copied().unwrap_or(0))
     }
 }
 
-/// Records per 1,000,000 seconds.
+/// Converts a count over an interval to records per 1,000,000 seconds.
 fn rate(count: u64, interval_ms: u64) -> u64 {
     let rate = (u128::from(count) * 1_000_000_000).checked_div(u128::from(interval_ms));
     rate.map_or(0, |rate| u64::try_from(rate).unwrap_or(u64::MAX))
 }
 
-/// A rate, `offered / entered` times as high.
+/// Scales a rate by `offered / entered`.
 fn grown(rate: u64, offered: u64, entered: u64) -> u64 {
     let rate = (u128::from(rate) * u128::from(offered)).checked_div(u128::from(entered));
     rate.map_or(0, |rate| u64::try_from(rate).unwrap_or(u64::MAX))
