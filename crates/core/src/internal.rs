@@ -24,11 +24,19 @@ pub use crate::{
         },
         set_quota, store_quota,
     },
+    setting::table::SettingTable,
     shard::{
         PROTOCOL_LABEL, SHARDS_MAX, Shard, logical_id, logical_name, logical_spec, shard_counts,
         shard_of, sharded_spec,
     },
 };
+
+/// Returns all settings in effect, including those that [`Settings`](crate::Settings) has no field
+/// for.
+#[must_use]
+pub fn setting_table(state: &crate::State) -> &SettingTable {
+    &state.settings
+}
 
 /// The entries through which a running network is changed.
 pub mod deployment {

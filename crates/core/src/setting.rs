@@ -3,12 +3,17 @@
 //! Defines the list of settings with their defaults, bounds and units, and parses their values. A
 //! setting that is not stored, or was deleted, has its default.
 //!
+//! [`SETTINGS`] lists every setting. [`Settings`] is a view of the values of those in the first
+//! release: its fields are public, so it cannot gain one.
+//!
 //! Invariants: no setting can be set so low that settings can no longer be changed; the default and the
-//! bounds of a setting stay as they were released ([`crate::level`]). One that is added later ends with
-//! `since Level::new(N)`.
+//! bounds of a setting stay as they were released ([`crate::level`]).
 
-use std::ops::RangeInclusive;
+mod define;
 
+use std::ops::Deref;
+
+use self::{define::settings, table::SettingTable};
 use crate::{level::Level, name::Name, record::Record};
 
 /// The name, default and bounds of a setting.
@@ -48,61 +53,13 @@ pub enum InvalidSetting {
     },
 }
 
-macro_rules! settings {
-    ($(
-        #[doc = $description:literal]
-        $name:ident = $default:expr, $bounds:expr $(, since $since:expr)?;
-    )+) => {
-        /// The settings in effect: typed, with defaults filled in.
-        #[derive(Debug, Clone, PartialEq, Eq)]
-        pub struct Settings {
-            $(#[doc = $description] pub $name: u64,)+
-        }
-
-        /// All settings, by name.
-        pub const SETTINGS: &[SettingDefinition] = &[$({
-            const BOUNDS: RangeInclusive<u64> = $bounds;
-            const SINCE: &[Level] = &[$($since,)? Level::RELEASED];
-            SettingDefinition {
-                name: stringify!($name),
-                description: $description.trim_ascii(),
-                default: $default,
-                min: *BOUNDS.start(),
-                max: *BOUNDS.end(),
-                since: SINCE[0],
-            }
-        }),+];
-
-        impl Default for Settings {
-            fn default() -> Self {
-                Self { $($name: $default),+ }
-            }
-        }
-
-        impl Settings {
-            /// Returns the value in effect, or `None` if there is no such setting.
-            #[must_use]
-            pub fn get(&self, name: &Name) -> Option<u64> {
-                match name.as_str() {
-                    $(stringify!($name) => Some(self.$name),)+
-                    _ => None,
-                }
-            }
-
-            fn slot(&mut self, name: &str) -> Option<&mut u64> {
-                match name {
-                    $(stringify!($name) => Some(&mut self.$name),)+
-                    _ => None,
-                }
-            }
-        }
-    };
-}
-
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
 settings! {
+    // The fields of `Settings`. This list is frozen: new settings go under `added`.
+    released:
+
     /// Maximum number of alerts that are raised at the same time.
     alerts_max = 10_000, 1..=100_000;
     /// Maximum number of allocations of one pool, including waiting ones.
@@ -255,10 +212,19 @@ settings! {
     worker_partitions_max = 10_000, 1..=100_000;
     /// Maximum number of workers, including those that are down.
     workers_max = 10_000, 1..=100_000;
+
+    // To add a setting, add its description and one line here, in any order: the default, the bounds,
+    // the feature level, and the section of the configuration that gives its initial value. Read it
+    // as a field of `internal::setting_table(state)`.
+    added:
+
+    /// Exists only in this crate's unit tests, which show with it that the table can grow.
+    #[cfg(test)]
+    example_items_max = 20, 1..=100, since Level::new(9), in "resources";
 }
 
-/// Maps name prefixes of settings to the sections of a coordinator's configuration that give their
-/// initial values. A new setting's prefix determines its section.
+/// Maps name prefixes of the first release's settings to the sections of a coordinator's
+/// configuration that give their initial values.
 const SECTIONS: [(&str, &str); 15] = [
     ("alerts_", "health"),
     ("allocation", "resources"),
@@ -281,10 +247,20 @@ const SECTIONS: [(&str, &str); 15] = [
 /// any.
 #[must_use]
 pub fn section_of(name: &str) -> Option<&'static str> {
-    SECTIONS.iter().find(|(start, _)| name.starts_with(start)).map(|(_, section)| *section)
+    let declared = ADDED_SECTIONS.iter().find(|(added, _)| name == *added);
+    let by_prefix = || SECTIONS.iter().find(|(start, _)| name.starts_with(start));
+    declared.or_else(by_prefix).map(|(_, section)| *section)
 }
 
-impl Settings {
+impl Deref for SettingTable {
+    type Target = Settings;
+
+    fn deref(&self) -> &Settings {
+        &self.released
+    }
+}
+
+impl SettingTable {
     /// Sets a value from its already validated record, or resets it to the default. Unknown keys
     /// are ignored.
     pub(crate) fn set(&mut self, key: &[u8], record: Option<&Record>) {
@@ -328,31 +304,4 @@ pub(crate) fn definition_of(key: &[u8]) -> Option<&'static SettingDefinition> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn definitions_are_sorted_and_consistent() {
-        assert!(SETTINGS.is_sorted_by(|a, b| a.name < b.name));
-        let settings = Settings::default();
-        for definition in SETTINGS {
-            let name = Name::new(definition.name).unwrap();
-            assert_eq!(settings.get(&name), Some(definition.default));
-            assert!((definition.min..=definition.max).contains(&definition.default), "{name}");
-            assert!(!definition.description.is_empty() && definition.description.ends_with('.'));
-        }
-    }
-
-    #[test]
-    fn text_has_one_form() {
-        let definition = definition(&Name::new("value_bytes_max").unwrap()).unwrap();
-        assert_eq!(definition.parse("1024"), Ok(1024));
-        for text in ["", "+1024", "01024", " 1024", "1_024", "-1", "1k", "१"] {
-            assert_eq!(definition.parse(text), Err(InvalidSetting::NotANumber), "{text}");
-        }
-        for text in ["0", "16777217", "99999999999999999999999"] {
-            let bounds = InvalidSetting::OutOfBounds { min: 1, max: 16 * MIB };
-            assert_eq!(definition.parse(text), Err(bounds), "{text}");
-        }
-    }
-}
+mod tests;

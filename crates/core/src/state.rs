@@ -25,7 +25,7 @@ use crate::{
     record::{Partition, Record, Session, Versioned, Worker},
     requests::Requests,
     session_records::SessionRecords,
-    setting::Settings,
+    setting::{Settings, table::SettingTable},
     sums::Usage,
 };
 
@@ -48,7 +48,7 @@ pub struct State {
     pub(crate) revision: Revision,
     pub(crate) time_ms: u64,
     pub(crate) history: History,
-    pub(crate) settings: Arc<Settings>,
+    pub(crate) settings: Arc<SettingTable>,
     /// The sum of the records' hashes, without those of internal kinds.
     pub(crate) sum: u64,
     /// The records bound to each session. Derived from the records.
@@ -288,7 +288,7 @@ impl State {
     /// Returns the settings in effect.
     #[must_use]
     pub fn settings(&self) -> &Settings {
-        &self.settings
+        &self.settings.released
     }
 
     /// Advances the clock monotonically, because leaders' clocks differ slightly.

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use quorate_core::{Origin, Request, RestoreEpoch};
+use quorate_core::{Origin, Request, RestoreEpoch, internal::setting_table};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -27,6 +27,14 @@ pub(crate) async fn run(coordinator: Coordinator, initial: InitialSettings, new:
     let is_restored = coordinator.view().state.identity().restore_epoch != RestoreEpoch(0);
     let begins_with = if is_restored { initial.clone() } else { initial.of_new_cluster() };
     if let Some(command) = begins_with.command().filter(|_| new) {
+        // A new cluster starts at the first release's feature level. A setting that was added later
+        // would be rejected, with the whole transaction, until the leader has raised the level.
+        if coordinator.view().state.admits(&command).is_err() {
+            tracing::info!(needed = %command.since(), "the initial settings wait for a feature level");
+            while coordinator.view().state.admits(&command).is_err() {
+                sleep(BACKOFF).await;
+            }
+        }
         let origin = Origin::new("configuration", "initial settings of the cluster");
         let request = Request { origin, ..Request::from(command) };
         loop {
@@ -53,7 +61,7 @@ pub(crate) async fn run(coordinator: Coordinator, initial: InitialSettings, new:
             Err(_) => sleep(BACKOFF).await,
         }
     };
-    for (setting, configured, in_force) in initial.differing(view.state.settings()) {
+    for (setting, configured, in_force) in initial.differing(setting_table(&view.state)) {
         tracing::warn!(
             setting,
             configured,

@@ -30,7 +30,7 @@ use crate::{
     key::{Key, Kind},
     level::Level,
     record::{Record, Versioned},
-    setting::{self, Settings},
+    setting::{self, table::SettingTable},
     state::State,
 };
 
@@ -113,7 +113,7 @@ fn check_totals(state: &State, report: &mut Report) {
 }
 
 fn check_records(state: &State, report: &mut Report) {
-    let mut settings = Settings::default();
+    let mut settings = SettingTable::default();
     for (key, versioned) in &state.records {
         let Versioned { created, modified, version, value } = versioned.as_ref();
         report.require(

@@ -30,7 +30,7 @@ const _: () = {
         released += (SETTINGS[at].since.get() == RELEASED.get()) as usize;
         at += 1;
     }
-    assert!(released == RELEASED_SETTINGS, "a new setting ends with `since Level::new(N)`");
+    assert!(released == RELEASED_SETTINGS, "a new setting goes under `added`, with a later level");
 };
 
 impl Command {

@@ -7,6 +7,7 @@ use quorate_core::{
     Event, Key, KeyedRecord, Level, Revision, State, StateHash, apply_request,
     checkpoint::{Builder, Mismatch, Summary},
     codec,
+    internal::setting_table,
 };
 
 use crate::generate::{run, steps};
@@ -67,7 +68,7 @@ proptest! {
         let (early, _) = run(&steps[..split]);
         let mut restored = Pieces::of(&early).stored().build().unwrap();
         prop_assert_eq!(restored.hash(), early.hash());
-        prop_assert_eq!(restored.settings(), early.settings());
+        prop_assert_eq!(setting_table(&restored), setting_table(&early));
         for logged in &log[split..] {
             apply_request(&mut restored, logged.at, &logged.request);
         }

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use quorate_core::{
     ApplyNetwork, Command, Key, KeyRange, Kind, Name, NetworkSpec, Operation, Parallelism,
-    PartitionPolicy, Process, ProcessEdge, Reason, Record, Resources, SETTINGS, Settings, Stamp,
-    State, Transaction, apply, fixtures::name, setting,
+    PartitionPolicy, Process, ProcessEdge, Reason, Record, Resources, SETTINGS, Stamp, State,
+    Transaction, apply,
+    fixtures::name,
+    internal::{SettingTable, setting_table},
+    setting,
 };
 
 use crate::generate::IDENTITY;
@@ -64,6 +67,9 @@ fn every_setting_can_be_set_to_its_bounds_and_back() {
     let mut state = State::new(IDENTITY);
     for pick in [|d: &setting::SettingDefinition| d.min, |d: &setting::SettingDefinition| d.max] {
         for definition in SETTINGS {
+            if definition.since > state.level() {
+                apply(&mut state, Stamp::at(1), &Command::RaiseLevel { to: definition.since });
+            }
             let key = Key::setting(&name(definition.name));
             let record = Record::Setting(Arc::from(pick(definition).to_string()));
             let put = Operation::Put { key: key.clone(), record, return_previous: true };
@@ -71,7 +77,7 @@ fn every_setting_can_be_set_to_its_bounds_and_back() {
             let command = Command::Transaction(Transaction { success, ..Transaction::default() });
             let applied = apply(&mut state, Stamp::at(1), &command);
             assert!(applied.outcome.result.is_ok(), "{key}: {:?}", applied.outcome.result);
-            assert_eq!(state.settings().get(&name(definition.name)), Some(pick(definition)));
+            assert_eq!(setting_table(&state).get(&name(definition.name)), Some(pick(definition)));
             assert_eq!(state.check(), Ok(()));
         }
         for definition in SETTINGS {
@@ -80,7 +86,7 @@ fn every_setting_can_be_set_to_its_bounds_and_back() {
             let command = Command::Transaction(Transaction { success, ..Transaction::default() });
             assert!(apply(&mut state, Stamp::at(1), &command).event.is_some());
         }
-        assert_eq!(*state.settings(), Settings::default());
+        assert_eq!(*setting_table(&state), SettingTable::default());
     }
 }
 

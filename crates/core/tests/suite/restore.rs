@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use quorate_core::{
     Allocation, AllocationState, ClusterId, Holder, Identity, Key, Kind, Load, LoadId, Partition,
     PartitionState, Record, RestoreEpoch, State, Versioned, Worker, WorkerState,
+    internal::setting_table,
 };
 
 use crate::generate::{run, steps};
@@ -65,7 +66,7 @@ proptest! {
         prop_assert_eq!(restored.revision(), state.revision());
         prop_assert!(restored.history().is_empty());
         prop_assert_eq!(restored.history().oldest(), state.revision().next());
-        prop_assert_eq!(restored.settings(), state.settings());
+        prop_assert_eq!(setting_table(&restored), setting_table(&state));
         let left = records(&state).into_iter();
         let left = left.filter_map(|(key, record)| {
             let record = left_of(&key, record, state.time_ms())?;

@@ -3,14 +3,14 @@
 //!
 //! Settings are cluster-wide and replicated through the log. The member that bootstraps a new
 //! cluster writes its file's values to the log once. From then on the log is authoritative, and a
-//! file that differs is only reported. A setting's section is derived from its name
+//! file that differs is only reported. A setting's section comes from its definition
 //! ([`section_of`]), so a new setting needs no change here.
 
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Command, Key, KeyRange, Name, Operation, Precondition, Record, SETTINGS, Settings, Test,
-    Transaction,
+    Command, Key, KeyRange, Name, Operation, Precondition, Record, SETTINGS, Test, Transaction,
+    internal::SettingTable,
     setting::{SettingDefinition, definition, section_of},
 };
 use serde::Deserialize;
@@ -114,7 +114,7 @@ impl InitialSettings {
 
     /// Returns the settings whose effective value differs from the file's, as (name, file value,
     /// effective value).
-    pub(crate) fn differing(&self, settings: &Settings) -> Vec<(String, u64, u64)> {
+    pub(crate) fn differing(&self, settings: &SettingTable) -> Vec<(String, u64, u64)> {
         let differs = |(_, name, value): (&str, &str, u64)| {
             let in_force = settings.get(&Name::new(name).ok()?)?;
             (in_force != value).then(|| (name.to_owned(), value, in_force))
@@ -136,7 +136,9 @@ fn names(section: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::{ClusterId, Identity, RestoreEpoch, Revision, Stamp, State, apply};
+    use quorate_core::{
+        ClusterId, Identity, RestoreEpoch, Revision, Stamp, State, apply, internal::setting_table,
+    };
 
     use super::*;
 
@@ -198,11 +200,11 @@ mod tests {
             "[health]\nhealth_interval_ms = 700\n[partitions]\nworkers_max = 7\n\
                              balance_enabled = 1",
         );
-        assert_eq!(initial.differing(state.settings()).len(), 2);
+        assert_eq!(initial.differing(setting_table(&state)).len(), 2);
         let command = initial.command().unwrap();
         apply(&mut state, Stamp::at(1), &command).outcome.result.unwrap();
         assert_eq!(state.revision(), Revision(1));
-        let settings = state.settings();
+        let settings = setting_table(&state);
         assert_eq!((settings.health_interval_ms, settings.workers_max), (700, 7));
         assert_eq!(state.len(), 2, "a default is not written");
         assert_eq!(initial.differing(settings), []);

@@ -5,7 +5,10 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use quorate_core::{Level, MemberId, Revision, Settings};
+use quorate_core::{
+    Level, MemberId, Revision,
+    internal::{SettingTable, setting_table},
+};
 use quorate_storage::Storage;
 use tokio::{sync::watch, time::Instant};
 
@@ -141,7 +144,7 @@ pub(super) async fn needs_settings(coordinator: &Coordinator, is_founding: bool)
     loop {
         match coordinator.read(Freshness::Linearizable, Instant::now() + READ_TIMEOUT).await {
             Ok(view) => {
-                let has_defaults = *view.state.settings() == Settings::default();
+                let has_defaults = *setting_table(&view.state) == SettingTable::default();
                 return has_defaults && (is_founding || view.state.revision() == Revision(0));
             }
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
