@@ -2,12 +2,14 @@
 //!
 //! Invariant: nothing is modified on a disk that has a durability record, or should have one.
 
+mod in_place;
+
 use std::{io, sync::Arc};
 
 use quorate_core::Level;
 
 use crate::{
-    disk::{CHECKPOINTS, Database, Directory, Disk, LOG, STATE, Staged, log_first},
+    disk::{CHECKPOINTS, Database, Directory, Disk, LOG, STATE, log_first},
     durability::{Keeper, Layout},
     error::OpenError,
     identity,
@@ -38,7 +40,7 @@ impl Parts {
     ) -> Result<(Self, Keeper), OpenError> {
         // Lock first: the previous holder may still be writing the files that are read below.
         let Some(directory) = disk.directory()? else {
-            return Self::without_directory(disk, journal_bytes);
+            return in_place::open_without_directory(disk, journal_bytes);
         };
         let mut keeper = Keeper::open(disk.clone())?;
         if !keeper.found {
@@ -46,16 +48,12 @@ impl Parts {
             keeper.create(Layout::AppendOnly, journal_bytes)?;
         }
         keeper.allow_growth(journal_bytes);
-        let staged = |name| -> Arc<dyn Database> {
-            Arc::new(Staged::new(disk.clone(), directory.clone(), name))
-        };
         let has_state = directory.list("")?.iter().any(|name| name == STATE);
-        let state = has_state.then(|| staged(STATE));
+        let state = has_state.then(|| in_place::staged(disk, &directory, STATE));
         let (databases, log) = match keeper.layout {
             Layout::AppendOnly => (Databases::list(directory.clone())?, None),
             Layout::InPlace => {
-                missing(&**disk)?.map_or(Ok(()), |name| Err(no_database(name)))?;
-                let log = staged(LOG);
+                let log = in_place::open_log(disk, &directory)?;
                 (Databases::in_place(Some(directory.clone()), log.clone()), Some(log))
             }
         };
@@ -65,49 +63,12 @@ impl Parts {
         ))
     }
 
-    fn without_directory(
-        disk: &Arc<dyn Disk>,
-        journal_bytes: usize,
-    ) -> Result<(Self, Keeper), OpenError> {
-        // Check first, because opening would recreate a missing database.
-        if missing(&**disk)?.is_some() {
-            let found = in_place_keeper(disk)?.found;
-            // Check again: another process may be initializing the disk.
-            match missing(&**disk)? {
-                Some(name) if found => return Err(no_database(name)),
-                Some(_) if identity::read(&**disk)?.is_some() => return Err(no_record()),
-                _ => {}
-            }
-        }
-        let [log, state] = disk.open_both([LOG, STATE])?;
-        let mut keeper = in_place_keeper(disk)?;
-        if !keeper.found {
-            if identity::read(&**disk)?.is_some() || holds_log(&*log)? || holds_state(&*state)? {
-                return Err(no_record());
-            }
-            log.sync()?;
-            state.sync()?;
-            keeper.create(Layout::InPlace, journal_bytes)?;
-        }
-        let databases = Arc::new(Databases::in_place(None, log.clone()));
-        Ok((Self { directory: None, databases, log: Some(log), state: Some(state) }, keeper))
-    }
-
     /// Closes the databases and releases the lock. Idempotent.
     pub(crate) fn close(&self) {
         self.databases.close();
         self.state.iter().for_each(|state| state.close());
         self.directory.iter().for_each(|directory| directory.close());
     }
-}
-
-fn in_place_keeper(disk: &Arc<dyn Disk>) -> Result<Keeper, OpenError> {
-    let keeper = Keeper::open(disk.clone())?;
-    if keeper.layout == Layout::AppendOnly {
-        let why = "it has the append-only layout, which only `SledDisk` and `MemoryDisk` support";
-        return Err(OpenError::Format(why.into()));
-    }
-    Ok(keeper)
 }
 
 /// Rejects a disk without a durability record if it holds any data. Removes the empty databases
@@ -132,20 +93,6 @@ fn clear(disk: &dyn Disk, directory: &dyn Directory) -> Result<(), OpenError> {
 
 fn holds_state(state: &dyn Database) -> io::Result<bool> {
     Ok(!state.scan(b"a", b"z", 1)?.is_empty())
-}
-
-/// Returns the name of a missing database of the in-place layout, if any.
-fn missing(disk: &dyn Disk) -> io::Result<Option<&'static str>> {
-    for name in [LOG, STATE] {
-        if !disk.exists(name)? {
-            return Ok(Some(name));
-        }
-    }
-    Ok(None)
-}
-
-fn no_database(name: &str) -> OpenError {
-    OpenError::Damaged(format!("the {name} database is missing"))
 }
 
 fn no_record() -> OpenError {

@@ -24,10 +24,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_core::{
-    Level,
-    mutation::{Mutation, planted},
-};
+use quorate_core::mutation::{Mutation, planted};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
@@ -40,7 +37,6 @@ use crate::{
     error::Fatal,
     executor::Executor,
     format::{FormatError, Position, VoteRecord},
-    fragment,
     layout::APPEND_ONLY_LEVEL,
     raft_types::{Entry, LogId},
     storage::SimulatedBarrier,
@@ -124,7 +120,7 @@ impl Flusher {
     }
 
     fn is_tidy(&self) -> bool {
-        self.failed || self.in_place.as_ref().is_none_or(|log| log.purged.is_empty())
+        self.failed || self.in_place.as_ref().is_none_or(InPlace::is_tidy)
     }
 
     /// Settles at shutdown, so that the next open has no journal to replay.
@@ -197,7 +193,7 @@ impl Flusher {
         self.write_open()?;
         self.save_committed(false)?;
         self.describe();
-        if self.in_place.as_ref().is_none_or(|log| !log.is_cut) {
+        if self.in_place.as_ref().is_none_or(|log| !log.is_cut()) {
             if self.keeper.journal(&self.fresh)? {
                 self.fresh.clear();
                 return Ok(());
@@ -228,10 +224,7 @@ impl Flusher {
     fn settle(&mut self) -> io::Result<()> {
         self.write_open()?;
         match &mut self.in_place {
-            Some(log) => {
-                log.db.sync()?;
-                log.is_cut = false;
-            }
+            Some(log) => log.sync()?,
             None => self.shared.databases.seal()?,
         }
         self.describe();
@@ -283,11 +276,7 @@ impl Flusher {
         let Some(open) = self.open.take().filter(|open| !open.is_empty()) else { return Ok(()) };
         let block = open.finish();
         let pieces = match &self.in_place {
-            // The first release cannot read values stored in small pieces.
-            Some(log) if self.shared.level() == Level::RELEASED => {
-                log.put(&block, fragment::PIECE_BYTES)?
-            }
-            Some(log) => log.put(&block, fragment::SMALL_PIECE_BYTES)?,
+            Some(log) => log.put(&block, self.shared.level())?,
             None => {
                 self.shared.databases.push(block.first, block.bytes.clone());
                 0
@@ -327,11 +316,7 @@ impl Flusher {
         self.settle()?;
         let gone = self.change_view(|view| view.blocks.split_off(&from));
         if let Some(log) = &mut self.in_place {
-            log.is_cut = true;
-            log.delete(gone.into_iter().rev().map(|(first, info)| (first, info.pieces)))?;
-            if let Some((kept, info)) = &mut shortened {
-                info.pieces = log.replace(info.pieces, kept)?;
-            }
+            log.truncate(gone, shortened.as_mut())?;
         } else {
             // Remove them synchronously: the next database may reuse one of their names.
             let databases = &self.shared.databases;
@@ -380,7 +365,7 @@ impl Flusher {
             std::mem::replace(&mut view.blocks, kept)
         });
         match &mut self.in_place {
-            Some(log) => log.purged.extend(gone),
+            Some(log) => log.purge(gone),
             None => self.remove_purged()?,
         }
         Ok(())

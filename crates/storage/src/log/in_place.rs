@@ -1,17 +1,28 @@
-//! Writes the log in the layout of the released versions: blocks, vote and commit position in one
+//! The log in the layout of the released versions: blocks, vote and commit position in one
 //! database, from which truncated and purged blocks are deleted.
 //!
 //! This layout is used while a member may roll back to such a version, and on disks without a
 //! directory.
 
-use std::{collections::VecDeque, io, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+    sync::Arc,
+};
 
-use super::{COMMITTED_KEY, VOTE_KEY, block::Block, block_key, shared::BlockInfo};
+use bytes::Bytes;
+use quorate_core::Level;
+
+use super::{VOTE_KEY, block::Block, block_key, shared::BlockInfo};
 use crate::{
     disk::{Batch, Database},
-    format::{Position, VoteRecord, seal},
+    error::OpenError,
+    format::{Position, VoteRecord, seal, unseal},
     fragment,
 };
+
+/// The key of the commit position in the in-place layout.
+const COMMITTED_KEY: &[u8] = b"C";
 
 /// Number of barriers (fsyncs) per write of the commit position. A stale position only makes a
 /// restart apply fewer entries until a leader reports the commit index, while a write costs time in
@@ -22,14 +33,14 @@ const BARRIERS_PER_COMMITTED: u32 = 32;
 const DELETES_PER_BARRIER: usize = 4;
 
 pub(crate) struct InPlace {
-    pub(super) db: Arc<dyn Database>,
+    db: Arc<dyn Database>,
     /// Barriers since the commit position was written.
     barriers: u32,
     /// Purged blocks that are still in the database. After a crash, the next open deletes them.
-    pub(super) purged: VecDeque<(u64, BlockInfo)>,
+    purged: VecDeque<(u64, BlockInfo)>,
     /// Whether the log was truncated since the last settlement. This forces another settlement,
     /// because replaying the journal requires the database as it was when the frames were written.
-    pub(super) is_cut: bool,
+    is_cut: bool,
 }
 
 impl InPlace {
@@ -37,16 +48,91 @@ impl InPlace {
         Self { db, barriers: 0, purged: VecDeque::new(), is_cut: false }
     }
 
+    pub(super) fn database(&self) -> &dyn Database {
+        &*self.db
+    }
+
+    pub(super) fn read_committed(&self) -> Result<Option<Position>, OpenError> {
+        let Some(bytes) = self.db.get(COMMITTED_KEY)? else { return Ok(None) };
+        unseal(&bytes)
+            .map_err(|error| OpenError::Damaged(format!("the committed position: {error}")))
+    }
+
+    pub(super) fn read_vote(&self) -> Result<Option<VoteRecord>, OpenError> {
+        let Some(bytes) = self.db.get(VOTE_KEY)? else { return Ok(None) };
+        let vote =
+            unseal(&bytes).map_err(|error| OpenError::Damaged(format!("the vote: {error}")))?;
+        Ok(Some(vote))
+    }
+
+    /// Completes recovery: deletes the `stale` blocks, adds the blocks and the vote that only the
+    /// journal has, and syncs.
+    pub(super) fn repair(
+        &self,
+        stale: Vec<(u64, u16)>,
+        missing: &[(u64, Bytes)],
+        vote: Option<VoteRecord>,
+    ) -> io::Result<()> {
+        self.delete(stale)?;
+        for (first, block) in missing {
+            let mut batch = Batch::default();
+            fragment::put(&mut batch, &block_key(*first), block)?;
+            self.db.apply(batch)?;
+        }
+        vote.map_or(Ok(()), |vote| self.save_vote(vote))?;
+        self.db.sync()
+    }
+
     /// Adds a block, and returns the number of its pieces. A crash may leave a partial block, which
     /// the next open drops.
-    pub(super) fn put(&self, block: &Block, piece_bytes: usize) -> io::Result<u16> {
+    pub(super) fn put(&self, block: &Block, level: Level) -> io::Result<u16> {
+        // The first release cannot read values stored in small pieces.
+        let piece_bytes = if level == Level::RELEASED {
+            fragment::PIECE_BYTES
+        } else {
+            fragment::SMALL_PIECE_BYTES
+        };
         let (mut batch, key) = (Batch::default(), block_key(block.first));
         let pieces = fragment::put_in(&mut batch, &key, &block.bytes, piece_bytes)?;
         batch.apply_singly(&*self.db).map(|()| pieces)
     }
 
+    /// Makes all writes so far durable.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        self.db.sync()?;
+        self.is_cut = false;
+        Ok(())
+    }
+
+    /// Deletes the blocks in `gone`, last first, and then rewrites the block that was shortened.
+    pub(super) fn truncate(
+        &mut self,
+        gone: BTreeMap<u64, BlockInfo>,
+        shortened: Option<&mut (Block, BlockInfo)>,
+    ) -> io::Result<()> {
+        self.is_cut = true;
+        self.delete(gone.into_iter().rev().map(|(first, info)| (first, info.pieces)))?;
+        if let Some((kept, info)) = shortened {
+            info.pieces = self.replace(info.pieces, kept)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_cut(&self) -> bool {
+        self.is_cut
+    }
+
+    /// Queues purged blocks for deletion between later fsyncs.
+    pub(super) fn purge(&mut self, gone: BTreeMap<u64, BlockInfo>) {
+        self.purged.extend(gone);
+    }
+
+    pub(super) fn is_tidy(&self) -> bool {
+        self.purged.is_empty()
+    }
+
     /// Atomically replaces a block that has `old` pieces, and returns the new number of pieces.
-    pub(super) fn replace(&self, old: u16, block: &Block) -> io::Result<u16> {
+    fn replace(&self, old: u16, block: &Block) -> io::Result<u16> {
         let (mut batch, key) = (Batch::default(), block_key(block.first));
         fragment::delete(&mut batch, &key, old);
         let pieces = fragment::put(&mut batch, &key, &block.bytes)?;

@@ -61,8 +61,6 @@ const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// The key of the vote in the in-place layout.
 const VOTE_KEY: &[u8] = b"V";
-/// The key of the commit position in the in-place layout.
-const COMMITTED_KEY: &[u8] = b"C";
 /// The key prefix of blocks.
 const BLOCK_PREFIX: u8 = b'b';
 

@@ -18,7 +18,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::{
-    BLOCK_PREFIX, COMMITTED_KEY, Databases, InPlace, VOTE_KEY,
+    BLOCK_PREFIX, Databases, InPlace, VOTE_KEY,
     block::{self, Decoded},
     block_key,
     flush::restart,
@@ -26,10 +26,10 @@ use super::{
     tail::Tail,
 };
 use crate::{
-    disk::{Batch, Database, log_name},
+    disk::{Database, log_name},
     durability::{Keeper, Record},
     error::OpenError,
-    format::{Position, VoteRecord, unseal},
+    format::{Position, VoteRecord},
     fragment::{self, Found},
     raft_types::{LogId, Vote},
 };
@@ -65,9 +65,9 @@ impl Recovery {
         let (settled, newest) = (keeper.settled.clone(), keeper.record.clone());
         let mut log = Log::new(&settled, &newest, covered, tail_bytes_max);
         let (found, committed) = match in_place {
-            Some(InPlace { db, .. }) => {
-                log.scan(&**db, u64::MAX)?;
-                (read_vote(&**db)?, read_committed(&**db)?)
+            Some(in_place) => {
+                log.scan(in_place.database(), u64::MAX)?;
+                (in_place.read_vote()?, in_place.read_committed()?)
             }
             None => {
                 for held in databases.holding(settled.entries()) {
@@ -141,14 +141,7 @@ impl Recovery {
     ) -> io::Result<LogView> {
         let Self { view, record, stale, missing, vote, gone } = self;
         if let Some(log) = in_place {
-            log.delete(stale)?;
-            for (first, block) in &missing {
-                let mut batch = Batch::default();
-                fragment::put(&mut batch, &block_key(*first), block)?;
-                log.db.apply(batch)?;
-            }
-            vote.map_or(Ok(()), |vote| log.save_vote(vote))?;
-            log.db.sync()?;
+            log.repair(stale, &missing, vote)?;
         } else {
             Self::remove_unread(databases, keeper)?;
             let rebuilt = missing.into_iter().try_for_each(|(first, block)| {
@@ -167,17 +160,6 @@ impl Recovery {
         }
         Ok(view)
     }
-}
-
-fn read_committed(db: &dyn Database) -> Result<Option<Position>, OpenError> {
-    let Some(bytes) = db.get(COMMITTED_KEY)? else { return Ok(None) };
-    unseal(&bytes).map_err(|error| damaged(format!("the committed position: {error}")))
-}
-
-fn read_vote(db: &dyn Database) -> Result<Option<VoteRecord>, OpenError> {
-    let Some(bytes) = db.get(VOTE_KEY)? else { return Ok(None) };
-    let vote = unseal(&bytes).map_err(|error| damaged(format!("the vote: {error}")))?;
-    Ok(Some(vote))
 }
 
 /// Checks that the vote found is at least as new as the recorded one.
