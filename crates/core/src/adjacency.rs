@@ -34,7 +34,7 @@ impl State {
     /// its owner's session.
     pub(crate) fn bytes_of_connections(&self, id: &PartitionId) -> u64 {
         let count = self.range(&KeyRange::from_partition(id)).count() + self.incoming(id).count();
-        size::ending_of_connection(&id.network).saturating_mul(count as u64)
+        size::release_size_of_connection(&id.network).saturating_mul(count as u64)
     }
 
     fn incoming(&self, id: &PartitionId) -> impl Iterator<Item = &(PartitionId, u32)> {
@@ -50,7 +50,7 @@ impl State {
         }
         let Some(id) = key.as_connection() else { return };
         for end in id.ends() {
-            self.hold_connection(&end, after.is_some());
+            self.index_session_connection(&end, after.is_some());
         }
         let [_, to] = id.ends();
         match after {

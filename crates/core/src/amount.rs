@@ -228,8 +228,8 @@ mod tests {
         ] {
             assert_eq!(amount(name, text), None, "{name} = {text}");
         }
-        let said = read("memory", "8G").unwrap_err().to_string();
-        assert_eq!(said, "must be a number of bytes, such as 1048576, 256MiB or 32GB");
+        let message = read("memory", "8G").unwrap_err().to_string();
+        assert_eq!(message, "must be a number of bytes, such as 1048576, 256MiB or 32GB");
     }
 
     #[test]

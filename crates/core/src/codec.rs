@@ -69,12 +69,12 @@ pub fn encode_at<T: Serialize>(level: Level, value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a value into the buffer `room`, or into a new allocation if it does not fit.
-pub(crate) fn encode_within<'a, T: Serialize>(room: &'a mut [u8], value: &T) -> Cow<'a, [u8]> {
+/// Encodes a value into the buffer `buffer`, or into a new allocation if it does not fit.
+pub(crate) fn encode_within<'a, T: Serialize>(buffer: &'a mut [u8], value: &T) -> Cow<'a, [u8]> {
     let config = bincode::config::standard();
-    room[0] = FORMAT;
-    match bincode::serde::encode_into_slice(value, &mut room[1..], config) {
-        Ok(used) => Cow::Borrowed(&room[..=used]),
+    buffer[0] = FORMAT;
+    match bincode::serde::encode_into_slice(value, &mut buffer[1..], config) {
+        Ok(used) => Cow::Borrowed(&buffer[..=used]),
         Err(_) => Cow::Owned(encode(value)),
     }
 }

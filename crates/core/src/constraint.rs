@@ -74,7 +74,7 @@ impl fmt::Display for Constraint {
 /// Fails with the first conflict.
 pub fn check(processes: &[Process], partitions: &[u32]) -> Result<(), Conflict> {
     let mut groups: BTreeMap<&Name, (usize, u32)> = BTreeMap::new();
-    let mut meeting = Meeting::default();
+    let mut occupancy = GroupOccupancy::default();
     for (at, (process, &partition)) in processes.iter().zip(partitions).enumerate() {
         if let Some(group) = &process.affinity {
             let (first, place) = *groups.entry(group).or_insert((at, partition));
@@ -82,7 +82,7 @@ pub fn check(processes: &[Process], partitions: &[u32]) -> Result<(), Conflict> 
                 return Err(conflict(processes, first, at, Constraint::Together(group.clone())));
             }
         }
-        meeting.join(processes, at, partition)?;
+        occupancy.join(processes, at, partition)?;
     }
     Ok(())
 }
@@ -95,12 +95,12 @@ fn conflict(processes: &[Process], first: usize, at: usize, rule: Constraint) ->
 /// The anti-affinity groups and label requirements seen so far in each numbered partition or
 /// affinity group.
 #[derive(Default)]
-struct Meeting<'a> {
+struct GroupOccupancy<'a> {
     apart: BTreeMap<(u32, &'a Name), usize>,
     labels: BTreeMap<(u32, &'a str), usize>,
 }
 
-impl<'a> Meeting<'a> {
+impl<'a> GroupOccupancy<'a> {
     /// Adds the process at index `at` to `place`. Fails if it conflicts with a process already
     /// there.
     fn join(&mut self, processes: &'a [Process], at: usize, place: u32) -> Result<(), Conflict> {
@@ -147,7 +147,7 @@ impl NetworkSpec {
             label::validate(&format!("processes[{at}].requires"), &process.requires)?;
         }
         let mut numbers: BTreeMap<&Name, u32> = BTreeMap::new();
-        let mut groups = Meeting::default();
+        let mut groups = GroupOccupancy::default();
         for (at, process) in processes.iter().enumerate() {
             let Some(group) = &process.affinity else { continue };
             let next = u32::try_from(numbers.len()).unwrap_or(u32::MAX);

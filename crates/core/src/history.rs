@@ -23,12 +23,12 @@ use crate::{
 /// The most recent events, without gaps. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct History {
-    events: imbl::Vector<Kept>,
+    events: imbl::Vector<RetainedEvent>,
     oldest: Revision,
     bytes: u64,
     sum: u64,
     /// The revision and time of each event whose time is earlier than its predecessor's.
-    falls: imbl::Vector<(Revision, u64)>,
+    clock_regressions: imbl::Vector<(Revision, u64)>,
     /// The client-chosen ids of leases that end in these events. Past versions of their keys still
     /// report them.
     ended_leases: imbl::OrdMap<SessionId, i64>,
@@ -36,7 +36,7 @@ pub struct History {
 
 /// An event with what it adds to the history's totals.
 #[derive(Debug, Clone)]
-struct Kept {
+struct RetainedEvent {
     event: Arc<Event>,
     bytes: u64,
     hash: u64,
@@ -45,8 +45,8 @@ struct Kept {
 impl History {
     /// Creates an empty history whose first event will have revision `oldest`.
     pub(crate) fn starting_at(oldest: Revision) -> Self {
-        let (events, falls, ended_leases) = Default::default();
-        Self { events, oldest, bytes: 0, sum: 0, falls, ended_leases }
+        let (events, clock_regressions, ended_leases) = Default::default();
+        Self { events, oldest, bytes: 0, sum: 0, clock_regressions, ended_leases }
     }
 
     /// The oldest revision from which a stream can start: every change at or after it is here.
@@ -113,12 +113,12 @@ impl History {
     pub(crate) fn push(&mut self, event: Arc<Event>, hash: u64) {
         let bytes = size::event(&event);
         if self.events.back().is_some_and(|last| event.time_ms < last.event.time_ms) {
-            self.falls.push_back((event.revision, event.time_ms));
+            self.clock_regressions.push_back((event.revision, event.time_ms));
         }
         self.ended_leases.extend(ended_leases(&event));
         self.bytes += bytes;
         self.sum = self.sum.wrapping_add(hash);
-        self.events.push_back(Kept { event, bytes, hash });
+        self.events.push_back(RetainedEvent { event, bytes, hash });
     }
 
     /// Drops events that exceed the age or size limit, but never the newest.
@@ -127,7 +127,7 @@ impl History {
         while self.events.len() > 1
             && (self.bytes > bytes_max
                 || self.events.front().is_some_and(|kept| kept.event.time_ms < born)
-                || self.falls.iter().any(|(_, time_ms)| *time_ms < born))
+                || self.clock_regressions.iter().any(|(_, time_ms)| *time_ms < born))
             && let Some(dropped) = self.events.pop_front()
         {
             if !self.ended_leases.is_empty() {
@@ -136,8 +136,9 @@ impl History {
             self.bytes -= dropped.bytes;
             self.sum = self.sum.wrapping_sub(dropped.hash);
             self.oldest = self.oldest.next();
-            if self.falls.front().is_some_and(|(revision, _)| *revision <= self.oldest) {
-                self.falls.pop_front();
+            if self.clock_regressions.front().is_some_and(|(revision, _)| *revision <= self.oldest)
+            {
+                self.clock_regressions.pop_front();
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::{
 /// The deduplication state of all sessions. Clones are cheap and share structure.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Requests {
-    lines: OrdMap<SessionId, Line>,
+    lines: OrdMap<SessionId, SessionRequests>,
     count: usize,
     sum: u64,
     bytes: u64,
@@ -28,7 +28,7 @@ pub(crate) struct Requests {
 
 /// The deduplication state of one session.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Line {
+struct SessionRequests {
     window: Option<Stored<Window>>,
     replies: OrdMap<Serial, Stored<Arc<KeptReply>>>,
 }
@@ -132,7 +132,7 @@ impl Requests {
         self.sum = self.sum.wrapping_sub(before.map_or(0, |stored| stored.hash));
     }
 
-    fn line(&mut self, session: SessionId) -> &mut Line {
+    fn line(&mut self, session: SessionId) -> &mut SessionRequests {
         self.lines.entry(session).or_default()
     }
 
@@ -160,7 +160,7 @@ impl Requests {
     ) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         self.lines.range(first..).filter_map(|(session, line)| {
             let stored = line.window?;
-            Some((Key::window(*session), seen(stored.at, Record::Window(stored.value))))
+            Some((Key::window(*session), as_record(stored.at, Record::Window(stored.value))))
         })
     }
 
@@ -172,7 +172,7 @@ impl Requests {
             let first = if *id == session { serial } else { Serial(0) };
             line.replies.range(first..).map(|(serial, stored)| {
                 let record = Record::Reply(Arc::clone(&stored.value));
-                (Key::reply(*id, *serial), seen(stored.at, record))
+                (Key::reply(*id, *serial), as_record(stored.at, record))
             })
         })
     }
@@ -206,7 +206,7 @@ impl Requests {
 
     /// Returns the keys that differ from `older`, in key order.
     pub(crate) fn changed_since(&self, older: &Self) -> Vec<Key> {
-        let none = Line::default();
+        let none = SessionRequests::default();
         let (mut windows, mut replies) = (Vec::new(), Vec::new());
         for item in older.lines.diff(&self.lines) {
             let (session, old, new) = match item {
@@ -228,7 +228,7 @@ impl Requests {
     }
 }
 
-impl Line {
+impl SessionRequests {
     fn count(&self) -> usize {
         usize::from(self.window.is_some()) + self.replies.len()
     }
@@ -243,7 +243,7 @@ impl Line {
 const LOWEST: (SessionId, Serial) = (SessionId::LOWEST, Serial(0));
 
 /// Wraps a value as a record written once at revision `at`.
-fn seen(at: Revision, value: Record) -> Arc<Versioned<Record>> {
+fn as_record(at: Revision, value: Record) -> Arc<Versioned<Record>> {
     Arc::new(Versioned { created: at, modified: at, version: 1, value })
 }
 

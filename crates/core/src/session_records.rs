@@ -70,7 +70,7 @@ impl State {
         let (key, owner) = (Key::partition(&grant.partition), &grant.owner.worker);
         let known = self.partition(&grant.partition);
         known.map_or(0, |known| {
-            size::ending_of_partition(&key, known, owner)
+            size::release_size_of_partition(&key, known, owner)
                 + self.bytes_of_connections(&grant.partition)
         })
     }
@@ -79,11 +79,16 @@ impl State {
     /// connections in this state.
     pub(crate) fn bytes_of_ending(&self, key: &Key, record: &Record) -> u64 {
         let connections = key.as_partition().map_or(0, |id| self.bytes_of_connections(&id));
-        size::ending(key, record) + connections
+        size::release_size(key, record) + connections
     }
 
     /// Updates the session index when a record is created, changed or deleted.
-    pub(crate) fn hold(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+    pub(crate) fn index_session_record(
+        &mut self,
+        key: &Key,
+        before: Option<&Record>,
+        after: Option<&Record>,
+    ) {
         if let Some(id) = key.as_session() {
             match after {
                 Some(_) => _ = self.sessions.entry(id).or_default(),
@@ -112,11 +117,11 @@ impl State {
     }
 
     /// Updates the owner's session when a partition gains or loses a connection.
-    pub(crate) fn hold_connection(&mut self, end: &PartitionId, comes: bool) {
+    pub(crate) fn index_session_connection(&mut self, end: &PartitionId, comes: bool) {
         let owner = self.partition(end).and_then(|partition| partition.owner.as_ref());
         let Some(session) = owner.map(|owner| owner.session) else { return };
         let Some(held) = self.sessions.get_mut(&session) else { return };
-        let bytes = size::ending_of_connection(&end.network);
+        let bytes = size::release_size_of_connection(&end.network);
         if comes {
             held.bytes += bytes;
         } else {

@@ -42,28 +42,28 @@ pub(crate) fn change(change: &Change) -> u64 {
 
 /// Returns the size of the change that releases a session-bound record. Never less than the actual
 /// [`change`], because a partition may get a move target in the meantime without being charged.
-pub(crate) fn ending(key: &Key, value: &Record) -> u64 {
+pub(crate) fn release_size(key: &Key, value: &Record) -> u64 {
     match value {
         // The entry is deleted.
         Record::Entry(_) => CHANGE_OVERHEAD + len(&key.bytes) + value.size(),
         Record::Partition(partition) => match &partition.owner {
-            Some(owner) => ending_of_partition(key, partition, &owner.worker),
+            Some(owner) => release_size_of_partition(key, partition, &owner.worker),
             None => 0,
         },
-        Record::Allocation(value) => ending_of_allocation(key, value),
+        Record::Allocation(value) => release_size_of_allocation(key, value),
         // The record stays, without its session.
         _ => CHANGE_OVERHEAD + len(&key.bytes) + 2 * value.size(),
     }
 }
 
 /// Returns the size of the change that ends `owner`'s ownership of a partition.
-pub(crate) fn ending_of_partition(key: &Key, value: &Partition, owner: &Name) -> u64 {
+pub(crate) fn release_size_of_partition(key: &Key, value: &Partition, owner: &Name) -> u64 {
     let names = len(owner.as_str().as_bytes()) + 2 * Name::LEN_MAX as u64;
     CHANGE_OVERHEAD + len(&key.bytes) + names + 2 * partition(value)
 }
 
 /// Returns an upper bound on the size of deleting the status of any connection in this network.
-pub(crate) fn ending_of_connection(network: &Name) -> u64 {
+pub(crate) fn release_size_of_connection(network: &Name) -> u64 {
     // Two partitions' ids: `net/0->net/1`, with up to ten digits each.
     let key = 2 * (len(network.as_str().as_bytes()) + 1 + 10) + 2;
     CHANGE_OVERHEAD + key + CONNECTION_ERROR_BYTES_MAX as u64
@@ -161,7 +161,7 @@ pub(crate) fn allocation(allocation: &Allocation) -> u64 {
 
 /// Returns the size of the changes that end an allocation or its grant: its record and its load
 /// record. It is the same in every state, so granting adds nothing to a waiting allocation.
-pub(crate) fn ending_of_allocation(key: &Key, value: &Allocation) -> u64 {
+pub(crate) fn release_size_of_allocation(key: &Key, value: &Allocation) -> u64 {
     let records = match value.holder {
         Holder::Session(_) => 1,
         Holder::Partition(_) => 2,
@@ -181,7 +181,7 @@ pub(crate) fn removal_of_requirement(id: &AllocationId, tenant: &Name, amount: &
         state: AllocationState::Waiting,
         required: true,
     };
-    ending_of_allocation(&Key::allocation(id), &required)
+    release_size_of_allocation(&Key::allocation(id), &required)
 }
 
 pub(crate) fn throughput(throughput: &Throughput) -> u64 {

@@ -325,7 +325,7 @@ impl State {
 
     /// Updates the derived indexes when a record is created, changed or deleted.
     pub(crate) fn index(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
-        self.hold(key, before, after);
+        self.index_session_record(key, before, after);
         if key.kind == Kind::Connection {
             self.connect(key, before, after);
         }

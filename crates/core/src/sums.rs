@@ -31,16 +31,16 @@ impl Sums {
         self.0.iter().map(|(name, sum)| (name, *sum))
     }
 
-    /// Returns the first resource whose limit would be exceeded by adding `more`. `there_is` gives
+    /// Returns the first resource whose limit would be exceeded by adding `more`. `limit` gives
     /// each limit, or `None` for unlimited.
     pub(crate) fn exceeded<'a>(
         &self,
         more: &'a Resources,
-        there_is: impl Fn(&Name) -> Option<u64>,
+        limit: impl Fn(&Name) -> Option<u64>,
     ) -> Option<&'a Name> {
         let exceeds = |(name, amount): &(&Name, u64)| {
             let sum = self.get(name) + u128::from(*amount);
-            there_is(name).is_some_and(|most| sum > u128::from(most))
+            limit(name).is_some_and(|most| sum > u128::from(most))
         };
         more.iter().find(exceeds).map(|(name, _)| name)
     }
@@ -145,22 +145,22 @@ impl Usage {
     /// Updates the totals when a record is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         match before {
-            Some(Record::Allocation(allocation)) => self.allocation_goes(key, allocation),
-            Some(Record::Partition(partition)) => self.partition_goes(partition),
+            Some(Record::Allocation(allocation)) => self.remove_allocation(key, allocation),
+            Some(Record::Partition(partition)) => self.remove_partition(partition),
             Some(Record::Pool(_)) => self.count -= 1,
-            Some(Record::Network(network)) => self.network_goes(key, network),
+            Some(Record::Network(network)) => self.remove_network(key, network),
             _ => {}
         }
         match after {
-            Some(Record::Allocation(allocation)) => self.allocation_comes(key, allocation),
-            Some(Record::Partition(partition)) => self.partition_comes(partition),
+            Some(Record::Allocation(allocation)) => self.add_allocation(key, allocation),
+            Some(Record::Partition(partition)) => self.add_partition(partition),
             Some(Record::Pool(_)) => self.count += 1,
-            Some(Record::Network(network)) => self.network_comes(key, network),
+            Some(Record::Network(network)) => self.add_network(key, network),
             _ => {}
         }
     }
 
-    fn allocation_comes(&mut self, key: &Key, allocation: &Allocation) {
+    fn add_allocation(&mut self, key: &Key, allocation: &Allocation) {
         let Some(id) = key.as_allocation() else { return };
         self.pools.entry(id.pool.clone()).or_default().add(allocation);
         if let Holder::Partition(partition) = &allocation.holder {
@@ -168,7 +168,7 @@ impl Usage {
         }
     }
 
-    fn allocation_goes(&mut self, key: &Key, allocation: &Allocation) {
+    fn remove_allocation(&mut self, key: &Key, allocation: &Allocation) {
         let Some(id) = key.as_allocation() else { return };
         if let Some(pool) = self.pools.get_mut(&id.pool) {
             pool.remove(allocation);
@@ -186,12 +186,12 @@ impl Usage {
         }
     }
 
-    fn network_comes(&mut self, key: &Key, network: &Network) {
+    fn add_network(&mut self, key: &Key, network: &Network) {
         let Some(pool) = &network.spec.policy.pool else { return };
         self.networks.entry(pool.clone()).or_default().extend(key.id::<Network>());
     }
 
-    fn network_goes(&mut self, key: &Key, network: &Network) {
+    fn remove_network(&mut self, key: &Key, network: &Network) {
         let Some(pool) = &network.spec.policy.pool else { return };
         let Some(networks) = self.networks.get_mut(pool) else { return };
         key.id::<Network>().iter().for_each(|name| _ = networks.remove(name));
@@ -200,14 +200,14 @@ impl Usage {
         }
     }
 
-    fn partition_comes(&mut self, partition: &Partition) {
+    fn add_partition(&mut self, partition: &Partition) {
         let Some(owner) = partition.owner.as_ref().filter(|_| !partition.demand.is_empty()) else {
             return;
         };
         self.workers.entry(owner.worker.clone()).or_default().add(&partition.demand);
     }
 
-    fn partition_goes(&mut self, partition: &Partition) {
+    fn remove_partition(&mut self, partition: &Partition) {
         let Some(owner) = &partition.owner else { return };
         if let Some(sums) = self.workers.get_mut(&owner.worker) {
             sums.remove(&partition.demand);

@@ -56,11 +56,11 @@ pub struct EdgeThroughput {
     pub is_full: bool,
 }
 
-/// A count has changed significantly if it differs by more than 1/`SHARE` (20%) and by more than
-/// `FEW`.
-const SHARE: u64 = 5;
+/// A count has changed significantly if it differs by more than 1/`SIGNIFICANT_DIVISOR` (20%) and by more than
+/// `IGNORED_DIFFERENCE`.
+const SIGNIFICANT_DIVISOR: u64 = 5;
 /// The largest absolute difference of a count that is ignored.
-const FEW: u64 = 10;
+const IGNORED_DIFFERENCE: u64 = 10;
 /// The age in milliseconds below which the oldest message in flight is not worth reporting.
 const OLD_MS: u64 = 1_000;
 /// The smallest significant change in busy time, in parts per million.
@@ -118,14 +118,20 @@ impl ProcessThroughput {
         let rates = |it: &Self| [it.handled, it.arrived].map(|count| it.rate_milli(count) / 100);
         let (load, known_load) = (self.load_ppm(), known.load_ppm());
         (&self.process, self.instances) != (&known.process, known.instances)
-            || load.abs_diff(known_load) >= (known_load / SHARE).max(LOAD_MIN_PPM)
-            || rates(self).into_iter().zip(rates(known)).any(|(now, known)| is_far(now, known))
-            || is_far(self.waiting, known.waiting)
+            || load.abs_diff(known_load) >= (known_load / SIGNIFICANT_DIVISOR).max(LOAD_MIN_PPM)
+            || rates(self)
+                .into_iter()
+                .zip(rates(known))
+                .any(|(now, known)| differs_significantly(now, known))
+            || differs_significantly(self.waiting, known.waiting)
             || self.sent.len() != known.sent.len()
             || self.sent.iter().zip(&known.sent).any(|(now, before)| {
                 let kilobytes = |it: &Self, count| it.rate_milli(count) / 1_000_000;
                 now.differs(before)
-                    || is_far(kilobytes(self, now.bytes), kilobytes(known, before.bytes))
+                    || differs_significantly(
+                        kilobytes(self, now.bytes),
+                        kilobytes(known, before.bytes),
+                    )
             })
     }
 }
@@ -134,13 +140,13 @@ impl EdgeThroughput {
     fn differs(&self, known: &Self) -> bool {
         let old = |it: &Self| if it.oldest_ms < OLD_MS { 0 } else { it.oldest_ms };
         (&self.to, self.is_full) != (&known.to, known.is_full)
-            || is_far(old(self), old(known))
-            || is_far(self.unfinished, known.unfinished)
+            || differs_significantly(old(self), old(known))
+            || differs_significantly(self.unfinished, known.unfinished)
     }
 }
 
-fn is_far(now: u64, known: u64) -> bool {
-    now.abs_diff(known) > (known / SHARE).max(FEW)
+fn differs_significantly(now: u64, known: u64) -> bool {
+    now.abs_diff(known) > (known / SIGNIFICANT_DIVISOR).max(IGNORED_DIFFERENCE)
 }
 
 fn saturate(number: u128) -> u64 {

@@ -176,8 +176,8 @@ fn writes_of(txn: &Txn) -> Result<Writes<'_>, Error> {
                 Op::Txn(nested) => writes_of(nested)?,
             };
             if !earlier.puts.is_disjoint(&next.puts)
-                || earlier.undoes(&next)
-                || next.undoes(&earlier)
+                || earlier.deletes_put_of(&next)
+                || next.deletes_put_of(&earlier)
             {
                 return Err(Error::DuplicateKey);
             }
@@ -189,7 +189,7 @@ fn writes_of(txn: &Txn) -> Result<Writes<'_>, Error> {
 }
 
 impl Writes<'_> {
-    fn undoes(&self, other: &Self) -> bool {
+    fn deletes_put_of(&self, other: &Self) -> bool {
         let first_put =
             |keys: &KeyRange| other.puts.range((keys.start(), std::ops::Bound::Unbounded)).next();
         !other.puts.is_empty()

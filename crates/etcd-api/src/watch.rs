@@ -37,7 +37,7 @@ pub struct Watches<P> {
     /// The next id to try for a watch that does not specify one.
     free_id: i64,
     /// The watch that was served last.
-    turn: i64,
+    last_served: i64,
     /// Queued responses, whose headers have only a revision. Holds at most those of one step or
     /// request.
     ready: VecDeque<pb::WatchResponse>,
@@ -88,7 +88,7 @@ impl<P> Default for Watches<P> {
         Self {
             watches: BTreeMap::new(),
             free_id: 0,
-            turn: 0,
+            last_served: 0,
             ready: VecDeque::new(),
             progress: None,
         }
@@ -103,25 +103,25 @@ impl<P> Watches<P> {
         self.ready.is_empty()
     }
 
-    /// Starts a watch, or queues a rejection if `place` is an error or the request is invalid.
+    /// Starts a watch, or queues a rejection if `permit` is an error or the request is invalid.
     pub fn create(
         &mut self,
         request: pb::WatchCreateRequest,
-        place: Result<P, String>,
+        permit: Result<P, String>,
         state: &State,
     ) {
         let (keys, now) = (keys(&request), state.revision());
-        let place = place.and_then(|place| match &keys {
+        let permit = permit.and_then(|permit| match &keys {
             KeyRange::Bounds { start, end, .. } if !end.is_empty() && start >= end => {
                 Err("mvcc: watcher range is empty".into())
             }
             _ if request.watch_id != 0 && self.watches.contains_key(&request.watch_id) => {
                 Err("mvcc: duplicate watch ID provided on the WatchStream".into())
             }
-            _ => Ok(place),
+            _ => Ok(permit),
         });
-        let place = match place {
-            Ok(place) => place,
+        let permit = match permit {
+            Ok(permit) => permit,
             Err(cancel_reason) => {
                 let refusal = notice(NO_ID, now);
                 let refusal =
@@ -139,7 +139,7 @@ impl<P> Watches<P> {
             return self.ready.push_back(compacted(id, state));
         }
         self.progress = self.progress.map(|_| now).filter(|_| next <= now.next());
-        self.watches.insert(id, (Watch { keys, request, next, is_quiet: true }, place));
+        self.watches.insert(id, (Watch { keys, request, next, is_quiet: true }, permit));
     }
 
     fn take_id(&mut self) -> i64 {
@@ -202,19 +202,20 @@ impl<P> Watches<P> {
     ) -> Step {
         let (through, mut scanned) = (self.progress.unwrap_or(due).min(state.revision()), 0);
         while self.ready.is_empty() && scanned < SCANNED_MAX {
-            let later = self.watches.range((Bound::Excluded(self.turn), Bound::Unbounded));
-            let mut in_turn = later.chain(self.watches.range(..=self.turn));
+            let later = self.watches.range((Bound::Excluded(self.last_served), Bound::Unbounded));
+            let mut in_turn = later.chain(self.watches.range(..=self.last_served));
             let Some((&id, _)) = in_turn.find(|(_, (watch, _))| watch.next <= through) else {
                 let progress = self.progress.take().map(|revision| notice(NO_ID, revision));
                 return progress.map_or(Step::Idle, Step::Send);
             };
-            let previous_turn = std::mem::replace(&mut self.turn, id);
+            let previously_served = std::mem::replace(&mut self.last_served, id);
             match self.watches.get_mut(&id).filter(|(it, _)| it.next >= state.history().oldest()) {
                 Some((watch, _)) => {
                     let before = (watch.next, watch.is_quiet);
                     let ready = watch.advance(id, state, through, &mut scanned);
                     if !fits(ready.iter().map(pb::WatchResponse::encoded_len).sum()) {
-                        ((watch.next, watch.is_quiet), self.turn) = (before, previous_turn);
+                        ((watch.next, watch.is_quiet), self.last_served) =
+                            (before, previously_served);
                         return Step::Again;
                     }
                     self.ready = ready;

@@ -294,7 +294,8 @@ impl ErrorDetails {
                 metadata.insert(name.to_owned(), value);
             }
         };
-        let (field, rule) = (cut(&self.field, FIELD_BYTES_MAX), cut(&self.rule, FIELD_BYTES_MAX));
+        let (field, rule) =
+            (truncate(&self.field, FIELD_BYTES_MAX), truncate(&self.rule, FIELD_BYTES_MAX));
         add("outcome", Some(self.outcome.as_str().to_owned()));
         add("field", Some(field.to_owned()));
         add("rule", Some(rule.to_owned()));
@@ -310,12 +311,12 @@ impl ErrorDetails {
         if !field.is_empty() {
             details.add_bad_request_violation(field, rule);
         }
-        Status::with_error_details(self.code, cut_message(&self.message), details)
+        Status::with_error_details(self.code, truncate_message(&self.message), details)
     }
 }
 
 /// Truncates `text` to at most `max` bytes, at a character boundary.
-fn cut(text: &str, max: usize) -> &str {
+fn truncate(text: &str, max: usize) -> &str {
     if text.len() <= max {
         return text;
     }
@@ -324,14 +325,14 @@ fn cut(text: &str, max: usize) -> &str {
 }
 
 /// Truncates a message so that it also fits its limit when percent-encoded.
-fn cut_message(text: &str) -> &str {
-    let text = cut(text, MESSAGE_BYTES_MAX);
+fn truncate_message(text: &str) -> &str {
+    let text = truncate(text, MESSAGE_BYTES_MAX);
     let mut escaped = 0;
     let fits = text.bytes().take_while(|byte| {
         escaped += if byte.is_ascii_alphanumeric() { 1 } else { 3 };
         escaped <= ESCAPED_MESSAGE_BYTES_MAX
     });
-    cut(text, fits.count())
+    truncate(text, fits.count())
 }
 
 impl From<ErrorDetails> for Status {

@@ -27,12 +27,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_is_heard() {
+    fn the_advertised_level_is_parsed() {
         let mut metadata = MetadataMap::new();
-        let heard = |metadata: &MetadataMap| told(metadata.get(HEADER).map(|it| it.as_bytes()));
-        assert_eq!(heard(&metadata), Level::RELEASED);
+        let received = |metadata: &MetadataMap| told(metadata.get(HEADER).map(|it| it.as_bytes()));
+        assert_eq!(received(&metadata), Level::RELEASED);
         tell(&mut metadata);
-        assert_eq!(heard(&metadata), Level::NEWEST);
+        assert_eq!(received(&metadata), Level::NEWEST);
         for odd in ["", "x", "-1", "0"] {
             assert_eq!(told(Some(odd.as_bytes())), Level::RELEASED, "{odd:?}");
         }

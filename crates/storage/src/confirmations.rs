@@ -10,7 +10,7 @@ use quorate_core::MemberId;
 
 use crate::{
     disk::Disk,
-    format::{Position, seal, unseal},
+    format::{Position, decode_checked, encode_checked},
     raft_types::LogId,
 };
 
@@ -22,7 +22,7 @@ pub type Confirmations = BTreeMap<MemberId, LogId>;
 /// Reads the file. A file that cannot be decoded counts as missing.
 pub(crate) fn read(disk: &dyn Disk) -> io::Result<Confirmations> {
     let Some(bytes) = disk.read_file(FILE)? else { return Ok(Confirmations::new()) };
-    let rows = unseal::<Vec<(u64, Position)>>(&bytes).unwrap_or_else(|error| {
+    let rows = decode_checked::<Vec<(u64, Position)>>(&bytes).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the recorded log positions of other members; rebuilding them");
         Vec::new()
     });
@@ -35,7 +35,7 @@ pub(crate) fn write(disk: &dyn Disk, confirmations: &Confirmations) -> io::Resul
 
 fn encode(confirmations: &Confirmations) -> Vec<u8> {
     let rows = confirmations.iter().map(|(id, last)| (id.get(), Position::from(*last)));
-    seal(&rows.collect::<Vec<_>>())
+    encode_checked(&rows.collect::<Vec<_>>())
 }
 
 #[cfg(test)]

@@ -36,8 +36,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     disk::{Disk, SLOT_BYTES, Slot},
     error::OpenError,
-    format::{self, FormatError, Position, VoteRecord, seal_as, unseal_as},
-    journal::{self, Mark},
+    format::{self, FormatError, Position, VoteRecord, decode_checked_as, encode_checked_as},
+    journal::{self, JournalRef},
 };
 
 /// The journal grows to this multiple of its initial size, but at most to [`GROWN_BYTES_MAX`].
@@ -61,15 +61,15 @@ pub(crate) enum Layout {
 impl Layout {
     fn encode(self, record: &Record) -> Vec<u8> {
         match self {
-            Self::InPlace => seal_as(self as u8, record),
-            Self::AppendOnly => seal_as(self as u8, &(record, record.committed)),
+            Self::InPlace => encode_checked_as(self as u8, record),
+            Self::AppendOnly => encode_checked_as(self as u8, &(record, record.committed)),
         }
     }
 
     fn decode(self, bytes: &[u8]) -> Result<Record, FormatError> {
         match self {
-            Self::InPlace => unseal_as(self as u8, bytes),
-            Self::AppendOnly => unseal_as(self as u8, bytes)
+            Self::InPlace => decode_checked_as(self as u8, bytes),
+            Self::AppendOnly => decode_checked_as(self as u8, bytes)
                 .map(|(record, committed)| Record { committed, ..record }),
         }
     }
@@ -96,7 +96,7 @@ pub(crate) struct Record {
     /// The current checkpoint.
     pub(crate) checkpoint: Option<Pointer>,
     /// The journal's id, size and last frame.
-    pub(crate) journal: Mark,
+    pub(crate) journal: JournalRef,
     /// The last committed entry. The in-place layout stores this in its database instead.
     #[serde(skip)]
     pub(crate) committed: Option<Position>,
@@ -121,7 +121,7 @@ pub(crate) struct Pointer {
 }
 
 /// Reads and writes the durability record and the journal.
-pub(crate) struct Keeper {
+pub(crate) struct DurabilityLog {
     disk: Arc<dyn Disk>,
     /// The slot for the next settlement: the one that does not hold the newest record.
     next: Slot,
@@ -133,34 +133,34 @@ pub(crate) struct Keeper {
     pub(crate) affordable_bytes: usize,
     /// Changed only right before a settlement.
     pub(crate) layout: Layout,
-    /// The record to write next. Callers modify it freely; it becomes durable with `settle` or
-    /// [`Keeper::journal`].
+    /// The record to write next. Callers modify it freely; it becomes durable with `rotate_journal` or
+    /// [`DurabilityLog::write_frame`].
     pub(crate) record: Record,
     /// The record of the last settlement: what the databases must hold.
-    pub(crate) settled: Record,
-    /// The log blocks recovered from the journal at open, in order: those between `settled` and
+    pub(crate) slot_record: Record,
+    /// The log blocks recovered from the journal at open, in order: those between `slot_record` and
     /// `record`.
     pub(crate) blocks: Vec<Bytes>,
     /// Whether a record was found.
     pub(crate) found: bool,
 }
 
-impl Keeper {
+impl DurabilityLog {
     /// Reads the newest record and the journal. Modifies nothing.
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, OpenError> {
         let newest = newest_slot(&*disk)?;
         let found = newest.is_some();
-        let (settled, layout, slot) =
+        let (slot_record, layout, slot) =
             newest.unwrap_or((Record::default(), Layout::InPlace, Slot::B));
-        let (mut record, mut blocks) = (settled.clone(), Vec::new());
+        let (mut record, mut blocks) = (slot_record.clone(), Vec::new());
         let journal = disk.read_journal()?;
         if found {
-            let mark = settled.journal;
+            let mark = slot_record.journal;
             // The file is longer than recorded after a crash during its growth.
             let Some(journal) = journal.as_ref().and_then(|bytes| bytes.get(..mark.bytes())) else {
                 return Err(OpenError::Damaged("the journal is missing or truncated".into()));
             };
-            for frame in journal::scan(journal, &mark, settled.sequence)? {
+            for frame in journal::scan(journal, &mark, slot_record.sequence)? {
                 let next = record.sequence + 1;
                 (record, blocks) = read_frame(layout, frame.into(), blocks)?;
                 if (record.sequence, record.journal.id) != (next, mark.id) {
@@ -183,7 +183,7 @@ impl Keeper {
             affordable_bytes: usize::MAX,
             layout,
             record,
-            settled,
+            slot_record,
             blocks,
             found,
         })
@@ -191,40 +191,40 @@ impl Keeper {
 
     /// Lets the journal grow beyond its initial size `first_bytes`, once the layout is append-only.
     pub(crate) fn allow_growth(&mut self, first_bytes: usize) {
-        let first = Mark::new(0, first_bytes).bytes();
+        let first = JournalRef::new(0, first_bytes).bytes();
         self.grown_bytes = (first * GROWTH_FACTOR).min(GROWN_BYTES_MAX);
     }
 
     /// Creates the journal and writes the first record. Durable when it returns.
     pub(crate) fn create(&mut self, layout: Layout, journal_bytes: usize) -> io::Result<()> {
         self.layout = layout;
-        self.record.journal = Mark::new(draw(), journal_bytes);
+        self.record.journal = JournalRef::new(random_id(), journal_bytes);
         self.disk.create_journal(&self.record.journal.blank(0))?;
-        self.settle()
+        self.rotate_journal()
     }
 
     /// Records the settlement at startup. Afterwards, the record always refers to a frame that is
     /// in the journal.
     pub(crate) fn begin(&mut self) -> io::Result<()> {
-        self.settle()?;
+        self.rotate_journal()?;
         if self.record.journal.frame == 0 {
-            self.journal(&[])?;
-            self.settle()?;
+            self.write_frame(&[])?;
+            self.rotate_journal()?;
         }
         Ok(())
     }
 
     /// Records a settlement: writes the record to a slot and restarts the journal. The databases
     /// must hold everything that the record describes. Durable when it returns.
-    pub(crate) fn settle(&mut self) -> io::Result<()> {
+    pub(crate) fn rotate_journal(&mut self) -> io::Result<()> {
         self.record.sequence += 1;
-        self.settled = self.record.clone();
+        self.slot_record = self.record.clone();
         self.at = 0;
         self.write_slot()
     }
 
     fn write_slot(&mut self) -> io::Result<()> {
-        let bytes = self.layout.encode(&self.settled);
+        let bytes = self.layout.encode(&self.slot_record);
         debug_assert!(bytes.len() <= SLOT_BYTES);
         self.disk.write_slot(self.next, &bytes)?;
         self.next = other(self.next);
@@ -232,7 +232,7 @@ impl Keeper {
     }
 
     /// Grows the journal if needed and allowed. Returns whether it then extends to offset `end`.
-    fn make_room(&mut self, end: usize) -> io::Result<bool> {
+    fn grow_to(&mut self, end: usize) -> io::Result<bool> {
         // The limit also applies to a journal that grew when the disk had more space, because it
         // bounds the open database.
         if self.at > 0 && end > self.affordable_bytes {
@@ -247,7 +247,7 @@ impl Keeper {
         self.disk.write_journal(old, &self.record.journal.blank(old))?;
         // Write both slots: if one were corrupted later, the old size in the other would hide the
         // frames in the new part.
-        self.settled.journal.bytes = self.record.journal.bytes;
+        self.slot_record.journal.bytes = self.record.journal.bytes;
         self.write_slot()?;
         self.write_slot()?;
         Ok(true)
@@ -256,13 +256,13 @@ impl Keeper {
     /// Writes a frame with the record and the log blocks since the last frame or settlement.
     /// Returns true once it is durable, or false if it does not fit, in which case the caller must
     /// settle.
-    pub(crate) fn journal(&mut self, blocks: &[Bytes]) -> io::Result<bool> {
+    pub(crate) fn write_frame(&mut self, blocks: &[Bytes]) -> io::Result<bool> {
         if planted(Mutation::SkippedSync) {
             return Ok(true);
         }
         let bytes: usize = blocks.iter().map(|block| LENGTH_BYTES + block.len()).sum();
         let frame_bytes = journal::frame_bytes(RECORD_BYTES_MAX + bytes);
-        if frame_bytes > journal::FRAME_BYTES_MAX || !self.make_room(self.at + frame_bytes)? {
+        if frame_bytes > journal::FRAME_BYTES_MAX || !self.grow_to(self.at + frame_bytes)? {
             return Ok(false);
         }
         self.record.sequence += 1;
@@ -313,13 +313,13 @@ fn newest_slot(disk: &dyn Disk) -> Result<Option<(Record, Layout, Slot)>, OpenEr
             Err(error) => damaged.push(format!("slot {slot:?}: {error}")),
         }
     }
-    let say = damaged.join(", ");
+    let details = damaged.join(", ");
     if damaged.len() > 1 {
-        return Err(OpenError::Damaged(format!("the durability record cannot be read: {say}")));
+        return Err(OpenError::Damaged(format!("the durability record cannot be read: {details}")));
     }
     if !damaged.is_empty() {
         // This includes a torn first write of a slot, which had no earlier contents.
-        tracing::warn!(damaged = say, "a slot of the durability record was being written");
+        tracing::warn!(damaged = details, "a slot of the durability record was being written");
     }
     Ok(newest)
 }
@@ -349,7 +349,7 @@ fn unreadable() -> OpenError {
 
 /// Returns a random journal id. `RandomState` is seeded by the operating system, and has different
 /// keys on each call.
-fn draw() -> u64 {
+fn random_id() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 

@@ -67,7 +67,7 @@ pub(crate) fn both<A: Send, B>(
 const NICENESS: i32 = 10;
 
 /// Runs long background work, on a low-priority thread if the executor uses threads.
-pub(crate) async fn run_aside<T: Send + 'static>(
+pub(crate) async fn run_in_background<T: Send + 'static>(
     executor: Executor,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {

@@ -1,7 +1,7 @@
 //! The on-disk forms of openraft's types, which stay stable when openraft changes.
 //!
 //! Everything is little-endian or bincode's standard configuration, behind a version byte and a
-//! checksum ([`seal`]). A change of layout needs a new version and a reader for the old one.
+//! checksum ([`encode_checked`]). A change of layout needs a new version and a reader for the old one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -116,19 +116,19 @@ impl StoredMembershipRecord {
 #[error("{0}")]
 pub(crate) struct FormatError(pub(crate) String);
 
-/// The version that [`seal`] writes.
+/// The version that [`encode_checked`] writes.
 const VERSION: u8 = 1;
 
 /// Size of a sealed value's header.
 const HEADER_BYTES: usize = 9;
 
 /// Encodes a value: version u8, checksum u32 of all the rest, length u32, bincode.
-pub(crate) fn seal<T: Serialize>(value: &T) -> Vec<u8> {
-    seal_as(VERSION, value)
+pub(crate) fn encode_checked<T: Serialize>(value: &T) -> Vec<u8> {
+    encode_checked_as(VERSION, value)
 }
 
-/// Like [`seal`], for a value with its own format version.
-pub(crate) fn seal_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
+/// Like [`encode_checked`], for a value with its own format version.
+pub(crate) fn encode_checked_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut bytes = vec![0; HEADER_BYTES];
     bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard())
         .expect("writing to a Vec does not fail, and every type of this crate is encodable");
@@ -140,13 +140,16 @@ pub(crate) fn seal_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Decodes the output of [`seal`]. Accepts trailing bytes, because slots are padded.
-pub(crate) fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
-    unseal_as(VERSION, bytes)
+/// Decodes the output of [`encode_checked`]. Accepts trailing bytes, because slots are padded.
+pub(crate) fn decode_checked<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
+    decode_checked_as(VERSION, bytes)
 }
 
-/// Decodes the output of [`seal_as`].
-pub(crate) fn unseal_as<T: DeserializeOwned>(wanted: u8, bytes: &[u8]) -> Result<T, FormatError> {
+/// Decodes the output of [`encode_checked_as`].
+pub(crate) fn decode_checked_as<T: DeserializeOwned>(
+    wanted: u8,
+    bytes: &[u8],
+) -> Result<T, FormatError> {
     let (version, value) = open(bytes)?;
     if version != wanted {
         return Err(FormatError(format!(
@@ -195,17 +198,17 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let vote = VoteRecord { term: 7, committed: true, voted_for: 300 };
-        assert_eq!(seal(&vote), [1, 123, 58, 228, 187, 5, 0, 0, 0, 7, 1, 251, 44, 1]);
-        assert_eq!(unseal::<VoteRecord>(&seal(&vote)), Ok(vote));
+        assert_eq!(encode_checked(&vote), [1, 123, 58, 228, 187, 5, 0, 0, 0, 7, 1, 251, 44, 1]);
+        assert_eq!(decode_checked::<VoteRecord>(&encode_checked(&vote)), Ok(vote));
     }
 
     #[test]
     fn a_flipped_bit_is_noticed() {
-        let bytes = seal(&Position { term: 3, index: 1 << 40 });
+        let bytes = encode_checked(&Position { term: 3, index: 1 << 40 });
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(unseal::<Position>(&flipped).is_err(), "bit {bit}");
+            assert!(decode_checked::<Position>(&flipped).is_err(), "bit {bit}");
         }
     }
 
@@ -214,9 +217,9 @@ mod tests {
     fn claimed_lengths_are_not_allocated() {
         for length in [1_u64 << 24, 1 << 40, i64::MAX as u64, u64::MAX] {
             // A number that serde writes as bincode writes a length that is large.
-            let error = unseal::<String>(&seal(&length)).unwrap_err();
+            let error = decode_checked::<String>(&encode_checked(&length)).unwrap_err();
             assert!(error.to_string().starts_with("corrupt: "), "{error}");
-            unseal::<(Vec<u8>, String)>(&seal(&length)).unwrap_err();
+            decode_checked::<(Vec<u8>, String)>(&encode_checked(&length)).unwrap_err();
         }
     }
 
@@ -239,10 +242,10 @@ mod tests {
         )
         .unwrap();
         let stored = StoredMembership::new(Some(LogId::new_term_index(4, 9)), membership);
-        let bytes = seal(&StoredMembershipRecord::from(&stored));
-        assert_eq!(unseal::<StoredMembershipRecord>(&bytes).unwrap().restore(), Ok(stored));
+        let bytes = encode_checked(&StoredMembershipRecord::from(&stored));
+        assert_eq!(decode_checked::<StoredMembershipRecord>(&bytes).unwrap().restore(), Ok(stored));
         let none = StoredMembership::default();
-        let bytes = seal(&StoredMembershipRecord::from(&none));
-        assert_eq!(unseal::<StoredMembershipRecord>(&bytes).unwrap().restore(), Ok(none));
+        let bytes = encode_checked(&StoredMembershipRecord::from(&none));
+        assert_eq!(decode_checked::<StoredMembershipRecord>(&bytes).unwrap().restore(), Ok(none));
     }
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     disk::Disk,
     error::OpenError,
-    format::{seal, unseal},
+    format::{decode_checked, encode_checked},
 };
 
 /// The two identity files. Data directories of the first release have only the first.
@@ -47,7 +47,7 @@ pub(crate) fn read(disk: &dyn Disk) -> Result<Option<NodeIdentity>, OpenError> {
     let mut damaged = None;
     for file in FILES {
         let Some(bytes) = disk.read_file(file)? else { continue };
-        match unseal(&bytes) {
+        match decode_checked(&bytes) {
             Ok(identity) => return Ok(Some(identity)),
             Err(error) => {
                 tracing::warn!(file, %error, "an identity record cannot be read");
@@ -63,7 +63,7 @@ pub(crate) fn read(disk: &dyn Disk) -> Result<Option<NodeIdentity>, OpenError> {
 
 /// Writes the identity to each file that is missing or differs. Durable when it returns.
 pub(crate) fn write(disk: &dyn Disk, identity: &NodeIdentity) -> io::Result<()> {
-    let bytes = seal(identity);
+    let bytes = encode_checked(identity);
     for file in FILES {
         if disk.read_file(file)?.is_none_or(|found| *found != *bytes) {
             disk.write_file(file, &bytes)?;

@@ -47,7 +47,7 @@ const PAYLOAD_BYTES: usize = SECTOR_BYTES - HEADER_BYTES;
 
 /// Identifies the journal that belongs to a durability record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub(crate) struct JournalRef {
     /// The id in the journal's sectors.
     pub(crate) id: u64,
     /// Size of the file.
@@ -56,7 +56,7 @@ pub(crate) struct Mark {
     pub(crate) frame: u64,
 }
 
-impl Mark {
+impl JournalRef {
     /// Describes a new journal of size `bytes`, clamped to the valid range and rounded up to whole
     /// pages.
     pub(crate) fn new(id: u64, bytes: usize) -> Self {
@@ -170,18 +170,22 @@ pub(crate) fn holds_frames(bytes: &[u8]) -> bool {
     })
 }
 
-/// Returns the payloads of the frames after sequence number `settled`, in order.
+/// Returns the payloads of the frames after sequence number `slot_sequence`, in order.
 ///
 /// # Errors
 /// Fails if the journal is corrupt, foreign, outdated or missing frames.
-pub(crate) fn scan(bytes: &[u8], mark: &Mark, settled: u64) -> Result<Vec<Vec<u8>>, OpenError> {
+pub(crate) fn scan(
+    bytes: &[u8],
+    mark: &JournalRef,
+    slot_sequence: u64,
+) -> Result<Vec<Vec<u8>>, OpenError> {
     if !bytes.len().is_multiple_of(PAGE_BYTES) {
         let why = format!("the durability record gives the journal {} bytes", bytes.len());
         return Err(OpenError::Damaged(why));
     }
     let file = File { bytes, mark };
     let (mut at, mut payloads) = (0, Vec::new());
-    let mut expected = settled + 1;
+    let mut expected = slot_sequence + 1;
     while let Some(payload) = file.frame(at, expected)? {
         at += frame_bytes(payload.len());
         expected += 1;
@@ -194,7 +198,7 @@ pub(crate) fn scan(bytes: &[u8], mark: &Mark, settled: u64) -> Result<Vec<Vec<u8
 /// The journal's contents, and what the durability record says about it.
 struct File<'a> {
     bytes: &'a [u8],
-    mark: &'a Mark,
+    mark: &'a JournalRef,
 }
 
 impl File<'_> {
@@ -278,7 +282,7 @@ impl File<'_> {
 mod tests {
     use super::*;
 
-    const MARK: Mark = Mark { id: 0x0908_0706_0504_0302, bytes: 1 << 16, frame: 0 };
+    const MARK: JournalRef = JournalRef { id: 0x0908_0706_0504_0302, bytes: 1 << 16, frame: 0 };
 
     /// Writes these frames, one after the other, over what was there.
     fn write(file: &mut [u8], first: u64, payloads: &[Vec<u8>]) -> usize {
@@ -296,12 +300,12 @@ mod tests {
         [0, 1, PAYLOAD_BYTES, PAYLOAD_BYTES + 1, 10_000, 3].map(|size| vec![7; size]).into()
     }
 
-    fn scanned(file: &[u8], settled: u64) -> Result<Vec<Vec<u8>>, String> {
-        scan(file, &MARK, settled).map_err(|error| error.to_string())
+    fn scanned(file: &[u8], slot_sequence: u64) -> Result<Vec<Vec<u8>>, String> {
+        scan(file, &MARK, slot_sequence).map_err(|error| error.to_string())
     }
 
-    fn refused(file: &[u8], settled: u64, why: &str) {
-        let found = scanned(file, settled);
+    fn refused(file: &[u8], slot_sequence: u64, why: &str) {
+        let found = scanned(file, slot_sequence);
         assert!(found.as_ref().is_err_and(|found| found.contains(why)), "{found:?}");
     }
 
@@ -415,7 +419,7 @@ mod tests {
     fn an_older_copy_is_noticed() {
         let mut file = MARK.blank(0);
         let scan = |file: &[u8], frame| {
-            let found = scan(file, &Mark { frame, ..MARK }, 20);
+            let found = scan(file, &JournalRef { frame, ..MARK }, 20);
             found.map(|frames| frames.len()).map_err(|error| error.to_string())
         };
         assert_eq!(scan(&file, 0), Ok(0));
@@ -436,8 +440,8 @@ mod tests {
     fn other_journals_and_versions_are_named() {
         let mut file = MARK.blank(0);
         write(&mut file, 1, &payloads());
-        for settled in [0, 3, 6, 99] {
-            let other = scan(&file, &Mark { id: 1, ..MARK }, settled).unwrap_err();
+        for slot_sequence in [0, 3, 6, 99] {
+            let other = scan(&file, &JournalRef { id: 1, ..MARK }, slot_sequence).unwrap_err();
             assert!(other.to_string().contains("another data directory"), "{other}");
         }
         file[4] = 1;
@@ -459,7 +463,7 @@ mod tests {
 
     #[test]
     fn sizes_are_rounded_to_what_is_possible() {
-        let sizes = [0, 4096, 4097, usize::MAX].map(|bytes| Mark::new(1, bytes).bytes());
+        let sizes = [0, 4096, 4097, usize::MAX].map(|bytes| JournalRef::new(1, bytes).bytes());
         assert_eq!(sizes, [4096, 4096, 8192, 16 << 20]);
     }
 

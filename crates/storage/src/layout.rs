@@ -10,7 +10,7 @@ use quorate_core::Level;
 
 use crate::{
     disk::{CHECKPOINTS, Database, Directory, Disk, LOG, STATE, log_first},
-    durability::{Keeper, Layout},
+    durability::{DurabilityLog, Layout},
     error::OpenError,
     identity,
     log::{Databases, holds_log},
@@ -37,20 +37,20 @@ impl Parts {
     pub(crate) fn open(
         disk: &Arc<dyn Disk>,
         journal_bytes: usize,
-    ) -> Result<(Self, Keeper), OpenError> {
+    ) -> Result<(Self, DurabilityLog), OpenError> {
         // Lock first: the previous holder may still be writing the files that are read below.
         let Some(directory) = disk.directory()? else {
             return in_place::open_without_directory(disk, journal_bytes);
         };
-        let mut keeper = Keeper::open(disk.clone())?;
-        if !keeper.found {
+        let mut durability = DurabilityLog::open(disk.clone())?;
+        if !durability.found {
             clear(&**disk, &*directory)?;
-            keeper.create(Layout::AppendOnly, journal_bytes)?;
+            durability.create(Layout::AppendOnly, journal_bytes)?;
         }
-        keeper.allow_growth(journal_bytes);
+        durability.allow_growth(journal_bytes);
         let has_state = directory.list("")?.iter().any(|name| name == STATE);
         let state = has_state.then(|| in_place::staged(disk, &directory, STATE));
-        let (databases, log) = match keeper.layout {
+        let (databases, log) = match durability.layout {
             Layout::AppendOnly => (Databases::list(directory.clone())?, None),
             Layout::InPlace => {
                 let log = in_place::open_log(disk, &directory)?;
@@ -59,7 +59,7 @@ impl Parts {
         };
         Ok((
             Self { directory: Some(directory), databases: Arc::new(databases), log, state },
-            keeper,
+            durability,
         ))
     }
 

@@ -60,7 +60,7 @@ impl StateMachine {
         metrics: Arc<Metrics>,
         executor: Executor,
     ) -> Self {
-        log.know_level(state.level());
+        log.raise_level(state.level());
         checkpoints.space().note_state(&state);
         let published = Arc::new(Published::new(view(state, &meta, 0)));
         Self { last: meta.last_log_id, published, checkpoints, log, metrics, executor }
@@ -115,7 +115,7 @@ impl StateMachine {
             // Set the index last, so that after a panic no reader considers the entry applied.
             (view.index, view.term) = (index, term);
             self.published.mark(index, &view.state);
-            self.log.know_level(view.state.level());
+            self.log.raise_level(view.state.level());
             self.checkpoints.space().note_state(&view.state);
             outcomes.unwrap_or_default()
         };
@@ -242,7 +242,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.log.fail_unless_closing("installing a checkpoint", error);
         })?;
         self.last = meta.last_log_id;
-        self.log.know_level(state.level());
+        self.log.raise_level(state.level());
         self.checkpoints.space().note_state(&state);
         self.published.forget_marks();
         self.metrics.installs.fetch_add(1, Ordering::Relaxed);

@@ -21,13 +21,13 @@ use tokio::sync::watch;
 
 pub use crate::executor::Executor;
 use crate::{
-    checkpoint::{Checkpoints, Generations, Home},
+    checkpoint::{CheckpointLocations, Checkpoints, Generations},
     confirmations::{self, Confirmations},
     disk::{Disk, Space},
-    durability::{Keeper, Layout},
+    durability::{DurabilityLog, Layout},
     error::{CheckpointError, Fatal, OpenError},
     executor::{both, run},
-    format::{seal, unseal},
+    format::{decode_checked, encode_checked},
     identity::{self, NodeIdentity},
     journal::JOURNAL_BYTES,
     layout::Parts,
@@ -114,7 +114,7 @@ struct Inner {
 
 /// The lifecycle stage of a `Storage`.
 enum Phase {
-    Open(Box<Keeper>),
+    Open(Box<DurabilityLog>),
     Started { shared: Arc<Shared>, flusher: Running },
     Closed,
 }
@@ -174,10 +174,10 @@ impl Storage {
         options: Options,
         executor: Executor,
     ) -> Result<Self, OpenError> {
-        let (parts, keeper) = Parts::open(&disk, options.journal_bytes)?;
+        let (parts, durability) = Parts::open(&disk, options.journal_bytes)?;
         let identity = identity::read(&*disk)?;
         let removal = read_removal(&*disk)?;
-        let record = &keeper.record;
+        let record = &durability.record;
         let has_data =
             record.vote.is_some() || record.last.is_some() || record.checkpoint.is_some();
         let inner = Inner {
@@ -191,7 +191,7 @@ impl Storage {
             has_data,
             identity: Mutex::new(identity),
             removal,
-            phase: Mutex::new(Phase::Open(Box::new(keeper))),
+            phase: Mutex::new(Phase::Open(Box::new(durability))),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -274,7 +274,7 @@ impl Storage {
     /// # Errors
     /// Fails on an I/O error.
     pub fn record_removal(&self, message: &str) -> io::Result<()> {
-        self.inner.disk.write_file(REMOVAL, &seal(&message.to_owned()))
+        self.inner.disk.write_file(REMOVAL, &encode_checked(&message.to_owned()))
     }
 
     /// Recovers the log and the checkpoint, verifies them against the durability record, and
@@ -285,35 +285,35 @@ impl Storage {
     /// [`OpenError`]: refuses, and says what is missing.
     pub fn start(&self, identity: Identity) -> Result<Started, OpenError> {
         let mut phase = self.inner.phase.lock();
-        let Phase::Open(mut keeper) = std::mem::replace(&mut *phase, Phase::Closed) else {
+        let Phase::Open(mut durability) = std::mem::replace(&mut *phase, Phase::Closed) else {
             return Err(OpenError::Io(io::Error::other("already started or closed")));
         };
         let Inner { parts, options, executor, level, metrics, fatal, .. } = &*self.inner;
         let (databases, in_place) = (&parts.databases, parts.log.clone().map(InPlace::new));
-        let home = Home {
+        let locations = CheckpointLocations {
             directory: parts.directory.clone(),
             state: parts.state.clone(),
-            is_released: keeper.layout == Layout::InPlace,
+            is_released: durability.layout == Layout::InPlace,
         };
-        let pointer = keeper.record.checkpoint;
+        let pointer = durability.record.checkpoint;
         let covered = pointer.and_then(|pointer| pointer.last);
         let tail_bytes = options.tail_bytes_max;
         let (loaded, recovery) = both(
             *executor,
             || {
-                let generations = Generations::load(home, metrics.clone(), pointer, *level)?;
+                let generations = Generations::load(locations, metrics.clone(), pointer, *level)?;
                 let initial = initial_state(&generations, identity)?;
                 Ok::<_, OpenError>((generations, initial))
             },
-            || Recovery::read(databases, in_place.as_ref(), &mut keeper, covered, tail_bytes),
+            || Recovery::read(databases, in_place.as_ref(), &mut durability, covered, tail_bytes),
         );
         let (generations, (initial, meta)) = loaded.map_err(OpenError::unwrapped)?;
         let recovery = match recovery.map_err(OpenError::unwrapped) {
             // Crash leftovers may be using the space that the copies need.
             Err(error) if error.is_disk_full() && in_place.is_none() => {
                 generations.remove_leftovers()?;
-                Recovery::remove_unread(databases, &keeper)?;
-                Recovery::read(databases, None, &mut keeper, covered, tail_bytes)
+                Recovery::remove_unread(databases, &durability)?;
+                Recovery::read(databases, None, &mut durability, covered, tail_bytes)
             }
             recovery => recovery,
         };
@@ -323,9 +323,9 @@ impl Storage {
             identity::write(&*self.inner.disk, identity)?;
         }
         generations.remove_leftovers()?;
-        let view = recovery.apply(databases, in_place.as_ref(), &mut keeper)?;
+        let view = recovery.apply(databases, in_place.as_ref(), &mut durability)?;
         let shared = Arc::new(Shared::new(view, databases.clone(), metrics.clone(), fatal.clone()));
-        let flusher = Flusher::new(shared.clone(), *keeper, in_place, *executor, tail_bytes);
+        let flusher = Flusher::new(shared.clone(), *durability, in_place, *executor, tail_bytes);
         let flusher = Running::start(flusher, *executor, options)?;
         *phase = Phase::Started { shared: shared.clone(), flusher };
         let checkpoints = Checkpoints::new(
@@ -403,7 +403,9 @@ impl Drop for Inner {
 fn read_removal(disk: &dyn Disk) -> Result<Option<String>, OpenError> {
     let Some(bytes) = disk.read_file(REMOVAL)? else { return Ok(None) };
     // Even an unreadable file means that the member was removed.
-    Ok(Some(unseal(&bytes).unwrap_or_else(|_| "the removal record cannot be read".to_owned())))
+    Ok(Some(
+        decode_checked(&bytes).unwrap_or_else(|_| "the removal record cannot be read".to_owned()),
+    ))
 }
 
 /// Returns the state of the current checkpoint, or an empty state if there is none.

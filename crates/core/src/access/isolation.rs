@@ -154,7 +154,7 @@ fn administers(
 /// The loads of workers and allocations share their keys with those of networks: `networks:a*` also matches
 /// the worker `a1` and `allocation:pool/7`. Reading those needs the permission for their subjects.
 fn subjects_of_loads(need: &Need) -> Vec<Need> {
-    let reads_loads = |range: &&KeyRange| range.kind() == Kind::Load && !need.is_of_nothing();
+    let reads_loads = |range: &&KeyRange| range.kind() == Kind::Load && !need.is_empty_range();
     let Some(range) = need.range.as_ref().filter(reads_loads) else { return Vec::new() };
     let start = match range {
         KeyRange::Single(key) => &key.bytes,

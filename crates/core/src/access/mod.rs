@@ -151,7 +151,7 @@ impl State {
         name: &AccountName,
         needs: impl IntoIterator<Item = &'a Need>,
     ) -> Result<(), Rejection> {
-        let mut needs = needs.into_iter().filter(|need| !need.is_of_nothing()).peekable();
+        let mut needs = needs.into_iter().filter(|need| !need.is_empty_range()).peekable();
         if needs.peek().is_none() {
             return Ok(());
         }

@@ -51,7 +51,7 @@ impl Need {
 
     /// Returns whether the range is empty. Such a read only reveals which member responds, and at
     /// which revision.
-    pub(super) fn is_of_nothing(&self) -> bool {
+    pub(super) fn is_empty_range(&self) -> bool {
         matches!(&self.range, Some(KeyRange::Bounds { start, end, .. }) if !end.is_empty() && start >= end)
     }
 

@@ -105,7 +105,7 @@ impl Permission {
             None => false,
             Some(range) => match self.names.strip_suffix('*') {
                 Some(stem) => is_within(range, stem.as_bytes()),
-                None => self.names_all(range),
+                None => self.exact_name_covers(range),
             },
         };
         is_there && self.right >= need.right
@@ -122,7 +122,7 @@ impl Permission {
 
     /// Returns whether the exact name in `names` covers every record in `range`. Outside the `keys`
     /// area it also covers records below it, so `net` covers `net/0`.
-    fn names_all(&self, range: &KeyRange) -> bool {
+    fn exact_name_covers(&self, range: &KeyRange) -> bool {
         let is_it = matches!(range, KeyRange::Single(key) if key.bytes == self.names.as_bytes());
         is_it || self.area != Area::Keys && is_within(range, format!("{}/", self.names).as_bytes())
     }
@@ -134,14 +134,14 @@ pub(super) fn is_within(range: &KeyRange, stem: &[u8]) -> bool {
         KeyRange::Single(key) => key.bytes.starts_with(stem),
         KeyRange::Prefix(_, bytes) => bytes.starts_with(stem),
         KeyRange::Bounds { start, end, .. } => {
-            let ends = !end.is_empty() && (end.starts_with(stem) || follows(end, stem));
+            let ends = !end.is_empty() && (end.starts_with(stem) || is_prefix_end(end, stem));
             stem.is_empty() || start.starts_with(stem) && ends
         }
     }
 }
 
 /// Returns whether `end` is the exclusive upper bound of all keys that start with `stem`.
-fn follows(end: &[u8], stem: &[u8]) -> bool {
+fn is_prefix_end(end: &[u8], stem: &[u8]) -> bool {
     match (end.split_last(), stem.split_last()) {
         (Some((end, end_rest)), Some((stem, stem_rest))) => {
             end_rest == stem_rest && stem.checked_add(1) == Some(*end)

@@ -55,7 +55,7 @@ fn put_role(draft: &mut Draft<'_>, name: &Name, role: &Role) -> Result<(), Rejec
         permission.validate().map_err(|error| invalid(error.to_string()))?;
     }
     let key = Key::of::<Role>(name);
-    has_room(draft, &key, ROLES_MAX)?;
+    check_count_limit(draft, &key, ROLES_MAX)?;
     let record = Record::Role(Arc::new(role.clone()));
     if draft.get(&key).is_none_or(|known| known.value != record) {
         draft.put(&key, record);
@@ -91,7 +91,7 @@ fn put_account(
         }
     }
     let key = Key::of::<Account>(name);
-    has_room(draft, &key, ACCOUNTS_MAX)?;
+    check_count_limit(draft, &key, ACCOUNTS_MAX)?;
     let known = account(draft, name).ok();
     if known.as_ref().is_none_or(|known| known.roles != *roles) {
         put(draft, name, Account { roles: roles.clone(), ..known.unwrap_or_default() });
@@ -138,7 +138,7 @@ fn put(draft: &mut Draft<'_>, name: &AccountName, account: Account) {
 }
 
 /// Checks that writing `key` does not raise the number of records of its kind above `max`.
-fn has_room(draft: &Draft<'_>, key: &Key, max: usize) -> Result<(), Rejection> {
+fn check_count_limit(draft: &Draft<'_>, key: &Key, max: usize) -> Result<(), Rejection> {
     if draft.get(key).is_some() {
         return Ok(());
     }

@@ -100,12 +100,12 @@ fn live(draft: &Draft<'_>, id: &PartitionId) -> Result<(), Rejection> {
 pub(super) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
     let (state, epoch, at_ms) = (draft.state(), draft.epoch(), draft.state().time_ms());
     let mut pools: BTreeMap<&Name, PoolUse> = BTreeMap::new();
-    let mut rooms: BTreeMap<SessionId, Room> = BTreeMap::new();
+    let mut capacities: BTreeMap<SessionId, SessionCapacity> = BTreeMap::new();
     let mut changed = 0;
     for id in ids {
         let key = Key::allocation(id);
         let Some(allocation) = allocation(draft, &key) else { continue };
-        let Some(session) = taker(draft, &allocation) else { continue };
+        let Some(session) = grantee_session(draft, &allocation) else { continue };
         let in_use = pools
             .entry(&id.pool)
             .or_insert_with(|| state.pool_use(&id.pool).cloned().unwrap_or_default());
@@ -114,8 +114,9 @@ pub(super) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
         }
         // An allocation held by a session already counts against that session's limits.
         if let Holder::Partition(_) = allocation.holder {
-            let room = rooms.entry(session).or_insert_with(|| Room::of(draft, session));
-            if !room.take(size::ending_of_allocation(&key, &allocation)) {
+            let capacity =
+                capacities.entry(session).or_insert_with(|| SessionCapacity::of(draft, session));
+            if !capacity.take(size::release_size_of_allocation(&key, &allocation)) {
                 continue;
             }
         }
@@ -150,17 +151,17 @@ pub(super) fn resize(
     let state = AllocationState::Granted(grant);
     let after = Allocation { amount: amount.clone(), state, ..(*before).clone() };
     in_use.take_back(&before);
-    let has_room = fits(draft, id, &after, in_use);
-    in_use.grant(if has_room { &after } else { &before });
-    if has_room {
+    let has_capacity = fits(draft, id, &after, in_use);
+    in_use.grant(if has_capacity { &after } else { &before });
+    if has_capacity {
         put(draft, &key, after);
     }
-    has_room
+    has_capacity
 }
 
 /// Returns the session that a grant would be bound to. `None` if the holding partition has no owner
 /// or is deleted.
-fn taker(draft: &Draft<'_>, allocation: &Allocation) -> Option<SessionId> {
+fn grantee_session(draft: &Draft<'_>, allocation: &Allocation) -> Option<SessionId> {
     match &allocation.holder {
         Holder::Session(session) => Some(*session),
         Holder::Partition(id) => {
@@ -183,12 +184,12 @@ fn fits(draft: &Draft<'_>, id: &AllocationId, asked: &Allocation, in_use: &PoolU
 }
 
 /// The number of records and bytes that can still be bound to a session.
-struct Room {
+struct SessionCapacity {
     records: u64,
     bytes: u64,
 }
 
-impl Room {
+impl SessionCapacity {
     fn of(draft: &Draft<'_>, session: SessionId) -> Self {
         let (records, bytes) = draft.held(session);
         let settings = draft.settings();
@@ -270,7 +271,7 @@ pub(super) fn end(draft: &mut Draft<'_>, ends: &[GrantEnd]) -> Reply {
             continue;
         };
         match why {
-            EndReason::GraceOver if is_over(draft, &allocation) => wait_again(draft, &key),
+            EndReason::GraceOver if is_over(draft, &allocation) => requeue(draft, &key),
             EndReason::Idle if is_idle(draft, id, &allocation, grant) => remove(draft, id),
             _ => continue,
         }
@@ -302,14 +303,14 @@ pub(super) fn session_ended(draft: &mut Draft<'_>, key: &Key) {
     let Some(allocation) = allocation(draft, key) else { return };
     match allocation.holder {
         Holder::Session(_) => key.as_allocation().into_iter().for_each(|id| remove(draft, &id)),
-        Holder::Partition(_) => wait_again(draft, key),
+        Holder::Partition(_) => requeue(draft, key),
     }
 }
 
 /// Ends a partition's grants when its ownership ends. The allocations return to waiting.
 pub(super) fn ownership_ended(draft: &mut Draft<'_>, partition: &PartitionId) {
     for id in draft.state().allocations_of(partition) {
-        wait_again(draft, &Key::allocation(id));
+        requeue(draft, &Key::allocation(id));
     }
 }
 
@@ -321,7 +322,7 @@ pub(super) fn partition_gone(draft: &mut Draft<'_>, partition: &PartitionId) {
 }
 
 /// Ends a grant and returns the allocation to waiting, with its waiting time reset.
-fn wait_again(draft: &mut Draft<'_>, key: &Key) {
+fn requeue(draft: &mut Draft<'_>, key: &Key) {
     let Some(allocation) = allocation(draft, key) else { return };
     if allocation.state == AllocationState::Waiting {
         return;

@@ -48,12 +48,12 @@ struct Times {
 
 impl Times {
     /// Adjusts a start time, so that it is not in the future.
-    fn begun(&self, at_ms: u64) -> u64 {
+    fn adjust_start(&self, at_ms: u64) -> u64 {
         at_ms.min(self.to_ms)
     }
 
     /// Adjusts a deadline, preserving the time that remained.
-    fn due(&self, at_ms: u64) -> u64 {
+    fn adjust_deadline(&self, at_ms: u64) -> u64 {
         match at_ms.checked_sub(self.from_ms) {
             Some(left_ms) => self.to_ms.saturating_add(left_ms),
             None => at_ms.min(self.to_ms),
@@ -66,13 +66,13 @@ impl Times {
             Record::Allocation(found) => Record::Allocation(Arc::new(self.allocation(found))),
             Record::ConnectionStatus(found) => {
                 let mut status = found.as_ref().clone();
-                status.since_ms = self.begun(status.since_ms);
-                status.retry_at_ms = self.due(status.retry_at_ms);
+                status.since_ms = self.adjust_start(status.since_ms);
+                status.retry_at_ms = self.adjust_deadline(status.retry_at_ms);
                 Record::ConnectionStatus(Arc::new(status))
             }
             Record::Alert(found) => {
                 let mut alert = found.as_ref().clone();
-                alert.since_ms = self.begun(alert.since_ms);
+                alert.since_ms = self.adjust_start(alert.since_ms);
                 Record::Alert(Arc::new(alert))
             }
             _ => return None,
@@ -82,13 +82,13 @@ impl Times {
 
     fn allocation(&self, found: &Allocation) -> Allocation {
         let mut allocation = found.clone();
-        allocation.waiting_since_ms = self.begun(allocation.waiting_since_ms);
+        allocation.waiting_since_ms = self.adjust_start(allocation.waiting_since_ms);
         match &mut allocation.state {
             AllocationState::Waiting => {}
-            AllocationState::Granted(grant) => grant.at_ms = self.begun(grant.at_ms),
+            AllocationState::Granted(grant) => grant.at_ms = self.adjust_start(grant.at_ms),
             AllocationState::Revoking { grant, until_ms, why: _ } => {
-                grant.at_ms = self.begun(grant.at_ms);
-                *until_ms = self.due(*until_ms);
+                grant.at_ms = self.adjust_start(grant.at_ms);
+                *until_ms = self.adjust_deadline(*until_ms);
             }
         }
         allocation

@@ -28,7 +28,7 @@ const NO_REPORT: &str = "no report in time";
 
 /// Updates connection statuses after the command's changes to owners and networks. This is the only
 /// place that creates or deletes a status.
-pub(super) fn follow(draft: &mut Draft<'_>) {
+pub(super) fn update_statuses(draft: &mut Draft<'_>) {
     let mut touched = BTreeSet::new();
     for Change { key, previous, current, .. } in draft.changes() {
         let (before, after) = (previous.as_deref(), current.as_deref());
@@ -43,7 +43,7 @@ pub(super) fn follow(draft: &mut Draft<'_>) {
             _ => {}
         }
     }
-    touched.iter().for_each(|id| settle(draft, id));
+    touched.iter().for_each(|id| reconcile_status(draft, id));
 }
 
 /// Returns the epoch and session of a partition's current owner, if any.
@@ -60,7 +60,7 @@ fn end(partition: &Partition) -> Option<ConnectionEnd> {
 }
 
 /// Creates, keeps or deletes a connection's status to match the owners of its ends.
-fn settle(draft: &mut Draft<'_>, id: &ConnectionId) {
+fn reconcile_status(draft: &mut Draft<'_>, id: &ConnectionId) {
     let key = Key::connection_status(id);
     let end = |id: &PartitionId| grant(draft.get(&Key::partition(id)).map(Arc::as_ref));
     let [from, to] = id.ends();
@@ -114,7 +114,7 @@ pub(super) fn report(
             let rejection = Rejection::new(Reason::PreconditionFailed, message);
             return Err(Rejection { field: format!("reports[{at}].id"), ..rejection });
         }
-        if let Some(status) = seen(draft, &report.id, &known, &report.seen) {
+        if let Some(status) = after_observation(draft, &report.id, &known, &report.seen) {
             put(draft, &key, status);
             changed += 1;
         }
@@ -139,7 +139,7 @@ fn validate(at: usize, report: &ConnectionReport) -> Result<(), Rejection> {
 }
 
 /// Returns the status after an observation, or `None` if it is unchanged.
-fn seen(
+fn after_observation(
     draft: &Draft<'_>,
     id: &ConnectionId,
     known: &ConnectionStatus,

@@ -23,9 +23,9 @@ use crate::{
 /// The result of checking a request for duplicates.
 pub(super) enum Admission {
     /// The request was applied before, with this outcome.
-    Repeat(Outcome),
-    /// The request is new. Its cached outcome may take at most `room` bytes.
-    New { room: u64 },
+    Duplicate(Outcome),
+    /// The request is new. Its cached outcome may take at most `reply_bytes_left` bytes.
+    New { reply_bytes_left: u64 },
 }
 
 /// Looks up a cached outcome for the request, and drops the replies that the caller acknowledges.
@@ -56,7 +56,7 @@ pub(super) fn admit(state: &mut State, call: &Call) -> Result<Admission, Rejecti
     }
     let kept = state.requests.reply(session, serial);
     match kept.filter(|_| !planted(Mutation::LostReplies)) {
-        Some(kept) if kept.digest == digest => Ok(Admission::Repeat(kept.outcome.clone())),
+        Some(kept) if kept.digest == digest => Ok(Admission::Duplicate(kept.outcome.clone())),
         Some(_) => {
             let rule = format!("{serial} was used for another request of this session");
             Err(Rejection::invalid("call.serial", rule))
@@ -64,14 +64,14 @@ pub(super) fn admit(state: &mut State, call: &Call) -> Result<Admission, Rejecti
         None => {
             state.can_keep_serial(ahead)?;
             let max = state.settings().session_reply_bytes_max;
-            Ok(Admission::New { room: max.saturating_sub(window.bytes) })
+            Ok(Admission::New { reply_bytes_left: max.saturating_sub(window.bytes) })
         }
     }
 }
 
 /// Caches a request's outcome, unless the request ended its session. A stale-plan rejection is not
 /// cached, because it is not the client's result: the coordinator that made the plan replans.
-pub(super) fn keep(state: &mut State, call: &Call, outcome: &Outcome) {
+pub(super) fn cache_outcome(state: &mut State, call: &Call, outcome: &Outcome) {
     let Call { session, serial, digest, .. } = *call;
     if matches!(&outcome.result, Err(rejection) if rejection.reason == Reason::StalePlan) {
         return;

@@ -13,7 +13,7 @@
 mod access;
 mod alert;
 mod allocation;
-mod apart;
+mod anti_affinity;
 mod clock;
 mod connection;
 pub(crate) mod definition;
@@ -84,7 +84,7 @@ pub fn apply(state: &mut State, at: Stamp, command: &Command) -> Applied {
     state.advance_clock(at.time_ms);
     let applied = match state.admits(command) {
         Ok(()) => run(state, at, command, &Origin::default(), None),
-        Err(rejection) => nothing(state, Err(rejection)),
+        Err(rejection) => unchanged(state, Err(rejection)),
     };
     state.trim_history();
     applied
@@ -102,14 +102,14 @@ pub fn apply_request(state: &mut State, at: Stamp, request: &Request) -> Applied
     let Request { command, call, origin } = request;
     let admitted = state.admits(command).and_then(|()| owns_call(state, origin, call.as_ref()));
     let applied = match (admitted, call) {
-        (Err(rejection), _) => nothing(state, Err(rejection)),
+        (Err(rejection), _) => unchanged(state, Err(rejection)),
         (Ok(()), None) => run(state, at, command, origin, None),
         (Ok(()), Some(call)) => match exactly_once::admit(state, call) {
-            Err(rejection) => nothing(state, Err(rejection)),
-            Ok(Admission::Repeat(outcome)) => Applied { outcome, event: None },
-            Ok(Admission::New { room }) => {
-                let applied = run(state, at, command, origin, Some(room));
-                exactly_once::keep(state, call, &applied.outcome);
+            Err(rejection) => unchanged(state, Err(rejection)),
+            Ok(Admission::Duplicate(outcome)) => Applied { outcome, event: None },
+            Ok(Admission::New { reply_bytes_left }) => {
+                let applied = run(state, at, command, origin, Some(reply_bytes_left));
+                exactly_once::cache_outcome(state, call, &applied.outcome);
                 applied
             }
         },
@@ -126,14 +126,14 @@ fn owns_call(state: &State, origin: &Origin, call: Option<&Call>) -> Result<(), 
     }
 }
 
-/// Applies a command whose cached outcome may take at most `room` bytes. `None` means that the
+/// Applies a command whose cached outcome may take at most `reply_bytes_left` bytes. `None` means that the
 /// outcome is not cached.
 fn run(
     state: &mut State,
     at: Stamp,
     command: &Command,
     origin: &Origin,
-    room: Option<u64>,
+    reply_bytes_left: Option<u64>,
 ) -> Applied {
     let evaluated = validate::origin(state.level(), origin)
         .and_then(|()| match origin.attribution() {
@@ -143,12 +143,14 @@ fn run(
         .and_then(|()| evaluate(state, at, command, origin));
     let (reply, changes) = match evaluated {
         Ok(evaluated) => evaluated,
-        Err(rejection) => return nothing(state, Err(rejection)),
+        Err(rejection) => return unchanged(state, Err(rejection)),
     };
     let revision = if changes.is_empty() { state.revision } else { state.revision.next() };
     let outcome = Outcome { revision, result: Ok(reply) };
-    if let Some(Err(rejection)) = room.map(|room| can_keep(state, &outcome, room)) {
-        return nothing(state, Err(rejection));
+    if let Some(Err(rejection)) =
+        reply_bytes_left.map(|reply_bytes_left| can_keep(state, &outcome, reply_bytes_left))
+    {
+        return unchanged(state, Err(rejection));
     }
     match command {
         Command::RaiseLevel { to } => state.raise_level(*to),
@@ -162,19 +164,19 @@ fn run(
     Applied { outcome, event }
 }
 
-/// Checks that a session with `room` bytes left can cache `outcome`.
-fn can_keep(state: &State, outcome: &Outcome, room: u64) -> Result<(), Rejection> {
+/// Checks that a session with `reply_bytes_left` bytes left can cache `outcome`.
+fn can_keep(state: &State, outcome: &Outcome, reply_bytes_left: u64) -> Result<(), Rejection> {
     let bytes = size::outcome(outcome);
-    if bytes > room {
+    if bytes > reply_bytes_left {
         let max = state.settings().session_reply_bytes_max;
-        let used = max.saturating_sub(room).saturating_add(bytes);
+        let used = max.saturating_sub(reply_bytes_left).saturating_add(bytes);
         return Err(Rejection::limit("reply", "session_reply_bytes_max", used, max));
     }
     state.can_keep_reply(bytes)
 }
 
 /// Builds the result of a command that changed nothing.
-fn nothing(state: &State, result: Result<Reply, Rejection>) -> Applied {
+fn unchanged(state: &State, result: Result<Reply, Rejection>) -> Applied {
     Applied { outcome: Outcome { revision: state.revision, result }, event: None }
 }
 
@@ -245,7 +247,7 @@ fn evaluate(
         Command::SetAccess(change) => access::set(&mut draft, change)?,
         Command::ReportThroughput { seen } => worker::report_throughput(&mut draft, seen),
     };
-    connection::follow(&mut draft);
+    connection::update_statuses(&mut draft);
     let changes = draft.into_changes();
     check_changes(state, command, origin, &changes)?;
     Ok((reply, changes))
@@ -292,12 +294,12 @@ fn within_limits(
     changes: &[Change],
     settings: &Settings,
 ) -> Result<(), Rejection> {
-    let is_beside = |change: &&Change| match change.key.kind {
+    let is_uncounted = |change: &&Change| match change.key.kind {
         Kind::Throughput | Kind::Described => true,
         Kind::Entry => matches!(command, Command::DeleteNetwork { .. }),
         _ => false,
     };
-    let counted = || changes.iter().filter(|change| !is_beside(change));
+    let counted = || changes.iter().filter(|change| !is_uncounted(change));
     let (count, count_max) = (counted().count() as u64, settings.command_changes_max);
     if count > count_max {
         return Err(Rejection::limit("changes", "command_changes_max", count, count_max));

@@ -91,19 +91,19 @@ fn make(
     };
     pool::has_source(draft, &spec.policy)?;
     let mut partitions = partitions(draft, name, &spec, assignment);
-    requirement::possible(&spec.policy, &partitions)?;
+    requirement::validate_demand(&spec.policy, &partitions)?;
     let connections = connections(draft.settings(), name, &spec, assignment);
     let network = Network { spec, generation };
     let policy = network.spec.policy.clone();
     let network = Record::Network(Arc::new(network));
-    can_go(
+    check_deletable(
         draft.settings(),
         name,
         &policy,
         [&partitions, &connections, &[(key.clone(), network.clone())].into()],
     )?;
     draft.put(&key, network);
-    let leaving = leaving(draft, name, &partitions);
+    let leaving = tombstones_for_moved_processes(draft, name, &partitions);
     partitions.extend(leaving);
     replace(draft, &KeyRange::in_network(Kind::Partition, name), partitions);
     replace(draft, &KeyRange::in_network(Kind::Connection, name), connections);
@@ -121,7 +121,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
     let range = KeyRange::in_network(Kind::Partition, name);
     let all = draft.range(&range).filter(|(_, record)| is_live(&record.value));
     let all: Vec<Key> = all.map(|(key, _)| key.clone()).collect();
-    all.iter().for_each(|key| ownership::bury(draft, key));
+    all.iter().for_each(|key| ownership::delete_or_tombstone(draft, key));
     let count = |records: usize| {
         u32::try_from(records).expect("the settings keep every network below 2^32 records")
     };
@@ -162,10 +162,10 @@ fn validate_basis(
     if basis == modified {
         return Ok(());
     }
-    let said = |at: Option<Revision>| {
+    let describe = |at: Option<Revision>| {
         at.map_or("absent".to_owned(), |revision| format!("as of revision {revision}"))
     };
-    let (planned, found) = (said(basis), said(modified));
+    let (planned, found) = (describe(basis), describe(modified));
     let message = format!("network {name} is {found}, but was {planned} when it was planned");
     Err(Rejection { field: "basis".into(), ..Rejection::new(Reason::StalePlan, message) })
 }
@@ -227,7 +227,7 @@ fn partitions(
 
 /// Builds tombstone partitions that list running processes which move to another partition, so that
 /// their current owners stop them.
-fn leaving(
+fn tombstones_for_moved_processes(
     draft: &Draft<'_>,
     network: &Name,
     partitions: &BTreeMap<Key, Record>,
@@ -302,7 +302,7 @@ fn parallelism(draft: &Draft<'_>, network: &Name) -> BTreeMap<Name, u32> {
 
 /// Checks that the network can be deleted in one revision, together with its connection statuses
 /// and its partitions' required allocations.
-fn can_go(
+fn check_deletable(
     settings: &Settings,
     name: &Name,
     policy: &PartitionPolicy,
@@ -316,15 +316,15 @@ fn can_go(
         match key.kind {
             Kind::Connection => {
                 count += 1;
-                bytes += size::ending_of_connection(name);
+                bytes += size::release_size_of_connection(name);
             }
             // A partition's load record is deleted with it.
             Kind::Partition => {
                 count += 1;
                 bytes += size::removal_of_load(key);
-                if let Some(going) = requirement::going(policy, record) {
+                if let Some(removal_bytes) = requirement::removal_bytes(policy, record) {
                     count += 2;
-                    bytes += going;
+                    bytes += removal_bytes;
                 }
             }
             _ => {}
@@ -373,7 +373,7 @@ fn replace(draft: &mut Draft<'_>, range: &KeyRange, records: BTreeMap<Key, Recor
     let gone: Vec<Key> = gone.map(|(key, _)| key.clone()).collect();
     for key in &gone {
         match key.kind {
-            Kind::Partition => ownership::bury(draft, key),
+            Kind::Partition => ownership::delete_or_tombstone(draft, key),
             _ => draft.delete(key),
         }
     }

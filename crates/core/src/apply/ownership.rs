@@ -23,7 +23,7 @@ use std::{
 
 use super::{
     allocation,
-    apart::GroupMembers,
+    anti_affinity::GroupMembers,
     draft::Draft,
     worker::{unknown, worker},
 };
@@ -50,7 +50,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     let epoch = draft.epoch();
     let mut granted: BTreeMap<&Name, (u64, SessionId)> = BTreeMap::new();
     // A partition that is being moved counts against its current owner until it is released.
-    let mut apart = GroupMembers::new(|it| it.owner.as_ref().map(|owner| &owner.worker));
+    let mut groups = GroupMembers::new(|it| it.owner.as_ref().map(|owner| &owner.worker));
     let mut needed: BTreeMap<&Name, Sums> = BTreeMap::new();
     for Grant { partition: id, owner } in grants {
         let key = Key::partition(id);
@@ -65,7 +65,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         });
         if !takes
             || partition.state != PartitionState::Unassigned
-            || apart.other(draft, id, &partition, &owner.worker).is_some()
+            || groups.find_conflict(draft, id, &partition, &owner.worker).is_some()
         {
             continue;
         }
@@ -76,7 +76,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
             target: None,
             ..(*partition).clone()
         };
-        apart.changed(id, &partition, &granted_to);
+        groups.changed(id, &partition, &granted_to);
         needed.entry(&owner.worker).or_default().add(&partition.demand);
         put(draft, &key, granted_to);
         granted.entry(&owner.worker).or_insert((0, owner.session)).0 += 1;
@@ -84,7 +84,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     let mut changed = 0;
     for (worker, (added, session)) in granted {
         let count = owned_before(draft, worker, session) + added;
-        has_room("grants", count, draft.settings())?;
+        check_partition_limit("grants", count, draft.settings())?;
         changed += u32::try_from(added).unwrap_or(u32::MAX);
     }
     Ok(Reply::Changed { changed })
@@ -104,7 +104,7 @@ fn has_capacity<'a>(
     needed.entry(name).or_insert_with(before).exceeded(&partition.demand, gives).is_none()
 }
 
-fn has_room(field: &str, count: u64, settings: &Settings) -> Result<(), Rejection> {
+fn check_partition_limit(field: &str, count: u64, settings: &Settings) -> Result<(), Rejection> {
     let max = settings.worker_partitions_max;
     if count <= max {
         return Ok(());
@@ -157,7 +157,7 @@ pub(super) fn move_partitions(
     let mut changed = 0;
     let mut targets = BTreeSet::new();
     // A partition that is being moved counts against its target.
-    let mut apart = GroupMembers::new(counts_on);
+    let mut groups = GroupMembers::new(counts_on);
     for (id, target) in moves {
         let key = Key::partition(id);
         let Some(partition) = partition(draft, &key) else {
@@ -165,7 +165,7 @@ pub(super) fn move_partitions(
         };
         if let Some(target) = target {
             takes_partition(draft, target, id, &partition)?;
-            if let Some((group, other)) = apart.other(draft, id, &partition, target) {
+            if let Some((group, other)) = groups.find_conflict(draft, id, &partition, target) {
                 let message = format!("worker {target} has {other} of the group {group}");
                 let rejection = Rejection::new(Reason::PreconditionFailed, message);
                 return Err(Rejection { field: "target".into(), ..rejection });
@@ -179,7 +179,7 @@ pub(super) fn move_partitions(
                 let message = format!("partition {id} was deleted");
                 return Err(Rejection::new(Reason::PreconditionFailed, message));
             }
-            (_, Some(_)) if stays => u32::from(keep(draft, &key, &partition)),
+            (_, Some(_)) if stays => u32::from(cancel_move(draft, &key, &partition)),
             (_, Some(owner)) => u32::from(request_release(draft, &key, &owner, target.as_ref())),
             (_, None) if partition.target != *target => {
                 put(draft, &key, Partition { target: target.clone(), ..(*partition).clone() });
@@ -188,7 +188,7 @@ pub(super) fn move_partitions(
             (_, None) => 0,
         };
         if let Some(after) = self::partition(draft, &key) {
-            apart.changed(id, &partition, &after);
+            groups.changed(id, &partition, &after);
         }
         targets.extend(target.as_ref().filter(|_| changed > before && !stays));
     }
@@ -304,21 +304,25 @@ fn fit(draft: &Draft<'_>, targets: &BTreeSet<&Name>) -> Result<(), Rejection> {
         let target = partition.target.as_ref().filter(|target| owner != Some(*target));
         if let Some((target, one)) = target.and_then(|it| Some((it, to.get_mut(it)?))) {
             one.coming += 1;
-            one.bytes += size::ending_of_partition(key, partition, target);
+            one.bytes += size::release_size_of_partition(key, partition, target);
             let id = key.as_partition();
             one.bytes += id.map_or(0, |id| draft.state().bytes_of_connections(&id));
         }
     }
-    to.into_iter().try_for_each(|(target, one)| has_room_for(draft, target, &one))
+    to.into_iter().try_for_each(|(target, one)| check_target_limits(draft, target, &one))
 }
 
-fn has_room_for(draft: &Draft<'_>, target: &Name, one: &ExpectedLoad) -> Result<(), Rejection> {
+fn check_target_limits(
+    draft: &Draft<'_>,
+    target: &Name,
+    one: &ExpectedLoad,
+) -> Result<(), Rejection> {
     let Some(session) = worker(draft, target).and_then(|worker| worker.session) else {
         return Ok(());
     };
     let (records, held) = draft.held(session);
     let settings = draft.settings();
-    has_room("target", one.owned + one.coming, settings)?;
+    check_partition_limit("target", one.owned + one.coming, settings)?;
     let limits = [
         (records + one.coming, "session_records_max", settings.session_records_max),
         (held + one.bytes, "session_record_bytes_max", settings.session_record_bytes_max),
@@ -331,7 +335,7 @@ fn has_room_for(draft: &Draft<'_>, target: &Name, one: &ExpectedLoad) -> Result<
 
 /// Cancels a move that the owner has not yet completed by releasing. Returns whether anything
 /// changed.
-fn keep(draft: &mut Draft<'_>, key: &Key, partition: &Partition) -> bool {
+fn cancel_move(draft: &mut Draft<'_>, key: &Key, partition: &Partition) -> bool {
     let kept = Partition { state: PartitionState::Assigned, target: None, ..partition.clone() };
     let changes = kept != *partition;
     if changes {
@@ -383,7 +387,7 @@ pub(super) fn relinquish(draft: &mut Draft<'_>, key: &Key) {
 
 /// Removes a partition from its network: immediately if it is unowned, otherwise as a tombstone
 /// until the ownership ends.
-pub(super) fn bury(draft: &mut Draft<'_>, key: &Key) {
+pub(super) fn delete_or_tombstone(draft: &mut Draft<'_>, key: &Key) {
     let Some(partition) = partition(draft, key) else { return };
     if let Some(id) = key.as_partition() {
         allocation::partition_gone(draft, &id);

@@ -35,14 +35,14 @@ pub(super) fn put(draft: &mut Draft<'_>, name: &Name, pool: &Pool) -> Result<Rep
         }
     }
     if let Some(in_use) = draft.state().pool_use(name) {
-        holds_what_is_granted(pool, in_use)?;
+        check_covers_grants(pool, in_use)?;
     }
-    has_whom_networks_name(draft, name, pool)?;
+    check_referenced_tenants(draft, name, pool)?;
     draft.put(&Key::pool(name), Record::Pool(Arc::new(pool.clone())));
     Ok(Reply::Done)
 }
 
-fn holds_what_is_granted(pool: &Pool, in_use: &PoolUse) -> Result<(), Rejection> {
+fn check_covers_grants(pool: &Pool, in_use: &PoolUse) -> Result<(), Rejection> {
     within("capacity", &in_use.granted, |resource| Some(pool.capacity.get(resource)))?;
     for (name, tenant_use) in &in_use.tenants {
         let Some(tenant) = pool.tenants.get(name) else {
@@ -72,7 +72,7 @@ pub(super) fn has_source(draft: &Draft<'_>, policy: &PartitionPolicy) -> Result<
     }
 }
 
-fn has_whom_networks_name(draft: &Draft<'_>, name: &Name, pool: &Pool) -> Result<(), Rejection> {
+fn check_referenced_tenants(draft: &Draft<'_>, name: &Name, pool: &Pool) -> Result<(), Rejection> {
     for network in draft.state().networks_of(name) {
         let Some(Record::Network(found)) =
             draft.get(&Key::network(network)).map(|record| &record.value)
@@ -92,10 +92,10 @@ fn has_whom_networks_name(draft: &Draft<'_>, name: &Name, pool: &Pool) -> Result
 fn within(
     field: &str,
     granted: &Sums,
-    there_is: impl Fn(&Name) -> Option<u64>,
+    limit: impl Fn(&Name) -> Option<u64>,
 ) -> Result<(), Rejection> {
     for (resource, sum) in granted.iter() {
-        let Some(most) = there_is(resource).filter(|most| sum > u128::from(*most)) else {
+        let Some(most) = limit(resource).filter(|most| sum > u128::from(*most)) else {
             continue;
         };
         let message = format!("{field}: {sum} {resource} is granted, more than {most}");

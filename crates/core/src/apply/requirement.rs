@@ -31,7 +31,7 @@ use crate::{
 /// affected.
 pub(super) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Reply {
     let state = draft.state();
-    let mut made: BTreeMap<Name, Made> = BTreeMap::new();
+    let mut deltas: BTreeMap<Name, PoolDelta> = BTreeMap::new();
     let mut uses = Uses::new();
     let mut changed = 0;
     for id in partitions.iter().collect::<BTreeSet<_>>() {
@@ -42,7 +42,7 @@ pub(super) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Repl
         };
         let kept = has.iter().position(|allocation| fits(allocation));
         let resized = wanted.as_ref().filter(|_| kept.is_none()).and_then(|wanted| {
-            has.iter().position(|allocation| follow(draft, &mut uses, allocation, wanted))
+            has.iter().position(|allocation| try_resize(draft, &mut uses, allocation, wanted))
         });
         let kept = kept.or(resized);
         let gone = has.iter().enumerate().filter(|(at, _)| Some(*at) != kept);
@@ -50,12 +50,12 @@ pub(super) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Repl
         let mut changes = !gone.is_empty() || resized.is_some();
         for allocation in &gone {
             remove(draft, allocation);
-            made.entry(allocation.pool.clone()).or_default().ended += 1;
+            deltas.entry(allocation.pool.clone()).or_default().ended += 1;
         }
         if let Some(wanted) = wanted.filter(|_| kept.is_none()) {
             let waited = gone.iter().filter_map(|it| waiting_since(state, it, &wanted)).min();
             let since_ms = waited.unwrap_or(state.time_ms());
-            changes |= ask(draft, &mut made, id, wanted, since_ms);
+            changes |= create_required(draft, &mut deltas, id, wanted, since_ms);
         }
         changed += u32::from(changes);
     }
@@ -64,7 +64,12 @@ pub(super) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Repl
 
 /// Resizes a grant to the wanted amount, if its pool and tenant are unchanged and there is
 /// capacity. Returns whether it did.
-fn follow(draft: &mut Draft<'_>, uses: &mut Uses, id: &AllocationId, wanted: &Requirement) -> bool {
+fn try_resize(
+    draft: &mut Draft<'_>,
+    uses: &mut Uses,
+    id: &AllocationId,
+    wanted: &Requirement,
+) -> bool {
     let state = draft.state();
     let is_same = id.pool == wanted.pool
         && state.allocation(id).is_some_and(|before| before.tenant == wanted.tenant);
@@ -81,23 +86,23 @@ fn waiting_since(state: &State, id: &AllocationId, wanted: &Requirement) -> Opti
 
 /// The number of allocations that the command has created and deleted in one pool so far.
 #[derive(Default)]
-struct Made {
+struct PoolDelta {
     asked: u32,
     ended: u64,
 }
 
 /// Creates a partition's required allocation, unless that would exceed `allocations_max`. A
 /// replacement for another allocation is always allowed.
-fn ask(
+fn create_required(
     draft: &mut Draft<'_>,
-    made: &mut BTreeMap<Name, Made>,
+    deltas: &mut BTreeMap<Name, PoolDelta>,
     partition: &PartitionId,
     wanted: Requirement,
     since_ms: u64,
 ) -> bool {
     let Requirement { pool, tenant, amount } = wanted;
     let before = draft.state().pool_use(&pool).map_or(0, |in_use| in_use.allocations);
-    let so_far = made.entry(pool.clone()).or_default();
+    let so_far = deltas.entry(pool.clone()).or_default();
     let count = (before + u64::from(so_far.asked) + 1).saturating_sub(so_far.ended);
     if count > draft.settings().allocations_max && count > before {
         return false;
@@ -119,7 +124,7 @@ fn ask(
 }
 
 /// Checks that each partition's demand is a valid amount for an allocation.
-pub(super) fn possible(
+pub(super) fn validate_demand(
     policy: &PartitionPolicy,
     partitions: &BTreeMap<Key, Record>,
 ) -> Result<(), Rejection> {
@@ -141,7 +146,7 @@ pub(super) fn possible(
 
 /// Returns the accounted bytes of deleting a partition's required allocation and its load record.
 /// `None` if the partition requires nothing.
-pub(super) fn going(policy: &PartitionPolicy, record: &Record) -> Option<u64> {
+pub(super) fn removal_bytes(policy: &PartitionPolicy, record: &Record) -> Option<u64> {
     let (pool, tenant) = policy.source()?;
     let Record::Partition(partition) = record else { return None };
     if partition.demand.is_empty() {

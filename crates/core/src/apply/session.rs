@@ -84,7 +84,7 @@ pub(crate) fn end_all(state: &State) -> Vec<Change> {
     for (id, _) in state.sessions() {
         end(&mut draft, id);
     }
-    connection::follow(&mut draft);
+    connection::update_statuses(&mut draft);
     draft.into_changes()
 }
 
@@ -170,7 +170,7 @@ fn connections_added(changes: &[Change]) -> BTreeMap<PartitionId, i64> {
     for Change { key, previous, current, .. } in changes.iter().filter(kind) {
         let sign = i64::from(current.is_some()) - i64::from(previous.is_some());
         for end in key.as_connection().iter().flat_map(ConnectionId::ends) {
-            let bytes = size::ending_of_connection(&end.network);
+            let bytes = size::release_size_of_connection(&end.network);
             *added.entry(end).or_default() += sign * i64::try_from(bytes).unwrap_or(i64::MAX);
         }
     }

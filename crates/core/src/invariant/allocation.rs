@@ -32,7 +32,7 @@ pub(super) fn check(state: &State, report: &mut Report) {
     let mut in_use = Usage::default();
     let mut granted: BTreeMap<(Name, Option<Name>, Name), u128> = BTreeMap::new();
     let mut required = BTreeSet::new();
-    for (key, versioned) in super::beside_entries(state) {
+    for (key, versioned) in super::non_entry_records(state) {
         in_use.note(key, None, Some(&versioned.value));
         match &versioned.value {
             Record::Pool(pool) => {
@@ -158,8 +158,8 @@ fn check_source(state: &State, key: &Key, policy: &PartitionPolicy, report: &mut
 
 fn check_throughput(state: &State, key: &Key, report: &mut Report) {
     let partition = key.id::<Throughput>().and_then(|id| state.partition(&id).cloned());
-    let there = partition.is_some_and(|it| it.state != PartitionState::Deleted);
-    report.require(there, key, format_args!("it is of a partition that its network has"));
+    let exists = partition.is_some_and(|it| it.state != PartitionState::Deleted);
+    report.require(exists, key, format_args!("it is of a partition that its network has"));
 }
 
 fn check_load(state: &State, key: &Key, report: &mut Report) {
@@ -169,8 +169,8 @@ fn check_load(state: &State, key: &Key, report: &mut Report) {
             report.require(granted, key, format_args!("it is of an allocation that is granted"));
         }
         Some(LoadId::Connection(id)) => {
-            let there = state.connection_status(&id).is_some();
-            report.require(there, key, format_args!("it is of a connection that has a status"));
+            let exists = state.connection_status(&id).is_some();
+            report.require(exists, key, format_args!("it is of a connection that has a status"));
         }
         _ => {}
     }

@@ -78,8 +78,8 @@ fn check_policy(
         format_args!("its rules are complete and valid: {valid:?}"),
     );
     let Some(spec) = spec else { return };
-    let mut said = spec.connection.fields().into_iter().zip(policy.fields());
-    let kept = said.all(|((name, given), (_, value))| {
+    let mut fields = spec.connection.fields().into_iter().zip(policy.fields());
+    let kept = fields.all(|((name, given), (_, value))| {
         given == 0 || given == value || (name == "backoff_ms_max" && value >= given)
     });
     report.require(kept, id, format_args!("its rules are those of its network"));

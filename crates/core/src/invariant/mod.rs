@@ -96,7 +96,7 @@ impl Report {
 }
 
 /// Returns the records of all kinds except entries, of which there may be millions.
-fn beside_entries(state: &State) -> impl Iterator<Item = (&Key, &Arc<Versioned<Record>>)> {
+fn non_entry_records(state: &State) -> impl Iterator<Item = (&Key, &Arc<Versioned<Record>>)> {
     Kind::ALL
         .into_iter()
         .filter(|kind| *kind != Kind::Entry)

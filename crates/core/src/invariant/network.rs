@@ -41,7 +41,7 @@ pub(super) fn check(state: &State, report: &mut Report) {
     let mut networks: BTreeMap<Name, &Network> = BTreeMap::new();
     let mut parts: BTreeMap<Name, Parts<'_>> = BTreeMap::new();
     let mut described: BTreeMap<Name, &DescribedPartitions> = BTreeMap::new();
-    for (key, versioned) in super::beside_entries(state) {
+    for (key, versioned) in super::non_entry_records(state) {
         match TypedRecord::new(key, &versioned.value) {
             TypedRecord::Network(Some(name), network) => _ = networks.insert(name, network),
             TypedRecord::Partition(Some(PartitionId { network, index }), partition) => {

@@ -36,10 +36,10 @@ pub(super) fn check(state: &State, report: &mut Report) {
             report.require(alive, key, format_args!("its session {id} is alive"));
             let held = bound.entry(id).or_default();
             held.keys.insert(key.clone());
-            held.bytes += size::ending(key, &versioned.value);
+            held.bytes += size::release_size(key, &versioned.value);
             if let Some(id) = key.as_partition() {
                 let count = connections.get(&id).copied().unwrap_or(0);
-                held.bytes += count * size::ending_of_connection(&id.network);
+                held.bytes += count * size::release_size_of_connection(&id.network);
             }
         }
         if let Record::Worker(worker) = &versioned.value {

@@ -246,8 +246,8 @@ fn partitions() {
         partition.demand = self::partition(&sound(), "n/1").demand;
         partition.load_ppm = 500_000;
     };
-    let said = with_partition("n/0", other);
-    assert!(said.contains("its load") || said.contains("exactly one partition"), "{said}");
+    let message = with_partition("n/0", other);
+    assert!(message.contains("its load") || message.contains("exactly one partition"), "{message}");
     let mut state = sound();
     write(&mut state, key(Kind::Partition, "n/1"), None);
     says(&violation(&state), "its partitions are 0..2");

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// What is told of a command, as `type subject: text`, without sessions.
-fn told(state: &mut State, command: Command) -> Vec<String> {
+fn notices_of(state: &mut State, command: Command) -> Vec<String> {
     let origin = Origin::new("ops", "for a test");
     let request = Request { command, call: None, origin };
     let applied = apply_request(state, Stamp { time_ms: 9_000, term: Term(3) }, &request);
@@ -74,12 +74,12 @@ fn owned() -> (State, [SessionId; 2]) {
     let sessions = ["a", "b"].map(|worker| {
         let session = open(&mut state);
         assert_eq!(
-            told(&mut state, register(worker, session)),
+            notices_of(&mut state, register(worker, session)),
             [format!("worker_joined {worker}: joined")]
         );
         session
     });
-    let granted = told(&mut state, grant(0, "a", sessions[0]));
+    let granted = notices_of(&mut state, grant(0, "a", sessions[0]));
     assert_eq!(granted, ["partition_assigned n/0: granted to worker a"]);
     (state, sessions)
 }
@@ -88,25 +88,25 @@ fn owned() -> (State, [SessionId; 2]) {
 fn a_lost_worker_takes_its_partitions_along_and_another_takes_over() {
     let (mut state, [a, b]) = owned();
     assert_eq!(
-        told(&mut state, Command::ExpireSession { id: a, term: Term(3) }),
+        notices_of(&mut state, Command::ExpireSession { id: a, term: Term(3) }),
         [
             "worker_lost a: its session ended",
             "partition_failed n/0: worker a was lost; it has no owner",
         ]
     );
     assert_eq!(
-        told(&mut state, grant(0, "b", b)),
+        notices_of(&mut state, grant(0, "b", b)),
         ["partition_recovered n/0: taken over by worker b"]
     );
     let again = open(&mut state);
-    assert_eq!(told(&mut state, register("a", again)), ["worker_joined a: joined again"]);
+    assert_eq!(notices_of(&mut state, register("a", again)), ["worker_joined a: joined again"]);
 }
 
 #[test]
 fn a_worker_that_leaves_was_not_lost() {
     let (mut state, [a, _]) = owned();
     assert_eq!(
-        told(&mut state, Command::LeaveWorker { name: name("a"), session: Some(a) }),
+        notices_of(&mut state, Command::LeaveWorker { name: name("a"), session: Some(a) }),
         ["partition_released n/0: worker a released it; it has no owner", "worker_left a: left"]
     );
 }
@@ -115,15 +115,15 @@ fn a_worker_that_leaves_was_not_lost() {
 fn a_drain_asks_for_what_a_worker_has() {
     let (mut state, _) = owned();
     assert_eq!(
-        told(&mut state, drain("a", true)),
+        notices_of(&mut state, drain("a", true)),
         [
             "worker_draining a: its partitions move to other workers",
             "partition_asked_back n/0: worker a was asked to release it",
         ]
     );
-    assert_eq!(told(&mut state, drain("a", false)), ["worker_active a: accepts partitions"]);
+    assert_eq!(notices_of(&mut state, drain("a", false)), ["worker_active a: accepts partitions"]);
     assert_eq!(
-        told(&mut state, to(Some("a"))),
+        notices_of(&mut state, to(Some("a"))),
         ["partition_kept n/0: worker a keeps it"],
         "it was not released yet"
     );
@@ -133,21 +133,24 @@ fn a_drain_asks_for_what_a_worker_has() {
 fn a_move_is_asked_for_released_and_assigned() {
     let (mut state, [_, b]) = owned();
     assert_eq!(
-        told(&mut state, to(Some("b"))),
+        notices_of(&mut state, to(Some("b"))),
         ["partition_asked_back n/0: worker a was asked to release it, to move to worker b"]
     );
     let command = release(&state, 0);
     assert_eq!(
-        told(&mut state, command),
+        notices_of(&mut state, command),
         ["partition_released n/0: worker a released it; it has no owner"]
     );
-    assert_eq!(told(&mut state, grant(0, "b", b)), ["partition_assigned n/0: moved to worker b"]);
+    assert_eq!(
+        notices_of(&mut state, grant(0, "b", b)),
+        ["partition_assigned n/0: moved to worker b"]
+    );
 }
 
 #[test]
 fn a_deleted_network_asks_for_its_partitions() {
     let (mut state, _) = owned();
-    let deleted = told(&mut state, Command::DeleteNetwork { name: name("n") });
+    let deleted = notices_of(&mut state, Command::DeleteNetwork { name: name("n") });
     assert!(deleted.contains(&"network_deleted n: deleted".to_owned()), "{deleted:?}");
     let asked = "partition_asked_back n/0: worker a was asked to release it, because its \
                  network removed it";
@@ -155,7 +158,7 @@ fn a_deleted_network_asks_for_its_partitions() {
     assert_eq!(deleted.len(), 2);
     let command = release(&state, 0);
     assert_eq!(
-        told(&mut state, command),
+        notices_of(&mut state, command),
         ["partition_released n/0: worker a released it; the partition is deleted"]
     );
 }
@@ -176,7 +179,7 @@ fn networks_come_and_change() {
         .map(|at| u32::try_from(at).unwrap().min(partitions - 1))
         .collect();
     let command = crate::ApplyNetwork { name: name("n"), spec, assignment, basis };
-    let changed = told(&mut state, Command::ApplyNetwork(command));
+    let changed = notices_of(&mut state, Command::ApplyNetwork(command));
     assert!(changed[0].starts_with("network_changed n: generation 2: "), "{changed:?}");
 }
 
@@ -196,33 +199,33 @@ fn put(setting: &str, value: Option<&str>) -> Command {
 fn settings_say_what_they_were() {
     let mut state = sound();
     assert_eq!(
-        told(&mut state, put("workers_max", Some("7"))),
+        notices_of(&mut state, put("workers_max", Some("7"))),
         ["setting_changed workers_max: changed from 10000 to 7"]
     );
     assert_eq!(
-        told(&mut state, put("workers_max", None)),
+        notices_of(&mut state, put("workers_max", None)),
         ["setting_changed workers_max: changed from 7 to 10000"]
     );
     assert_eq!(
-        told(&mut state, put("maintenance", Some("1"))),
+        notices_of(&mut state, put("maintenance", Some("1"))),
         [
             "maintenance_on maintenance: the leader moves only partitions that must leave their worker"
         ]
     );
     assert_eq!(
-        told(&mut state, put("maintenance", None)),
+        notices_of(&mut state, put("maintenance", None)),
         ["maintenance_off maintenance: the leader moves partitions again"]
     );
-    assert!(told(&mut state, put("workers_max", Some("10000"))).is_empty(), "as it was");
+    assert!(notices_of(&mut state, put("workers_max", Some("10000"))).is_empty(), "as it was");
 }
 
 #[test]
 fn members_are_added_and_removed() {
     let mut state = sound();
     let add = Command::AddMember { id: MemberId(4), peer: "p:1".into(), client: "c:1".into() };
-    assert_eq!(told(&mut state, add), ["member_added 4: serves clients on c:1"]);
+    assert_eq!(notices_of(&mut state, add), ["member_added 4: serves clients on c:1"]);
     assert_eq!(
-        told(&mut state, Command::RetireMember { id: MemberId(4) }),
+        notices_of(&mut state, Command::RetireMember { id: MemberId(4) }),
         ["member_removed 4: its id cannot be used again"]
     );
 }
@@ -236,15 +239,15 @@ fn alerts_are_raised_and_cleared() {
     let set = |raise, clear| Command::SetAlerts { raise, clear };
     let raise = |severity| set(vec![(id.clone(), raised(severity))], vec![]);
     assert_eq!(
-        told(&mut state, raise(Severity::Warning)),
+        notices_of(&mut state, raise(Severity::Warning)),
         ["alert_raised worker_load/a: warning: load of 130 %"]
     );
     assert_eq!(
-        told(&mut state, raise(Severity::Critical)),
+        notices_of(&mut state, raise(Severity::Critical)),
         ["alert_raised worker_load/a: critical: load of 130 %"]
     );
     assert_eq!(
-        told(&mut state, set(vec![], vec![id])),
+        notices_of(&mut state, set(vec![], vec![id])),
         ["alert_cleared worker_load/a: cleared: load of 130 %"]
     );
 }

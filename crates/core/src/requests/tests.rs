@@ -74,18 +74,18 @@ fn all(requests: &Requests) -> Records {
 
 /// Does to the records what the act means.
 fn mirror(records: &mut Records, act: &Act, at: u64, window: Window) {
-    let seen = |value| seen(Revision(at), value);
+    let as_record = |value| as_record(Revision(at), value);
     match *act {
         Act::Keep(session, serial) => {
             let kept = Record::Reply(Arc::new(reply(at)));
-            records.insert(Key::reply(session, serial), seen(kept));
-            records.insert(Key::window(session), seen(Record::Window(window)));
+            records.insert(Key::reply(session, serial), as_record(kept));
+            records.insert(Key::window(session), as_record(Record::Window(window)));
         }
         Act::Acknowledge(session, upto) => {
             for serial in 0..=upto.0 {
                 records.remove(&Key::reply(session, Serial(serial)));
             }
-            records.insert(Key::window(session), seen(Record::Window(window)));
+            records.insert(Key::window(session), as_record(Record::Window(window)));
         }
         Act::Forget(session) => {
             records.retain(|key, _| SessionId::from_bytes(&key.bytes) != Some(session));

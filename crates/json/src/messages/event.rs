@@ -14,7 +14,7 @@ use crate::{changes::Step, notices::NoticeRow};
 
 /// An event as JSON.
 #[derive(Serialize)]
-struct Shown<'a> {
+struct EventJson<'a> {
     #[serde(flatten)]
     step: Step<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -27,7 +27,7 @@ struct Shown<'a> {
 pub(super) fn parts(encoded: &[u8]) -> Result<Vec<Part>, ConvertError> {
     let answer = v1::WatchResponse::decode(encoded);
     let answer = answer.map_err(|error| ConvertError::new("", error.to_string()))?;
-    let resume = answer.resume.as_ref().map(position);
+    let resume = answer.resume.as_ref().map(resume_token);
     let event = |event| Ok(Part { json: shown(&WatchEvent::try_from(event)?), resume: None });
     let mut parts =
         answer.events.into_iter().map(event).collect::<Result<Vec<_>, ConvertError>>()?;
@@ -38,7 +38,7 @@ pub(super) fn parts(encoded: &[u8]) -> Result<Vec<Part>, ConvertError> {
 }
 
 /// Formats a resume token.
-pub(super) fn position(token: &v1::ResumeToken) -> String {
+pub(super) fn resume_token(token: &v1::ResumeToken) -> String {
     format!("{:016x}.{}.{}", token.cluster_id, token.restore_epoch, token.revision)
 }
 
@@ -49,7 +49,7 @@ fn shown(event: &WatchEvent) -> String {
     };
     let notices = notices(event);
     let notices = notices.as_ref().map(|all| all.iter().map(NoticeRow::new).collect());
-    text(&Shown { step, time_ms: Some(*time_ms), notices })
+    text(&EventJson { step, time_ms: Some(*time_ms), notices })
 }
 
 /// Describes an event's changes as notices. Returns `None` if the previous records are not

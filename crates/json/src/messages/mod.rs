@@ -4,10 +4,10 @@
 //! those in `proto/quorate/v1`. Records, lists and change streams look the same as with
 //! `--output json`.
 
-mod answer;
 mod event;
 mod query;
 mod request;
+mod response;
 mod shape;
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub use self::query::from_query;
 
 /// Internal services, which are not exposed: those between coordinators, and those that workers
 /// serve.
-const OTHERS: [&str; 6] = [
+const INTERNAL_SERVICES: [&str; 6] = [
     "RaftService",
     "ForwardService",
     "SeedService",
@@ -54,7 +54,8 @@ pub struct Part {
 impl Default for Methods {
     fn default() -> Self {
         let pool = DescriptorPool::decode(DESCRIPTORS).expect("the build has made the descriptors");
-        let services = pool.services().filter(|service| !OTHERS.contains(&service.name()));
+        let services =
+            pool.services().filter(|service| !INTERNAL_SERVICES.contains(&service.name()));
         let of = |service: ServiceDescriptor| service.methods().collect::<Vec<_>>();
         Self(services.flat_map(of).map(|method| (path(&method), Method(method))).collect())
     }
@@ -125,7 +126,7 @@ impl Method {
         }
         let answer = DynamicMessage::decode(self.0.output(), encoded);
         let answer = answer.map_err(|error| ConvertError::new("", error.to_string()))?;
-        Ok(vec![Part { json: text(&answer::message(&answer)?), resume: None }])
+        Ok(vec![Part { json: text(&response::message(&answer)?), resume: None }])
     }
 }
 

@@ -102,9 +102,9 @@ fn unknown(descriptor: &MessageDescriptor) -> ConvertError {
 fn value(field: &FieldDescriptor, json: &Value) -> Result<Field, ConvertError> {
     let kind = field.kind();
     if field.is_map() {
-        let Kind::Message(entry) = kind else { return Err(unfit("an object")) };
+        let Kind::Message(entry) = kind else { return Err(type_error("an object")) };
         let kind = entry.map_entry_value_field().kind();
-        let Value::Object(all) = json else { return Err(unfit("an object")) };
+        let Value::Object(all) = json else { return Err(type_error("an object")) };
         let one = |(key, json): (&String, &Value)| {
             let found = single("", &kind, json).map_err(|error| error.within(key))?;
             Ok((MapKey::String(key.clone()), found))
@@ -164,17 +164,17 @@ fn single(name: &str, kind: &Kind, json: &Value) -> Result<Field, ConvertError> 
                         with the suffix _base64",
             )
         }
-        Kind::Enum(descriptor) => return word(descriptor, json),
+        Kind::Enum(descriptor) => return enum_value(descriptor, json),
         Kind::Message(descriptor) => return message(descriptor, json).map(Field::Message),
     };
-    found.map_err(unfit)
+    found.map_err(type_error)
 }
 
-fn unfit(what: &str) -> ConvertError {
+fn type_error(what: &str) -> ConvertError {
     ConvertError::new("", format!("must be {what}"))
 }
 
-fn word(descriptor: &EnumDescriptor, json: &Value) -> Result<Field, ConvertError> {
+fn enum_value(descriptor: &EnumDescriptor, json: &Value) -> Result<Field, ConvertError> {
     let prefix = enum_prefix(descriptor);
     let known = descriptor.values().map(|value| {
         let name = value.name().strip_prefix(&prefix).unwrap_or(value.name()).to_lowercase();

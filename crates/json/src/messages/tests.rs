@@ -51,19 +51,19 @@ fn a_key_is_a_word() {
 
 #[test]
 fn what_does_not_fit_is_named() {
-    let told = refused("store/put", &json!({ "key": "a", "valeu": "b" }));
-    assert!(told.starts_with("valeu: there is no such field; there are: key, value, "), "{told}");
-    let told = refused("store/put", &json!({ "key": "a", "value": { "a": 1 } }));
-    assert!(told.starts_with("value: must be a string"), "{told}");
-    let told = refused("store/range", &json!({ "selector": { "kind": "werker" } }));
-    assert!(told.starts_with("selector.kind: must be one of: entry, session, worker"), "{told}");
-    let told = refused("store/range", &json!({ "selector": { "key": "a", "prefix": "b" } }));
-    assert_eq!(told, "selector.prefix: only one of this and key can be set");
+    let error = refused("store/put", &json!({ "key": "a", "valeu": "b" }));
+    assert!(error.starts_with("valeu: there is no such field; there are: key, value, "), "{error}");
+    let error = refused("store/put", &json!({ "key": "a", "value": { "a": 1 } }));
+    assert!(error.starts_with("value: must be a string"), "{error}");
+    let error = refused("store/range", &json!({ "selector": { "kind": "werker" } }));
+    assert!(error.starts_with("selector.kind: must be one of: entry, session, worker"), "{error}");
+    let error = refused("store/range", &json!({ "selector": { "key": "a", "prefix": "b" } }));
+    assert_eq!(error, "selector.prefix: only one of this and key can be set");
     assert_eq!(refused("store/range", &json!([])), ": must be an object");
-    let told = refused("session/close", &json!({ "session": 7 }));
-    assert_eq!(told, "session: must be text such as \"0.7\"");
-    let told = refused("store/range", &json!({ "limit": -1 }));
-    assert_eq!(told, "limit: must be a whole number from 0 to 4294967295");
+    let error = refused("session/close", &json!({ "session": 7 }));
+    assert_eq!(error, "session: must be text such as \"0.7\"");
+    let error = refused("store/range", &json!({ "limit": -1 }));
+    assert_eq!(error, "limit: must be a whole number from 0 to 4294967295");
 }
 
 #[test]
@@ -198,7 +198,7 @@ proptest! {
         for (path, method) in Methods::default().iter() {
             let message = any_message(&method.0.input(), &mut draw, 4);
             let message = DynamicMessage::decode(method.0.input(), message.encode_to_vec().as_slice()).unwrap();
-            let json = answer::message(&message).unwrap();
+            let json = response::message(&message).unwrap();
             let again = request::message(&method.0.input(), &json);
             prop_assert_eq!(again.as_ref().map(|it| it.encode_to_vec()), Ok(message.encode_to_vec()), "{}: {}", path, json);
         }

@@ -9,7 +9,7 @@ use quorate_core::{
 };
 
 use super::{
-    ConvertError, Within, each, known, record, required,
+    ConvertError, Within, decode_enum, each, record, required,
     write::{required_epoch, required_session},
 };
 use crate::v1;
@@ -45,11 +45,11 @@ impl From<v1::ConnectionPolicy> for ConnectionPolicy {
 }
 
 /// Offset of the wire numbers: there, `Pending` precedes the states that a status can have.
-const AFTER_PENDING: i32 = v1::ConnectionState::Pending as i32;
+const STATE_WIRE_OFFSET: i32 = v1::ConnectionState::Pending as i32;
 
 impl From<ConnectionState> for v1::ConnectionState {
     fn from(state: ConnectionState) -> Self {
-        Self::try_from(AFTER_PENDING + state.number()).unwrap_or_default()
+        Self::try_from(STATE_WIRE_OFFSET + state.number()).unwrap_or_default()
     }
 }
 
@@ -58,11 +58,13 @@ impl From<ConnectionState> for v1::ConnectionState {
 /// # Errors
 /// [`ConvertError`] if the number is unknown or unset.
 pub fn state(number: i32) -> Result<Option<ConnectionState>, ConvertError> {
-    if number == AFTER_PENDING {
+    if number == STATE_WIRE_OFFSET {
         return Ok(None);
     }
-    known(number, |number| ConnectionState::from_number(number.checked_sub(AFTER_PENDING)?))
-        .map(Some)
+    decode_enum(number, |number| {
+        ConnectionState::from_number(number.checked_sub(STATE_WIRE_OFFSET)?)
+    })
+    .map(Some)
 }
 
 /// Parses a connection id.
@@ -120,7 +122,7 @@ pub(super) fn message(id: &ConnectionId, connection: &Connection) -> v1::Connect
 }
 
 pub(super) fn read(key: &Key, message: &v1::Connection) -> Result<Connection, ConvertError> {
-    fits(key, (&message.network, message.from, message.to))?;
+    check_matches_key(key, (&message.network, message.from, message.to))?;
     let policy = required(message.policy, "policy")?.into();
     Ok(Connection { edges: each(message.edges.clone(), "edges", TryInto::try_into)?, policy })
 }
@@ -146,7 +148,7 @@ pub(super) fn read_status(
     key: &Key,
     message: v1::ConnectionStatus,
 ) -> Result<ConnectionStatus, ConvertError> {
-    fits(key, (&message.network, message.from, message.to))?;
+    check_matches_key(key, (&message.network, message.from, message.to))?;
     let from = ConnectionEnd {
         epoch: required_epoch(message.from_epoch, "from_epoch")?,
         session: required_session(message.from_session, "from_session")?,
@@ -167,7 +169,7 @@ pub(super) fn read_status(
     })
 }
 
-fn fits(key: &Key, (network, from, to): (&str, u32, u32)) -> Result<(), ConvertError> {
+fn check_matches_key(key: &Key, (network, from, to): (&str, u32, u32)) -> Result<(), ConvertError> {
     let id = key.as_connection().ok_or_else(|| {
         ConvertError::new("", "the key is not a connection id such as net/0->net/1")
     })?;

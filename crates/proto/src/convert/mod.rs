@@ -87,7 +87,7 @@ pub(crate) fn required<T>(value: Option<T>, field: &str) -> Result<T, ConvertErr
 }
 
 /// Decodes an enum number, and fails if it is unknown.
-pub(crate) fn known<T>(
+pub(crate) fn decode_enum<T>(
     number: i32,
     from_number: impl Fn(i32) -> Option<T>,
 ) -> Result<T, ConvertError> {

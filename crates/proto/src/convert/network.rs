@@ -9,7 +9,7 @@ use quorate_core::{
 };
 
 use super::{
-    ConvertError, Within, each, header::Header, known, name, name_or_empty, optional_name,
+    ConvertError, Within, decode_enum, each, header::Header, name, name_or_empty, optional_name,
     record::resources, required,
 };
 use crate::v1;
@@ -158,7 +158,7 @@ impl From<ApplyOutcome> for v1::ApplyOutcome {
 /// # Errors
 /// [`ConvertError`] if the number is unknown.
 pub fn apply_outcome(number: i32) -> Result<ApplyOutcome, ConvertError> {
-    known(number, ApplyOutcome::from_number).within("outcome")
+    decode_enum(number, ApplyOutcome::from_number).within("outcome")
 }
 
 /// Builds the response to a request to apply a network.

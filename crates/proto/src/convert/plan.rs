@@ -10,7 +10,7 @@ use quorate_core::{
 };
 
 use super::{
-    ConvertError, Within, each, known, name, record::resources, required, write::partition_id,
+    ConvertError, Within, decode_enum, each, name, record::resources, required, write::partition_id,
 };
 use crate::v1;
 
@@ -319,7 +319,7 @@ impl TryFrom<v1::ProcessMove> for ProcessMove {
 
     fn try_from(one: v1::ProcessMove) -> Result<Self, ConvertError> {
         let of_number = |number| ProcessReason::ALL.into_iter().find(|it| it.number() == number);
-        let reason = known(one.reason, of_number).within("reason")?;
+        let reason = decode_enum(one.reason, of_number).within("reason")?;
         let process = name(&one.process, "process")?;
         let from = match one.from.as_str() {
             "" => None,

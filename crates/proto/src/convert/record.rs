@@ -12,8 +12,8 @@ use quorate_core::{
 };
 
 use super::{
-    ConvertError, Within, access, connection, each, key::required_key, known, name, name_or_empty,
-    optional_name, pool, required,
+    ConvertError, Within, access, connection, decode_enum, each, key::required_key, name,
+    name_or_empty, optional_name, pool, required,
 };
 use crate::v1;
 
@@ -244,7 +244,7 @@ impl TryFrom<v1::Worker> for Worker {
     type Error = ConvertError;
 
     fn try_from(worker: v1::Worker) -> Result<Self, ConvertError> {
-        let state = known(worker.state, WorkerState::from_number).within("state")?;
+        let state = decode_enum(worker.state, WorkerState::from_number).within("state")?;
         Ok(Self {
             address: worker.address,
             capacity: resources(worker.capacity, "capacity")?,
@@ -299,7 +299,7 @@ fn read_partition(key: &Key, message: v1::Partition) -> Result<Partition, Conver
     if (message.network.as_str(), message.index) != (id.network.as_str(), id.index) {
         return Err(ConvertError::new("network", format!("does not match the key {id}")));
     }
-    let state = known(message.state, PartitionState::from_number).within("state")?;
+    let state = decode_enum(message.state, PartitionState::from_number).within("state")?;
     let owner = match (optional_name(&message.owner, "owner")?, message.owner_session) {
         (Some(worker), Some(session)) => Some(Owner { worker, session: session.into() }),
         (None, None) => None,

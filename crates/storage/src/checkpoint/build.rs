@@ -32,7 +32,7 @@ pub(crate) enum Piece {
 
 /// Splits `state` into blocks and passes them to `emit` in order: events first, then records.
 /// `state` must descend from the state of `base`.
-pub(crate) fn take_apart<E>(
+pub(crate) fn split_into_blocks<E>(
     state: State,
     base: Option<&Manifest>,
     block_bytes: usize,

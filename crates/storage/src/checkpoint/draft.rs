@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::{
     Checkpoints, Frozen,
     block::Kind,
-    build::{Piece, take_apart},
+    build::{Piece, split_into_blocks},
     generation::{Generation, Location},
     manifest::Manifest,
     packing::{self, Usage},
@@ -44,14 +44,14 @@ impl Unwritten {
 
 /// An unfinished generation: the locations of the blocks written so far, by position.
 pub(super) struct Draft {
-    home: Checkpoints,
+    checkpoints: Checkpoints,
     store: Arc<Store>,
     locations: BTreeMap<usize, Location>,
 }
 
 impl Draft {
-    pub(super) fn new(home: Checkpoints, store: Arc<Store>) -> Self {
-        Self { home, store, locations: BTreeMap::new() }
+    pub(super) fn new(checkpoints: Checkpoints, store: Arc<Store>) -> Self {
+        Self { checkpoints, store, locations: BTreeMap::new() }
     }
 
     /// Writes buffered blocks: as one file, or as one database value each.
@@ -65,7 +65,7 @@ impl Draft {
                 self.locations.insert(position, Location { object: object.clone(), offset });
                 offset += block.len() as u64;
             }
-            self.home.metrics.checkpoint_bytes_written.fetch_add(offset, Ordering::Relaxed);
+            self.checkpoints.metrics.checkpoint_bytes_written.fetch_add(offset, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -79,12 +79,12 @@ impl Draft {
     /// Writes a frozen state: the blocks that changed since its base, and those of files that are repacked.
     pub(super) fn build(mut self, frozen: Frozen) -> Result<Arc<Generation>, CheckpointError> {
         let Frozen { state, last, membership, base } = frozen;
-        let (home, last) = (self.home.clone(), last.map(Position::from));
+        let (checkpoints, last) = (self.checkpoints.clone(), last.map(Position::from));
         // Blocks are shared only with a base that is not newer and is in the same store.
         let base =
             base.filter(|base| base.manifest.last <= last && Arc::ptr_eq(&base.store, &self.store));
         let (level, summary) = (state.level(), state.summary());
-        let mut throttle = Throttle::new(home.executor, &home.metrics);
+        let mut throttle = Throttle::new(checkpoints.executor, &checkpoints.metrics);
         let mut unwritten = Unwritten::default();
         let mut add = |draft: &mut Self, position, block| {
             let steps = unwritten.bytes / STEP_BYTES;
@@ -92,16 +92,16 @@ impl Draft {
             if unwritten.bytes / STEP_BYTES > steps {
                 throttle.step();
             }
-            let is_full = unwritten.bytes >= home.file_bytes();
+            let is_full = unwritten.bytes >= checkpoints.file_bytes();
             if !is_full {
                 return Ok(());
             }
-            home.space().note_draft(unwritten.bytes as u64);
+            checkpoints.space().note_draft(unwritten.bytes as u64);
             draft.write(std::mem::take(&mut unwritten))
         };
         let (mut blocks, mut shared) = (Vec::new(), Vec::new());
         let older = base.as_ref().map(|base| &base.manifest);
-        take_apart(state, older, home.block_bytes, &mut |piece| {
+        split_into_blocks(state, older, checkpoints.block_bytes, &mut |piece| {
             let described = match &piece {
                 Piece::Kept(at) => &older.expect("only blocks of a base are kept").blocks[*at],
                 Piece::New(described, _) => described,
@@ -119,7 +119,7 @@ impl Draft {
         if let Some(base) = base {
             let bytes = blocks.iter().map(|block| u64::from(block.bytes)).sum();
             let repacked =
-                packing::repacked(&usage(&base, &shared), bytes, home.file_bytes() as u64);
+                packing::repacked(&usage(&base, &shared), bytes, checkpoints.file_bytes() as u64);
             for (position, at) in shared {
                 let location = &base.locations[at];
                 if repacked.contains(&location.object.name) {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::store::{Index, Medium, Name};
 use crate::{
     disk::{CHECKPOINTS, Directory},
-    format::{FormatError, seal, unseal},
+    format::{FormatError, decode_checked, encode_checked},
 };
 
 /// The first file number. Database values use lower numbers, so a generation's number identifies
@@ -51,11 +51,11 @@ impl Medium for Files {
     }
 
     fn encode(&self, index: Index) -> Vec<u8> {
-        seal(&index)
+        encode_checked(&index)
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<Index, FormatError> {
-        unseal(bytes)
+        decode_checked(bytes)
     }
 }
 
@@ -71,7 +71,7 @@ mod tests {
     fn golden_bytes() {
         let manifest = Bytes::from_static(b"m");
         let index = Index { blocks: vec![(7, 0), (7, 20)], sizes: vec![(7, 50)], manifest };
-        let sealed = seal(&index);
+        let sealed = encode_checked(&index);
         assert_eq!((sealed[0], &sealed[9..]), (1, &b"\x02\x07\0\x07\x14\x01\x07\x32\x01m"[..]));
         assert_eq!(path(Name::Blocks(FIRST_NUMBER)), "checkpoints/1000000000000.blocks");
         assert_eq!(path(Name::Manifest(FIRST_NUMBER + 1)), "checkpoints/1000000000001.manifest");

@@ -11,7 +11,7 @@ use quorate_fuzz::Target;
 
 use super::{
     block::{self, Encoder, Item, Kind},
-    build::{Piece, take_apart},
+    build::{Piece, split_into_blocks},
     manifest::Manifest,
 };
 use crate::{format::Position, raft_types::StoredMembership};
@@ -42,7 +42,7 @@ pub(crate) fn state() -> State {
 fn blocks() -> Vec<Bytes> {
     let state = state();
     let (mut described, mut blocks) = (Vec::new(), Vec::new());
-    let taken = take_apart(state.clone(), None, 1 << 10, &mut |piece| {
+    let taken = split_into_blocks(state.clone(), None, 1 << 10, &mut |piece| {
         if let Piece::New(block, bytes) = piece {
             described.push(block);
             blocks.push(bytes);

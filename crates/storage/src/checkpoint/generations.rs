@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// The checkpoint locations of a disk.
-pub(crate) struct Home {
+pub(crate) struct CheckpointLocations {
     /// `None` if the disk supports only databases.
     pub(crate) directory: Option<Arc<dyn Directory>>,
     /// The `state` database, if there is one.
@@ -44,7 +44,7 @@ pub(crate) struct Home {
 
 /// All generations of a disk.
 pub(crate) struct Generations {
-    home: Home,
+    locations: CheckpointLocations,
     files: Option<Arc<Store>>,
     /// `None` if the database never existed or was removed. Locked during its removal.
     database: Mutex<Option<Arc<Store>>>,
@@ -66,23 +66,23 @@ struct Held {
 impl Generations {
     /// Loads and verifies the generation that the durability record points to, including its state.
     pub(crate) fn load(
-        home: Home,
+        locations: CheckpointLocations,
         metrics: Arc<Metrics>,
         pointer: Option<Pointer>,
         known: Level,
     ) -> Result<Self, CheckpointError> {
         let has_garbage = Arc::<Notify>::default();
-        let files = (home.directory.clone())
+        let files = (locations.directory.clone())
             .map(|directory| Store::new(Files(directory), FIRST_NUMBER, has_garbage.clone()));
         let database =
-            home.state.clone().map(|db| Store::new(StateDatabase(db), 1, has_garbage.clone()));
+            locations.state.clone().map(|db| Store::new(StateDatabase(db), 1, has_garbage.clone()));
         let load = |pointer: Pointer| {
             let store = if pointer.generation < FIRST_NUMBER { &database } else { &files };
             Generation::load(store.clone(), pointer, known)
         };
         let held = Held { current: pointer.map(load).transpose()?, proposed: Vec::new() };
         let (database, held) = (Mutex::new(database), Mutex::new(held));
-        let this = Self { home, files, database, held, metrics, known, has_garbage };
+        let this = Self { locations, files, database, held, metrics, known, has_garbage };
         this.report();
         Ok(this)
     }
@@ -109,14 +109,14 @@ impl Generations {
     /// Returns whether a checkpoint at feature level `level` would migrate from the database to
     /// files.
     pub(super) fn can_migrate(&self, level: Level) -> bool {
-        let has_both = self.files.is_some() && self.home.state.is_some();
-        let is_needed = self.current().map_or(self.home.is_released, |it| !is_in_files(&it));
+        let has_both = self.files.is_some() && self.locations.state.is_some();
+        let is_needed = self.current().map_or(self.locations.is_released, |it| !is_in_files(&it));
         has_both && is_needed && level >= APPEND_ONLY_LEVEL
     }
 
     fn has_left_database(&self) -> bool {
         let is_current_in_files = self.current().is_some_and(|current| is_in_files(&current));
-        self.files.is_some() && (!self.home.is_released || is_current_in_files)
+        self.files.is_some() && (!self.locations.is_released || is_current_in_files)
     }
 
     /// Retains a generation whose pointer is about to be written, even if its writer is cancelled.
@@ -161,7 +161,7 @@ impl Generations {
         let mut store = self.database.lock();
         let unused = store.take_if(|store| Arc::strong_count(store) == 1);
         if let (Some(_), Some(directory), Some(database)) =
-            (unused, &self.home.directory, &self.home.state)
+            (unused, &self.locations.directory, &self.locations.state)
         {
             database.close();
             directory.remove(&[STATE.to_owned()])?;

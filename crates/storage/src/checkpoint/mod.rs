@@ -48,12 +48,12 @@ use quorate_core::{Level, State};
 
 pub use transfer::CheckpointWriter;
 
-pub(crate) use self::generations::{Generations, Home};
+pub(crate) use self::generations::{CheckpointLocations, Generations};
 use self::{backlog::Backlog, draft::Draft, generation::Generation};
 use crate::{
     disk::Space,
     error::CheckpointError,
-    executor::{Executor, Throttle, run, run_aside},
+    executor::{Executor, Throttle, run, run_in_background},
     format::Position,
     log::Shared,
     metrics::Metrics,
@@ -89,9 +89,12 @@ impl std::fmt::Debug for Checkpoint {
 }
 
 impl Checkpoint {
-    fn new(home: &Checkpoints, generation: Arc<Generation>) -> Result<Self, CheckpointError> {
+    fn new(
+        checkpoints: &Checkpoints,
+        generation: Arc<Generation>,
+    ) -> Result<Self, CheckpointError> {
         let meta = generation.manifest.meta()?;
-        let (generations, executor) = (home.generations.clone(), home.executor);
+        let (generations, executor) = (checkpoints.generations.clone(), checkpoints.executor);
         Ok(Self { generations, generation, executor, meta })
     }
 
@@ -153,9 +156,9 @@ impl Checkpoint {
         let mut bytes = 0;
         let described = generation.manifest.blocks.iter().skip(at);
         let sent = described.take_while(|block| {
-            let has_room = bytes < SENT_TOGETHER;
+            let has_capacity = bytes < SENT_TOGETHER;
             bytes += block.bytes as usize;
-            has_room
+            has_capacity
         });
         let end = at + sent.count();
         run(self.executor, move || generation.read(at..end)).await?
@@ -261,7 +264,7 @@ impl Checkpoints {
             return Checkpoint::new(self, base.clone());
         }
         let draft = Draft::new(self.clone(), store);
-        let adopted = match run_aside(self.executor, move || draft.build(frozen)).await? {
+        let adopted = match run_in_background(self.executor, move || draft.build(frozen)).await? {
             Ok(generation) => self.adopt(generation).await.map_err(CheckpointError::from),
             Err(error) => Err(error),
         };
@@ -280,15 +283,15 @@ impl Checkpoints {
             let mut throttle = Throttle::new(this.executor, &this.metrics);
             this.generations.collect(|| throttle.step())
         };
-        run_aside(self.executor, collect).await?
+        run_in_background(self.executor, collect).await?
     }
 
     /// Durably makes a generation current, unless the current one is at least as new.
     async fn adopt(&self, generation: Arc<Generation>) -> io::Result<()> {
         // A record in the released layout must not point to files.
-        self.log.know_level(generation.manifest.level);
+        self.log.raise_level(generation.manifest.level);
         self.generations.propose(generation.clone());
-        self.log.flip(generation.pointer()).await?;
+        self.log.set_checkpoint(generation.pointer()).await?;
         self.generations.promote(generation);
         Ok(())
     }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::store::{Index, Medium, Name};
 use crate::{
     disk::{Batch, Database},
-    format::{FormatError, seal, unseal},
+    format::{FormatError, decode_checked, encode_checked},
     fragment,
 };
 
@@ -77,11 +77,11 @@ impl Medium for StateDatabase {
     }
 
     fn encode(&self, Index { blocks, manifest, .. }: Index) -> Vec<u8> {
-        seal(&Stored { ids: blocks.into_iter().map(|(id, _)| id).collect(), manifest })
+        encode_checked(&Stored { ids: blocks.into_iter().map(|(id, _)| id).collect(), manifest })
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<Index, FormatError> {
-        let Stored { ids, manifest } = unseal(bytes)?;
+        let Stored { ids, manifest } = decode_checked(bytes)?;
         let blocks = ids.into_iter().map(|id| (id, 0)).collect();
         Ok(Index { blocks, sizes: Vec::new(), manifest })
     }

@@ -28,7 +28,7 @@ const RECEIVING: &str = "receiving a checkpoint";
 /// Receives the blocks of a checkpoint in order, writes them to disk, and builds the state
 /// concurrently. Holds the manifest and two files' worth of blocks in memory.
 pub struct CheckpointWriter {
-    home: Checkpoints,
+    checkpoints: Checkpoints,
     head: Option<(Arc<Manifest>, Bytes)>,
     /// Number of blocks received, excluding the manifest.
     received: usize,
@@ -48,9 +48,9 @@ impl Drop for CheckpointWriter {
 }
 
 impl CheckpointWriter {
-    pub(super) fn new(home: Checkpoints) -> Self {
+    pub(super) fn new(checkpoints: Checkpoints) -> Self {
         let unwritten = Unwritten::default();
-        Self { home, head: None, received: 0, unwritten, writing: None, builder: None }
+        Self { checkpoints, head: None, received: 0, unwritten, writing: None, builder: None }
     }
 
     /// Adds the next block. The first block is the manifest.
@@ -69,18 +69,18 @@ impl CheckpointWriter {
     /// when the disk failed.
     pub async fn push_all(&mut self, blocks: Vec<Bytes>) -> Result<(), CheckpointError> {
         let written = self.write(blocks).await;
-        written.inspect_err(|error| self.stop_if_useless(error))
+        written.inspect_err(|error| self.fail_if_unrecoverable(error))
     }
 
     async fn write(&mut self, mut blocks: Vec<Bytes>) -> Result<(), CheckpointError> {
         if self.head.is_none() && !blocks.is_empty() {
             let block = blocks.remove(0);
-            let manifest = Manifest::decode(&block, self.home.generations.known)?;
-            self.home
+            let manifest = Manifest::decode(&block, self.checkpoints.generations.known)?;
+            self.checkpoints
                 .space()
                 .check_fits(manifest.blocks.iter().map(|it| u64::from(it.bytes)).sum())?;
-            let store = self.home.generations.store_for(manifest.level)?;
-            self.writing = Some(Job::Done(Ok(Draft::new(self.home.clone(), store))));
+            let store = self.checkpoints.generations.store_for(manifest.level)?;
+            self.writing = Some(Job::Done(Ok(Draft::new(self.checkpoints.clone(), store))));
             self.builder = Some(manifest.builder());
             self.head = Some((Arc::new(manifest), block));
         }
@@ -95,11 +95,11 @@ impl CheckpointWriter {
         for block in &blocks {
             self.unwritten.push(self.received, block.clone());
             self.received += 1;
-            if self.unwritten.bytes >= self.home.file_bytes() {
+            if self.unwritten.bytes >= self.checkpoints.file_bytes() {
                 self.begin_write().await?;
             }
         }
-        let add = run(self.home.executor, move || {
+        let add = run(self.checkpoints.executor, move || {
             Contents::decode(&manifest.blocks[at..], &blocks)?.add_to(&mut builder)?;
             Ok::<_, CheckpointError>(builder)
         });
@@ -110,8 +110,8 @@ impl CheckpointWriter {
     /// Waits for the write in progress and begins the next.
     async fn begin_write(&mut self) -> Result<(), CheckpointError> {
         let mut draft = self.written().await?;
-        let (unwritten, log) = (std::mem::take(&mut self.unwritten), self.home.log.clone());
-        self.writing = Some(Job::start(self.home.executor, move || {
+        let (unwritten, log) = (std::mem::take(&mut self.unwritten), self.checkpoints.log.clone());
+        self.writing = Some(Job::start(self.checkpoints.executor, move || {
             // Report the error here, since the transfer may be aborted before the result is
             // awaited.
             let written = draft.write(unwritten);
@@ -135,16 +135,16 @@ impl CheckpointWriter {
     /// the manifest describes, [`CheckpointError::Io`] when the disk failed.
     pub async fn finish(mut self) -> Result<Snapshot, CheckpointError> {
         let sealed = self.seal().await;
-        sealed.inspect_err(|error| self.stop_if_useless(error))
+        sealed.inspect_err(|error| self.fail_if_unrecoverable(error))
     }
 
     /// Stops the coordinator if a retry cannot succeed: the disk failed, or the cluster's feature
     /// level is unsupported.
-    fn stop_if_useless(&self, error: &CheckpointError) {
+    fn fail_if_unrecoverable(&self, error: &CheckpointError) {
         match error {
             error if error.is_out_of_space() => {}
             CheckpointError::Io(_) | CheckpointError::Newer(_) => {
-                self.home.log.fail_unless_closing(RECEIVING, error);
+                self.checkpoints.log.fail_unless_closing(RECEIVING, error);
             }
             CheckpointError::Damaged(_) => {}
         }
@@ -160,12 +160,12 @@ impl CheckpointWriter {
         }
         let builder = self.builder.take().ok_or_else(interrupted)?;
         self.begin_write().await?;
-        let state = run(self.home.executor, || builder.finish()).await?.map_err(mismatch)?;
+        let state = run(self.checkpoints.executor, || builder.finish()).await?.map_err(mismatch)?;
         let draft = self.written().await?;
         let seal = move || draft.seal(Manifest::clone(&manifest), encoded);
-        let generation = run(self.home.executor, seal).await??;
+        let generation = run(self.checkpoints.executor, seal).await??;
         generation.hold(state);
-        Ok(Checkpoint::new(&self.home, generation)?.into_snapshot())
+        Ok(Checkpoint::new(&self.checkpoints, generation)?.into_snapshot())
     }
 }
 

@@ -25,7 +25,7 @@ use super::{
     CHECKPOINTS, STATE,
     locked::{COPIES, lock_all, remove},
     log_first,
-    sled::{if_found, naming, sync_dir, sync_with_parent},
+    sled::{if_found, sync_dir, sync_with_parent, with_path_context},
 };
 use crate::error::OpenError;
 
@@ -67,7 +67,7 @@ impl DataDir {
     /// # Errors
     /// [`OpenError::Locked`] if a coordinator is using the directory. Also fails on an I/O error.
     pub fn lock(dir: &Path) -> Result<Self, OpenError> {
-        naming(dir, || {
+        with_path_context(dir, || {
             private::create_dir_all(dir)?;
             private::options().open(dir.join(LOCK)).map(drop)
         })?;
@@ -109,7 +109,7 @@ impl DataDir {
 
     fn check_access(&self) -> io::Result<()> {
         let trial = self.staging();
-        let user = naming(&self.dir, || {
+        let user = with_path_context(&self.dir, || {
             let mut file = private::create_file(&trial)?;
             file.write_all(&[0; TRIAL_BYTES])?;
             file.sync_all()?;
@@ -242,7 +242,7 @@ fn names_in(dir: &Path) -> io::Result<Vec<String>> {
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     #[cfg(test)]
     tests::crash_point()?;
-    naming(from, || fs::rename(from, to))
+    with_path_context(from, || fs::rename(from, to))
 }
 
 /// Renames a data directory without modifying its contents, and returns the new path. Returns

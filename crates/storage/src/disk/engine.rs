@@ -8,7 +8,7 @@
 //! relocating the last one, even when idle. Without that thread, sled relocates one node for each
 //! node that it splits, merges or rewrites, which keeps up with the garbage.
 //!
-//! sled panics on corrupt data, so every call goes through `fence`, which turns panics into errors.
+//! sled panics on corrupt data, so every call goes through `catch_panic`, which turns panics into errors.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -25,10 +25,10 @@ use quorate_platform::{private, try_lock};
 
 use super::{
     Batch, Database, KeyValue, LOG, STATE, SledOptions, VALUE_BYTES_MAX,
-    fence::{Fault, fence},
     locked::remove,
     opener::Openers,
-    sled::{naming, sync_dir, sync_with_parent},
+    panics::{Fault, catch_panic},
+    sled::{sync_dir, sync_with_parent, with_path_context},
     small_files,
 };
 use crate::error::OpenError;
@@ -46,7 +46,7 @@ const UNSYNCED_CHANGES_MAX: usize = 8;
 /// Number of extra lookups per value. sled counts a node against its cache only after 64 accesses
 /// have accumulated in one of 256 shards, and values here are read and written only once. Without
 /// the extra lookups, most of a database would stay in memory.
-const LOOKS: usize = 6;
+const EXTRA_LOOKUPS: usize = 6;
 /// sled's capacity is the configured cache size divided by this. The rest covers what sled does not
 /// count: nodes whose accesses are still queued, and its segment buffers.
 const COUNTED_PART: u64 = 8;
@@ -97,7 +97,7 @@ impl Engine {
             .mode(sled::Mode::HighThroughput);
         let damaged = |fault| OpenError::Damaged(format!("{}: {fault}", original.display()));
         let large = self.open_when_unlocked(path, &config)?.map_err(damaged)?;
-        let small = fence("open", || large.open_tree(SMALL)).map_err(damaged)?;
+        let small = catch_panic("open", || large.open_tree(SMALL)).map_err(damaged)?;
         let database = SledDatabase {
             trees: RwLock::new(Some(Trees { large, small })),
             file: OpenOptions::new().read(true).write(true).open(path.join("db"))?,
@@ -121,7 +121,7 @@ impl Engine {
         loop {
             small_files::tidy(path)?;
             let config = config.clone();
-            match self.openers.run(move || fence("open", || config.open()))? {
+            match self.openers.run(move || catch_panic("open", || config.open()))? {
                 Err(Fault::Sled(error)) if is_lock(&error) => {
                     if began.elapsed() >= waited {
                         return Err(OpenError::Locked { path: path.to_owned(), waited });
@@ -170,7 +170,9 @@ impl SledDatabase {
     fn with<T>(&self, what: &str, use_it: impl FnOnce(&Trees) -> sled::Result<T>) -> io::Result<T> {
         let trees = self.trees.read();
         let trees = trees.as_ref().ok_or_else(super::closed)?;
-        naming(&self.path, || fence(what, || use_it(trees)).map_err(io::Error::from))
+        with_path_context(&self.path, || {
+            catch_panic(what, || use_it(trees)).map_err(io::Error::from)
+        })
     }
 
     /// Waits for sled's writer threads to release the file. Their lock would make the data
@@ -216,7 +218,7 @@ impl Database for SledDatabase {
             apply(&trees.small, &small)?;
             apply(&trees.large, &large)?;
             let mut filled = large.iter().filter(|change| length(change) > 0);
-            filled.try_for_each(|(key, _)| look_again(&trees.large, key))
+            filled.try_for_each(|(key, _)| touch_for_cache(&trees.large, key))
         })?;
         let unsynced = self.unsynced.fetch_add(count, Ordering::Relaxed) + count;
         let is_due = matches!(self.role, Role::InPlace) && unsynced >= UNSYNCED_CHANGES_MAX;
@@ -226,7 +228,7 @@ impl Database for SledDatabase {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         let value = self.with("get", |trees| {
             let value = trees.of(key).get(key)?;
-            look_again(trees.of(key), key)?;
+            touch_for_cache(trees.of(key), key)?;
             Ok(value)
         })?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
@@ -238,7 +240,7 @@ impl Database for SledDatabase {
             for item in trees.of(from).range(from..to).take(limit) {
                 let (key, value) = item?;
                 found.push((Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value)));
-                look_again(trees.of(from), &key)?;
+                touch_for_cache(trees.of(from), &key)?;
             }
             Ok(found)
         })
@@ -247,7 +249,7 @@ impl Database for SledDatabase {
     fn sync(&self) -> io::Result<()> {
         self.unsynced.store(0, Ordering::Relaxed);
         self.with("flush", |trees| trees.large.flush())?;
-        naming(&self.path, || {
+        with_path_context(&self.path, || {
             match self.role {
                 Role::InPlace => self.file.sync_data()?,
                 Role::AppendOnly | Role::Copy { .. } => self.sync_metadata()?,
@@ -259,7 +261,7 @@ impl Database for SledDatabase {
     fn close(&self) {
         let Some(trees) = self.trees.write().take() else { return };
         // Dropping a database panics if it found corruption or its disk cannot sync.
-        let closed = fence("close", || {
+        let closed = catch_panic("close", || {
             drop(trees);
             Ok(())
         });
@@ -283,9 +285,9 @@ impl Drop for SledDatabase {
     }
 }
 
-/// Looks a key up repeatedly, so that sled counts its node against the cache: see [`LOOKS`].
-fn look_again(tree: &sled::Tree, key: &[u8]) -> sled::Result<()> {
-    (0..LOOKS).try_for_each(|_| tree.contains_key(key).map(drop))
+/// Looks a key up repeatedly, so that sled counts its node against the cache: see [`EXTRA_LOOKUPS`].
+fn touch_for_cache(tree: &sled::Tree, key: &[u8]) -> sled::Result<()> {
+    (0..EXTRA_LOOKUPS).try_for_each(|_| tree.contains_key(key).map(drop))
 }
 
 /// A key and its new value, or `None` to delete it.

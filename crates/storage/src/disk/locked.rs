@@ -21,7 +21,7 @@ use quorate_platform::{private, try_lock};
 use super::{
     Database, Directory, LOG, STATE, Space,
     engine::{Engine, LOCK_RETRY, Role},
-    sled::{if_found, naming, sync_dir},
+    sled::{if_found, sync_dir, with_path_context},
 };
 use crate::error::OpenError;
 
@@ -51,7 +51,7 @@ impl LockedDirectory {
         space: Arc<Space>,
     ) -> Result<Self, OpenError> {
         let (lock, wait) = (dir.join(LOCK), engine.options.lock_wait);
-        let file = naming(&lock, || private::options().open(&lock))?;
+        let file = with_path_context(&lock, || private::options().open(&lock))?;
         let began = Instant::now();
         while !try_lock(&file)? || lock_files(dir, &[LOG, STATE].map(sled_file))?.is_none() {
             if began.elapsed() >= wait {
@@ -93,9 +93,9 @@ impl Directory for LockedDirectory {
         let (new, path) = (self.dir.join(format!("{path}.new")), self.dir.join(path));
         let folder = path.parent().unwrap_or(&self.dir);
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
-        self.space.make_room(bytes);
+        self.space.release_reserve(bytes);
         self.space.check_fits(bytes)?;
-        let written = naming(&path, || {
+        let written = with_path_context(&path, || {
             private::create_dir_all(folder)?;
             let mut buffered =
                 BufWriter::with_capacity(WRITE_BUFFER_BYTES, private::create_file(&new)?);
@@ -114,11 +114,13 @@ impl Directory for LockedDirectory {
     fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Option<Bytes>> {
         let _held = self.held()?;
         let path = self.dir.join(path);
-        let Some(file) = naming(&path, || if_found(File::open(&path)))? else { return Ok(None) };
+        let Some(file) = with_path_context(&path, || if_found(File::open(&path)))? else {
+            return Ok(None);
+        };
         let range = range.unwrap_or(0..u64::MAX);
         let length = range.end.min(file.metadata()?.len()).saturating_sub(range.start);
         let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
-        naming(&path, || file.read_exact_at(&mut bytes, range.start))?;
+        with_path_context(&path, || file.read_exact_at(&mut bytes, range.start))?;
         Ok(Some(bytes.into()))
     }
 
@@ -136,21 +138,21 @@ impl Directory for LockedDirectory {
     fn create(&self, name: &str) -> io::Result<Arc<dyn Database>> {
         let _held = self.held()?;
         let path = self.dir.join(name);
-        naming(&path, || private::create_dir(&path))?;
+        with_path_context(&path, || private::create_dir(&path))?;
         Ok(Arc::new(self.engine.open(&path, Role::AppendOnly).map_err(io::Error::other)?))
     }
 
     fn open_copy(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
         let _held = self.held()?;
         let original = self.dir.join(name);
-        if !naming(&original, || original.join("db").try_exists())? {
+        if !with_path_context(&original, || original.join("db").try_exists())? {
             return Err(OpenError::Damaged(format!("the {name} database is missing")));
         }
         let number = self.copies.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(COPIES).join(format!("{name}-{number}"));
         let role = Role::Copy { original: original.clone() };
-        let bytes = naming(&original, || fs::metadata(original.join("db")))?.len();
-        self.space.make_room(bytes);
+        let bytes = with_path_context(&original, || fs::metadata(original.join("db")))?.len();
+        self.space.release_reserve(bytes);
         let copied = copy(&original, &path).map_err(OpenError::Io);
         let error = match copied.and_then(|()| self.engine.open(&path, role)) {
             Ok(database) => return Ok(Arc::new(database)),
@@ -212,5 +214,5 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 /// Removes a file or a folder, if it exists.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     let remove = || if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-    naming(path, || if_found(remove())).map(drop)
+    with_path_context(path, || if_found(remove())).map(drop)
 }

@@ -24,21 +24,24 @@ type Map = BTreeMap<Vec<u8>, Bytes>;
 /// opened before a crash, it fails after the crash. The original handle keeps working.
 #[derive(Default)]
 pub struct MemoryDisk {
-    platter: Arc<Mutex<Platter>>,
+    disk_state: Arc<Mutex<DiskState>>,
     /// The crash count for which this handle is valid. `None`: always valid.
-    life: Option<u64>,
+    crash_count: Option<u64>,
 }
 
 impl Clone for MemoryDisk {
     fn clone(&self) -> Self {
-        Self { platter: self.platter.clone(), life: Some(self.platter.lock().life) }
+        Self {
+            disk_state: self.disk_state.clone(),
+            crash_count: Some(self.disk_state.lock().crash_count),
+        }
     }
 }
 
 #[derive(Default)]
-struct Platter {
+struct DiskState {
     /// Number of crashes so far. Handles from before the last crash fail.
-    life: u64,
+    crash_count: u64,
     databases: BTreeMap<String, Contents>,
     slots: [Option<Bytes>; 2],
     journal: Option<Vec<u8>>,
@@ -76,12 +79,13 @@ impl MemoryDisk {
     /// Simulates a power cycle. Each database keeps a prefix of its unsynced batches, chosen by
     /// `seed`. Everything opened earlier fails from now on.
     pub fn crash(&self, seed: u64) {
-        let mut platter = self.platter.lock();
-        let platter = &mut *platter;
-        platter.life += 1;
-        platter.power = Power::On;
+        let mut disk_state = self.disk_state.lock();
+        let disk_state = &mut *disk_state;
+        disk_state.crash_count += 1;
+        disk_state.power = Power::On;
         let mut draw = seed;
-        if let (Some((offset, bytes)), Some(journal)) = (platter.torn.take(), &mut platter.journal)
+        if let (Some((offset, bytes)), Some(journal)) =
+            (disk_state.torn.take(), &mut disk_state.journal)
         {
             journal.resize(journal.len().max(offset + bytes.len()), 0);
             for (number, sector) in bytes.chunks(SECTOR_BYTES).enumerate() {
@@ -92,7 +96,7 @@ impl MemoryDisk {
                 }
             }
         }
-        for contents in platter.databases.values_mut() {
+        for contents in disk_state.databases.values_mut() {
             draw = mix(draw);
             let pending = std::mem::take(&mut contents.pending);
             let kept = usize::try_from(draw % (pending.len() as u64 + 1)).unwrap_or(0);
@@ -109,27 +113,27 @@ impl MemoryDisk {
     /// Returns whether the power failed during a journal write, which the next crash will tear.
     #[must_use]
     pub fn tears_frame(&self) -> bool {
-        self.platter.lock().torn.is_some()
+        self.disk_state.lock().torn.is_some()
     }
 
     /// Cuts the power after `writes` more writes (batches, syncs, slots, frames, files). The
     /// in-place write in flight is torn, and all operations fail until [`Self::crash`].
     pub fn fail_after(&self, writes: u64) {
-        self.platter.lock().power = Power::Failing(writes);
+        self.disk_state.lock().power = Power::Failing(writes);
     }
 
     /// Locks the disk. Fails if this handle predates the last crash.
-    fn live(&self) -> io::Result<MutexGuard<'_, Platter>> {
-        let platter = self.platter.lock();
-        if self.life.is_some_and(|life| life != platter.life) {
+    fn live(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+        let disk_state = self.disk_state.lock();
+        if self.crash_count.is_some_and(|crash_count| crash_count != disk_state.crash_count) {
             return Err(ended());
         }
-        Ok(platter)
+        Ok(disk_state)
     }
 
     /// Flips a bit in a slot, for corruption tests.
     pub fn flip_slot(&self, slot: Slot) {
-        if let Some(bytes) = &mut self.platter.lock().slots[slot as usize] {
+        if let Some(bytes) = &mut self.disk_state.lock().slots[slot as usize] {
             let mut damaged = bytes.to_vec();
             damaged[12] ^= 1;
             *bytes = damaged.into();
@@ -139,8 +143,8 @@ impl MemoryDisk {
     /// Flips a bit in the journal, for corruption tests. Returns false, and changes nothing, if the
     /// byte is zero or does not exist.
     pub fn flip_journal(&self, byte: usize, bit: u8) -> bool {
-        let mut platter = self.platter.lock();
-        let byte = platter.journal.as_mut().and_then(|journal| journal.get_mut(byte));
+        let mut disk_state = self.disk_state.lock();
+        let byte = disk_state.journal.as_mut().and_then(|journal| journal.get_mut(byte));
         match byte.filter(|byte| **byte != 0) {
             Some(byte) => *byte ^= 1 << (bit % 8),
             None => return false,
@@ -151,7 +155,7 @@ impl MemoryDisk {
     /// Flips a bit in the log (`"log"`), the checkpoints (`"state"`) or another database, for
     /// corruption tests. Returns false if there is no such byte.
     pub fn flip(&self, name: &str, byte: usize, bit: u8) -> bool {
-        let platter = &mut *self.platter.lock();
+        let disk_state = &mut *self.disk_state.lock();
         let mut skip = byte;
         let mut flip = |value: &mut Bytes| {
             let Some(rest) = skip.checked_sub(value.len()) else {
@@ -163,19 +167,20 @@ impl MemoryDisk {
             skip = rest;
             false
         };
-        for (found, contents) in &mut platter.databases {
+        for (found, contents) in &mut disk_state.databases {
             let is_meant = found == name || (name == LOG && log_first(found).is_some());
             if is_meant && contents.current.values_mut().any(&mut flip) {
                 contents.durable = contents.current.clone();
                 return true;
             }
         }
-        let mut files = platter.files.iter_mut().filter(|(path, _)| path.starts_with(CHECKPOINTS));
+        let mut files =
+            disk_state.files.iter_mut().filter(|(path, _)| path.starts_with(CHECKPOINTS));
         name == STATE && files.any(|(_, bytes)| flip(bytes))
     }
 }
 
-impl Platter {
+impl DiskState {
     /// Counts one write. Fails if the power is off or the write budget is used up.
     fn spend(&mut self) -> io::Result<()> {
         match self.power {
@@ -223,16 +228,19 @@ fn write(map: &mut Map, batch: Batch) {
 
 impl Disk for MemoryDisk {
     fn open(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
-        let mut platter = self.live()?;
-        platter.powered()?;
-        platter.databases.entry(name.to_owned()).or_default();
-        let (name, life) = (name.to_owned(), platter.life);
-        Ok(Arc::new(MemoryDatabase { platter: self.platter.clone(), name, life }))
+        let mut disk_state = self.live()?;
+        disk_state.powered()?;
+        disk_state.databases.entry(name.to_owned()).or_default();
+        let (name, crash_count) = (name.to_owned(), disk_state.crash_count);
+        Ok(Arc::new(MemoryDatabase { disk_state: self.disk_state.clone(), name, crash_count }))
     }
 
     fn directory(&self) -> Result<Option<Arc<dyn Directory>>, OpenError> {
-        let life = Some(self.live()?.life);
-        Ok(Some(Arc::new(MemoryDirectory::new(Self { platter: self.platter.clone(), life }))))
+        let crash_count = Some(self.live()?.crash_count);
+        Ok(Some(Arc::new(MemoryDirectory::new(Self {
+            disk_state: self.disk_state.clone(),
+            crash_count,
+        }))))
     }
 
     fn exists(&self, name: &str) -> io::Result<bool> {
@@ -240,56 +248,56 @@ impl Disk for MemoryDisk {
     }
 
     fn read_slot(&self, slot: Slot) -> io::Result<Option<Bytes>> {
-        let platter = self.live()?;
-        platter.powered()?;
-        Ok(platter.slots[slot as usize].clone())
+        let disk_state = self.live()?;
+        disk_state.powered()?;
+        Ok(disk_state.slots[slot as usize].clone())
     }
 
     fn write_slot(&self, slot: Slot, bytes: &[u8]) -> io::Result<()> {
-        let mut platter = self.live()?;
+        let mut disk_state = self.live()?;
         let mut whole = vec![0; SLOT_BYTES];
         whole[..bytes.len()].copy_from_slice(bytes);
-        let was_on = platter.powered().is_ok();
-        let spent = platter.spend();
+        let was_on = disk_state.powered().is_ok();
+        let spent = disk_state.spend();
         if spent.is_err() {
             if was_on {
                 whole[bytes.len() / 2..].fill(0xa5);
-                platter.slots[slot as usize] = Some(whole.into());
+                disk_state.slots[slot as usize] = Some(whole.into());
             }
             return spent;
         }
-        platter.slots[slot as usize] = Some(whole.into());
+        disk_state.slots[slot as usize] = Some(whole.into());
         Ok(())
     }
 
     fn read_journal(&self) -> io::Result<Option<Bytes>> {
-        let platter = self.live()?;
-        platter.powered()?;
-        Ok(platter.journal.as_deref().map(Bytes::copy_from_slice))
+        let disk_state = self.live()?;
+        disk_state.powered()?;
+        Ok(disk_state.journal.as_deref().map(Bytes::copy_from_slice))
     }
 
     fn create_journal(&self, content: &[u8]) -> io::Result<()> {
-        let mut platter = self.live()?;
-        let was_on = platter.powered().is_ok();
-        let spent = platter.spend();
+        let mut disk_state = self.live()?;
+        let was_on = disk_state.powered().is_ok();
+        let spent = disk_state.spend();
         let written = if spent.is_ok() { content.len() } else { content.len() * 2 / 3 };
         if was_on {
-            platter.journal = Some(content[..written].to_vec());
+            disk_state.journal = Some(content[..written].to_vec());
         }
         spent
     }
 
     fn write_journal(&self, offset: usize, bytes: &[u8]) -> io::Result<()> {
-        let mut platter = self.live()?;
-        let was_on = platter.powered().is_ok();
-        let spent = platter.spend();
+        let mut disk_state = self.live()?;
+        let was_on = disk_state.powered().is_ok();
+        let spent = disk_state.spend();
         if spent.is_err() {
             if was_on {
-                platter.torn = Some((offset, bytes.to_vec()));
+                disk_state.torn = Some((offset, bytes.to_vec()));
             }
             return spent;
         }
-        let journal = platter.journal.as_mut().filter(|journal| offset <= journal.len());
+        let journal = disk_state.journal.as_mut().filter(|journal| offset <= journal.len());
         let journal = journal.ok_or_else(|| io::Error::other("outside of the journal"))?;
         journal.resize(journal.len().max(offset + bytes.len()), 0);
         journal[offset..][..bytes.len()].copy_from_slice(bytes);
@@ -297,39 +305,39 @@ impl Disk for MemoryDisk {
     }
 
     fn read_file(&self, name: &str) -> io::Result<Option<Bytes>> {
-        let platter = self.live()?;
-        platter.powered()?;
-        Ok(platter.files.get(name).cloned())
+        let disk_state = self.live()?;
+        disk_state.powered()?;
+        Ok(disk_state.files.get(name).cloned())
     }
 
     fn write_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let mut platter = self.live()?;
-        platter.spend()?;
-        platter.files.insert(name.to_owned(), Bytes::copy_from_slice(bytes));
+        let mut disk_state = self.live()?;
+        disk_state.spend()?;
+        disk_state.files.insert(name.to_owned(), Bytes::copy_from_slice(bytes));
         Ok(())
     }
 }
 
 struct MemoryDatabase {
-    platter: Arc<Mutex<Platter>>,
+    disk_state: Arc<Mutex<DiskState>>,
     name: String,
-    life: u64,
+    crash_count: u64,
 }
 
 impl MemoryDatabase {
     /// Counts one write. A handle from before the last crash fails without using up the budget.
     fn spend(&self) -> io::Result<()> {
         self.with(|_| ())?;
-        self.platter.lock().spend()
+        self.disk_state.lock().spend()
     }
 
     fn with<T>(&self, use_it: impl FnOnce(&mut Contents) -> T) -> io::Result<T> {
-        let mut platter = self.platter.lock();
-        platter.powered()?;
-        if platter.life != self.life {
+        let mut disk_state = self.disk_state.lock();
+        disk_state.powered()?;
+        if disk_state.crash_count != self.crash_count {
             return Err(ended());
         }
-        match platter.databases.get_mut(&self.name) {
+        match disk_state.databases.get_mut(&self.name) {
             Some(contents) => Ok(use_it(contents)),
             None => Err(io::Error::other("no such database")),
         }

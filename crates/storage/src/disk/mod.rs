@@ -7,10 +7,10 @@
 pub(crate) mod aside;
 mod directory;
 mod engine;
-mod fence;
 mod locked;
 mod memory;
 mod opener;
+mod panics;
 mod sled;
 mod small_files;
 mod space;

@@ -17,8 +17,8 @@ use quorate_platform::{drop_cached_pages, private, try_lock};
 use super::{
     Database, Directory, Disk, SLOT_BYTES, Slot, Space,
     engine::{Engine, LOCK_RETRY, Role},
-    fence,
     locked::LockedDirectory,
+    panics,
 };
 use crate::{
     error::OpenError,
@@ -65,7 +65,7 @@ impl SledDisk {
     /// # Errors
     /// Fails if the directory cannot be created.
     pub fn new(dir: impl Into<PathBuf>, options: SledOptions) -> io::Result<Self> {
-        fence::keep_quiet();
+        panics::install_panic_hook();
         let dir = dir.into();
         private::create_dir_all(&dir)?;
         sync_with_parent(&dir)?;
@@ -76,7 +76,7 @@ impl SledDisk {
 
     /// Locks the directory against other processes that open its databases. Returns `None` if the
     /// file system cannot lock directories.
-    fn turn_to_open(&self) -> Result<Option<File>, OpenError> {
+    fn lock_for_open(&self) -> Result<Option<File>, OpenError> {
         let (dir, began) = (File::open(&self.dir)?, Instant::now());
         let waited = self.engine.options.lock_wait;
         loop {
@@ -96,7 +96,7 @@ impl SledDisk {
     /// lost.
     fn read_synced(&self, name: &str) -> io::Result<Option<Bytes>> {
         let path = self.dir.join(name);
-        naming(&path, || {
+        with_path_context(&path, || {
             let file = if_found(OpenOptions::new().write(true).open(&path))?;
             file.map_or(Ok(()), |file| file.sync_all())
         })?;
@@ -107,7 +107,7 @@ impl SledDisk {
     fn using_reserve(&self, bytes: &[u8], write: impl Fn() -> io::Result<()>) -> io::Result<()> {
         match write() {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                self.space.make_room(bytes.len() as u64);
+                self.space.release_reserve(bytes.len() as u64);
                 write()
             }
             written => written,
@@ -152,7 +152,7 @@ impl Disk for SledDisk {
     /// Opens both in parallel, because sled reads everything written since a database was last
     /// opened.
     fn open_both(&self, [one, other]: [&str; 2]) -> Result<[Arc<dyn Database>; 2], OpenError> {
-        let Some(_turn) = self.turn_to_open()? else {
+        let Some(_turn) = self.lock_for_open()? else {
             return Ok([self.open(one)?, self.open(other)?]);
         };
         let (one, other) = both(Executor::Threads, || self.open(one), || self.open(other));
@@ -176,7 +176,7 @@ impl Disk for SledDisk {
     }
 
     fn write_slot(&self, slot: Slot, bytes: &[u8]) -> io::Result<()> {
-        naming(&self.dir.join(SLOTS), || {
+        with_path_context(&self.dir.join(SLOTS), || {
             let file = self.slots()?;
             file.write_all_at(bytes, offset(slot) as u64)?;
             file.sync_data()
@@ -190,7 +190,7 @@ impl Disk for SledDisk {
     /// Needs no atomic rename: the journal is not used until a slot has been written.
     fn create_journal(&self, content: &[u8]) -> io::Result<()> {
         let path = self.dir.join(JOURNAL);
-        naming(&path, || {
+        with_path_context(&path, || {
             let mut file = private::create_file(&path)?;
             file.write_all(content)?;
             file.sync_all()?;
@@ -199,7 +199,7 @@ impl Disk for SledDisk {
     }
 
     fn write_journal(&self, offset: usize, bytes: &[u8]) -> io::Result<()> {
-        naming(&self.dir.join(JOURNAL), || {
+        with_path_context(&self.dir.join(JOURNAL), || {
             let file = self.journal()?;
             self.using_reserve(bytes, || file.write_all_at(bytes, offset as u64))?;
             file.sync_data()?;
@@ -212,12 +212,12 @@ impl Disk for SledDisk {
 
     fn read_file(&self, name: &str) -> io::Result<Option<Bytes>> {
         let path = self.dir.join(name);
-        Ok(naming(&path, || if_found(fs::read(&path)))?.map(Bytes::from))
+        Ok(with_path_context(&path, || if_found(fs::read(&path)))?.map(Bytes::from))
     }
 
     fn write_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let (path, new) = (self.dir.join(name), self.dir.join(format!("{name}.new")));
-        naming(&path, || {
+        with_path_context(&path, || {
             self.using_reserve(bytes, || {
                 let mut file = private::create_file(&new)?;
                 file.write_all(bytes)?;
@@ -230,7 +230,10 @@ impl Disk for SledDisk {
 }
 
 /// Runs `work`, and prefixes its error with `path`.
-pub(super) fn naming<T>(path: &Path, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+pub(super) fn with_path_context<T>(
+    path: &Path,
+    work: impl FnOnce() -> io::Result<T>,
+) -> io::Result<T> {
     work().map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }
 

@@ -55,14 +55,14 @@ pub(super) fn tidy(path: &Path) -> io::Result<()> {
         }
     }
     if is_damaged(&path.join(CONF), CONF_END)? {
-        put_aside(path, CONF)?;
+        quarantine(path, CONF)?;
     }
     // sled reads the newest snapshot. Older ones may refer to data that was overwritten since.
     if let Some(newest) = snapshots.iter().max()
         && is_damaged(&path.join(newest), SNAPSHOT_END)?
     {
         for name in &snapshots {
-            put_aside(path, name)?;
+            quarantine(path, name)?;
         }
     }
     Ok(())
@@ -81,7 +81,7 @@ fn is_damaged(file: &Path, end: usize) -> io::Result<bool> {
     Ok(covered.is_empty() || !rest.ends_with(&crc32fast::hash(covered).to_le_bytes()))
 }
 
-fn put_aside(path: &Path, name: &str) -> io::Result<()> {
+fn quarantine(path: &Path, name: &str) -> io::Result<()> {
     let aside = path.join(format!("{DAMAGED}{name}"));
     fs::rename(path.join(name), &aside)?;
     tracing::warn!(

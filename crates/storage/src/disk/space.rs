@@ -238,7 +238,7 @@ impl Space {
 
     /// Shrinks the reserve file enough for a write of `bytes`. If that fails, the write itself
     /// reports the error. Blocks.
-    pub(crate) fn make_room(&self, bytes: u64) {
+    pub(crate) fn release_reserve(&self, bytes: u64) {
         let Some(reserve) = &mut *self.reserve.lock() else { return };
         let wanted = bytes + MARGIN_BYTES;
         reserve.promised = reserve.promised.max(wanted);

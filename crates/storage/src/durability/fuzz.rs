@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_fuzz::Target;
 
-use super::{Keeper, Layout};
+use super::{DurabilityLog, Layout};
 use crate::{
     disk::{Disk, MemoryDisk, SLOT_BYTES, Slot},
     error::OpenError,
@@ -18,14 +18,14 @@ const JOURNAL_BYTES: usize = 16 << 10;
 /// Returns a disk with `frames` frames written since the last settlement.
 fn written(frames: u64) -> Arc<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::new());
-    let mut keeper = Keeper::open(disk.clone()).unwrap();
-    keeper.create(Layout::AppendOnly, JOURNAL_BYTES).unwrap();
-    keeper.settle().unwrap();
+    let mut durability = DurabilityLog::open(disk.clone()).unwrap();
+    durability.create(Layout::AppendOnly, JOURNAL_BYTES).unwrap();
+    durability.rotate_journal().unwrap();
     for number in 1..=frames {
-        keeper.record.vote = Some(VoteRecord { term: number, committed: true, voted_for: 1 });
-        keeper.record.last = Some(Position { term: number, index: number });
+        durability.record.vote = Some(VoteRecord { term: number, committed: true, voted_for: 1 });
+        durability.record.last = Some(Position { term: number, index: number });
         let block = Bytes::from(vec![7; usize::try_from(number).unwrap() * 900]);
-        assert!(keeper.journal(&[block.clone(), block]).unwrap());
+        assert!(durability.write_frame(&[block.clone(), block]).unwrap());
     }
     disk
 }
@@ -40,9 +40,9 @@ fn with(journal: &[u8], slots: [&[u8]; 2]) -> Arc<MemoryDisk> {
     Arc::new(disk)
 }
 
-fn opened(disk: Arc<MemoryDisk>) -> Result<Keeper, String> {
-    match Keeper::open(disk) {
-        Ok(keeper) => Ok(keeper),
+fn opened(disk: Arc<MemoryDisk>) -> Result<DurabilityLog, String> {
+    match DurabilityLog::open(disk) {
+        Ok(durability) => Ok(durability),
         Err(OpenError::Io(error)) => panic!("memory does not fail: {error}"),
         Err(error) => Err(error.to_string()),
     }
@@ -69,9 +69,9 @@ fn journals() {
     let slots = [&slots[0][..], &slots[1][..]];
     let samples = vec![journal.to_vec()];
     let tried = Target::new("journals", samples).repaired_by(repair).run(|bytes| {
-        let keeper = opened(with(bytes, slots))?;
-        assert!(keeper.found && keeper.record.sequence >= keeper.settled.sequence);
-        let blocks: usize = keeper.blocks.iter().map(Bytes::len).sum();
+        let durability = opened(with(bytes, slots))?;
+        assert!(durability.found && durability.record.sequence >= durability.slot_record.sequence);
+        let blocks: usize = durability.blocks.iter().map(Bytes::len).sum();
         assert!(blocks <= bytes.len(), "no more than there is");
         Ok(())
     });
@@ -94,8 +94,8 @@ fn slots_of_the_record() {
     };
     let tried = Target::new("slots", vec![sealed]).repaired_by(repair).run(|bytes| {
         let bytes = &bytes[..bytes.len().min(SLOT_BYTES)];
-        let keeper = opened(with(&journal, [&older, bytes]))?;
-        assert!(keeper.found && keeper.record.sequence >= keeper.settled.sequence);
+        let durability = opened(with(&journal, [&older, bytes]))?;
+        assert!(durability.found && durability.record.sequence >= durability.slot_record.sequence);
         Ok(())
     });
     assert!(tried.refused() > 50, "{tried:?}");

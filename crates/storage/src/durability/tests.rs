@@ -17,22 +17,22 @@ fn record() -> Record {
             generation: 6,
             checksum: 0xdead_beef,
         }),
-        journal: Mark { id: 0x1112_1314_1516_1718, bytes: 4096, frame: 2 },
+        journal: JournalRef { id: 0x1112_1314_1516_1718, bytes: 4096, frame: 2 },
         committed: None,
     }
 }
 
 /// A keeper of a new disk.
-fn new(disk: &MemoryDisk) -> Keeper {
-    let mut keeper = Keeper::open(Arc::new(disk.clone())).unwrap();
-    assert!(!keeper.found);
-    keeper.create(Layout::AppendOnly, JOURNAL_BYTES).unwrap();
-    keeper
+fn new(disk: &MemoryDisk) -> DurabilityLog {
+    let mut durability = DurabilityLog::open(Arc::new(disk.clone())).unwrap();
+    assert!(!durability.found);
+    durability.create(Layout::AppendOnly, JOURNAL_BYTES).unwrap();
+    durability
 }
 
-fn write(keeper: &mut Keeper, index: u64) {
-    keeper.record.last = Some(Position { term: 1, index });
-    keeper.settle().unwrap();
+fn write(durability: &mut DurabilityLog, index: u64) {
+    durability.record.last = Some(Position { term: 1, index });
+    durability.rotate_journal().unwrap();
 }
 
 #[test]
@@ -51,36 +51,36 @@ fn the_newest_slot_counts() {
     new(&disk);
     let disk: Arc<dyn Disk> = Arc::new(disk);
     for index in 1..6 {
-        let mut keeper = Keeper::open(disk.clone()).unwrap();
-        assert_eq!(keeper.record.last.map_or(0, |last| last.index), index - 1);
-        write(&mut keeper, index);
+        let mut durability = DurabilityLog::open(disk.clone()).unwrap();
+        assert_eq!(durability.record.last.map_or(0, |last| last.index), index - 1);
+        write(&mut durability, index);
     }
 }
 
 #[test]
 fn a_torn_slot_leaves_the_one_before() {
     let disk = MemoryDisk::new();
-    let mut keeper = new(&disk);
-    write(&mut keeper, 1);
-    write(&mut keeper, 2);
+    let mut durability = new(&disk);
+    write(&mut durability, 1);
+    write(&mut durability, 2);
     disk.fail_after(0);
-    keeper.record.last = Some(Position { term: 1, index: 3 });
-    assert!(keeper.settle().is_err());
+    durability.record.last = Some(Position { term: 1, index: 3 });
+    assert!(durability.rotate_journal().is_err());
     disk.crash(0);
-    let mut keeper = Keeper::open(Arc::new(disk.clone())).unwrap();
-    assert_eq!(keeper.record.last, Some(Position { term: 1, index: 2 }));
+    let mut durability = DurabilityLog::open(Arc::new(disk.clone())).unwrap();
+    assert_eq!(durability.record.last, Some(Position { term: 1, index: 2 }));
     // The damaged slot is the one that is written next.
-    write(&mut keeper, 4);
-    let keeper = Keeper::open(Arc::new(disk)).unwrap();
-    assert_eq!(keeper.record.last, Some(Position { term: 1, index: 4 }));
+    write(&mut durability, 4);
+    let durability = DurabilityLog::open(Arc::new(disk)).unwrap();
+    assert_eq!(durability.record.last, Some(Position { term: 1, index: 4 }));
 }
 
 #[test]
 fn an_older_version_is_named() {
     let disk = MemoryDisk::new();
     new(&disk);
-    disk.write_slot(Slot::B, &seal_as(1, &(7u64, None::<VoteRecord>))).unwrap();
-    let Err(OpenError::Format(why)) = Keeper::open(Arc::new(disk)) else { panic!("opened") };
+    disk.write_slot(Slot::B, &encode_checked_as(1, &(7u64, None::<VoteRecord>))).unwrap();
+    let Err(OpenError::Format(why)) = DurabilityLog::open(Arc::new(disk)) else { panic!("opened") };
     assert!(why.contains("version 1, this build reads versions 2 and 3"), "{why}");
 }
 
@@ -88,14 +88,16 @@ fn an_older_version_is_named() {
 #[test]
 fn from_the_first_open_on_a_frame_must_be_there() {
     let disk = MemoryDisk::new();
-    let mut keeper = new(&disk);
-    let blank = keeper.record.journal.blank(0);
+    let mut durability = new(&disk);
+    let blank = durability.record.journal.blank(0);
     disk.write_journal(0, &blank).unwrap();
-    assert!(Keeper::open(Arc::new(disk.clone())).is_ok());
-    keeper.begin().unwrap();
-    assert!(Keeper::open(Arc::new(disk.clone())).is_ok());
+    assert!(DurabilityLog::open(Arc::new(disk.clone())).is_ok());
+    durability.begin().unwrap();
+    assert!(DurabilityLog::open(Arc::new(disk.clone())).is_ok());
     disk.write_journal(0, &blank).unwrap();
-    let Err(OpenError::Damaged(why)) = Keeper::open(Arc::new(disk)) else { panic!("opened") };
+    let Err(OpenError::Damaged(why)) = DurabilityLog::open(Arc::new(disk)) else {
+        panic!("opened")
+    };
     assert!(why.contains("older than the durability record"), "{why}");
 }
 
@@ -104,66 +106,66 @@ fn two_damaged_slots_are_refused() {
     let disk = MemoryDisk::new();
     disk.write_slot(Slot::A, b"nonsense, twice over").unwrap();
     disk.write_slot(Slot::B, b"nonsense, twice over").unwrap();
-    assert!(matches!(Keeper::open(Arc::new(disk)), Err(OpenError::Damaged(_))));
+    assert!(matches!(DurabilityLog::open(Arc::new(disk)), Err(OpenError::Damaged(_))));
 }
 
 #[test]
 fn the_very_first_slot_may_be_torn() {
     let disk = MemoryDisk::new();
-    let mut keeper = Keeper::open(Arc::new(disk.clone())).unwrap();
+    let mut durability = DurabilityLog::open(Arc::new(disk.clone())).unwrap();
     disk.fail_after(1);
-    assert!(keeper.create(Layout::AppendOnly, JOURNAL_BYTES).is_err());
+    assert!(durability.create(Layout::AppendOnly, JOURNAL_BYTES).is_err());
     disk.crash(0);
-    assert!(!Keeper::open(Arc::new(disk)).unwrap().found);
+    assert!(!DurabilityLog::open(Arc::new(disk)).unwrap().found);
 }
 
 /// Writes a frame with one block of this content.
-fn journal(keeper: &mut Keeper, index: u64, block: &'static [u8]) -> bool {
-    keeper.record.last = Some(Position { term: 1, index });
-    keeper.journal(&[Bytes::from_static(block)]).unwrap()
+fn write_frame(durability: &mut DurabilityLog, index: u64, block: &'static [u8]) -> bool {
+    durability.record.last = Some(Position { term: 1, index });
+    durability.write_frame(&[Bytes::from_static(block)]).unwrap()
 }
 
 #[test]
 fn frames_count_after_the_newest_slot() {
     let disk = MemoryDisk::new();
-    let open = || Keeper::open(Arc::new(disk.clone())).unwrap();
-    let mut keeper = new(&disk);
-    write(&mut keeper, 1);
-    assert!(journal(&mut keeper, 2, b"two") && journal(&mut keeper, 3, b"three"));
+    let open = || DurabilityLog::open(Arc::new(disk.clone())).unwrap();
+    let mut durability = new(&disk);
+    write(&mut durability, 1);
+    assert!(write_frame(&mut durability, 2, b"two") && write_frame(&mut durability, 3, b"three"));
     let found = open();
-    assert_eq!(found.settled.last, Some(Position { term: 1, index: 1 }));
-    assert_eq!(found.record, keeper.record);
+    assert_eq!(found.slot_record.last, Some(Position { term: 1, index: 1 }));
+    assert_eq!(found.record, durability.record);
     assert_eq!(found.blocks, [&b"two"[..], b"three"]);
-    write(&mut keeper, 4);
+    write(&mut durability, 4);
     let found = open();
-    assert_eq!((&found.settled, &found.record), (&keeper.record, &keeper.record));
+    assert_eq!((&found.slot_record, &found.record), (&durability.record, &durability.record));
     assert!(found.blocks.is_empty());
 }
 
 #[test]
 fn a_full_journal_says_so() {
-    let mut keeper = new(&MemoryDisk::new());
-    write(&mut keeper, 1);
+    let mut durability = new(&MemoryDisk::new());
+    write(&mut durability, 1);
     let mut frames = 0;
-    while journal(&mut keeper, 2 + frames, &[7; 100]) {
+    while write_frame(&mut durability, 2 + frames, &[7; 100]) {
         frames += 1;
     }
     assert_eq!(frames, 256);
-    write(&mut keeper, 300);
-    assert!(journal(&mut keeper, 301, b"again"));
-    assert!(!keeper.journal(&[vec![0; JOURNAL_BYTES].into()]).unwrap());
+    write(&mut durability, 300);
+    assert!(write_frame(&mut durability, 301, b"again"));
+    assert!(!durability.write_frame(&[vec![0; JOURNAL_BYTES].into()]).unwrap());
 }
 
 #[test]
 fn a_growing_journal_keeps_its_frames_through_a_power_cut_or_a_damaged_slot() {
     for writes in 0.. {
         let disk = MemoryDisk::new();
-        let open = || Keeper::open(Arc::new(disk.clone())).unwrap();
-        let mut keeper = open();
-        keeper.create(Layout::AppendOnly, 4096).unwrap();
-        keeper.allow_growth(4096);
+        let open = || DurabilityLog::open(Arc::new(disk.clone())).unwrap();
+        let mut durability = open();
+        durability.create(Layout::AppendOnly, 4096).unwrap();
+        durability.allow_growth(4096);
         disk.fail_after(writes);
-        let frames = std::iter::repeat_with(|| keeper.journal(&["block".into()]));
+        let frames = std::iter::repeat_with(|| durability.write_frame(&["block".into()]));
         let acknowledged = frames.take_while(|written| matches!(written, Ok(true))).count();
         disk.crash(writes);
         assert!(open().blocks.len() >= acknowledged, "after {writes} writes");
@@ -181,12 +183,14 @@ fn a_growing_journal_keeps_its_frames_through_a_power_cut_or_a_damaged_slot() {
 #[test]
 fn a_damaged_newest_slot_is_noticed_by_the_frames_after_it() {
     let disk = MemoryDisk::new();
-    let mut keeper = new(&disk);
-    write(&mut keeper, 1);
-    write(&mut keeper, 2);
-    assert!(journal(&mut keeper, 3, b"three"));
+    let mut durability = new(&disk);
+    write(&mut durability, 1);
+    write(&mut durability, 2);
+    assert!(write_frame(&mut durability, 3, b"three"));
     disk.write_slot(Slot::A, b"nonsense").unwrap();
-    let Err(OpenError::Damaged(why)) = Keeper::open(Arc::new(disk)) else { panic!("opened") };
+    let Err(OpenError::Damaged(why)) = DurabilityLog::open(Arc::new(disk)) else {
+        panic!("opened")
+    };
     assert!(why.contains("frame 3 is missing"), "{why}");
 }
 
@@ -202,7 +206,7 @@ fn a_record_fits_into_a_slot() {
         base_chain: u64::MAX,
         purged: position,
         checkpoint: Some(Pointer { last: position, generation: u64::MAX, checksum: u32::MAX }),
-        journal: Mark { id: u64::MAX, bytes: u32::MAX, frame: u64::MAX },
+        journal: JournalRef { id: u64::MAX, bytes: u32::MAX, frame: u64::MAX },
         committed: position,
     };
     assert!(Layout::AppendOnly.encode(&largest).len() + LENGTH_BYTES <= RECORD_BYTES_MAX);

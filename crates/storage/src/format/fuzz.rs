@@ -7,7 +7,8 @@ use quorate_fuzz::Target;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    FormatError, HEADER_BYTES, Position, StoredMembershipRecord, VoteRecord, checksum, seal, unseal,
+    FormatError, HEADER_BYTES, Position, StoredMembershipRecord, VoteRecord, checksum,
+    decode_checked, encode_checked,
 };
 use crate::{
     identity::NodeIdentity,
@@ -27,8 +28,8 @@ fn comes_back<T>(bytes: &[u8]) -> Result<T, FormatError>
 where
     T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
 {
-    let value: T = unseal(bytes)?;
-    assert_eq!(unseal::<T>(&seal(&value)).as_ref(), Ok(&value));
+    let value: T = decode_checked(bytes)?;
+    assert_eq!(decode_checked::<T>(&encode_checked(&value)).as_ref(), Ok(&value));
     Ok(value)
 }
 
@@ -47,10 +48,10 @@ fn sealed_values() {
     let membership = Membership::new(vec![BTreeSet::from([1, 2, 3])], members).unwrap();
     let stored = StoredMembership::new(Some(LogId::new_term_index(4, 9)), membership);
     let samples = vec![
-        seal(&identity),
-        seal(&VoteRecord { term: 7, committed: true, voted_for: 300 }),
-        seal(&Some(Position { term: 3, index: 1 << 40 })),
-        seal(&StoredMembershipRecord::from(&stored)),
+        encode_checked(&identity),
+        encode_checked(&VoteRecord { term: 7, committed: true, voted_for: 300 }),
+        encode_checked(&Some(Position { term: 3, index: 1 << 40 })),
+        encode_checked(&StoredMembershipRecord::from(&stored)),
     ];
     let tried =
         Target::new("sealed values", samples).repaired_by(|bytes| repair(bytes)).run(|bytes| {

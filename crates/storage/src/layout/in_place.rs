@@ -7,7 +7,7 @@ use std::{io, sync::Arc};
 use super::{Parts, holds_state, no_record};
 use crate::{
     disk::{Database, Directory, Disk, LOG, STATE, Staged},
-    durability::{Keeper, Layout},
+    durability::{DurabilityLog, Layout},
     error::OpenError,
     identity,
     log::{Databases, holds_log},
@@ -35,10 +35,10 @@ pub(super) fn staged(
 pub(super) fn open_without_directory(
     disk: &Arc<dyn Disk>,
     journal_bytes: usize,
-) -> Result<(Parts, Keeper), OpenError> {
+) -> Result<(Parts, DurabilityLog), OpenError> {
     // Check first, because opening would recreate a missing database.
     if missing(&**disk)?.is_some() {
-        let found = in_place_keeper(disk)?.found;
+        let found = open_durability_log(disk)?.found;
         // Check again: another process may be initializing the disk.
         match missing(&**disk)? {
             Some(name) if found => return Err(no_database(name)),
@@ -47,26 +47,26 @@ pub(super) fn open_without_directory(
         }
     }
     let [log, state] = disk.open_both([LOG, STATE])?;
-    let mut keeper = in_place_keeper(disk)?;
-    if !keeper.found {
+    let mut durability = open_durability_log(disk)?;
+    if !durability.found {
         if identity::read(&**disk)?.is_some() || holds_log(&*log)? || holds_state(&*state)? {
             return Err(no_record());
         }
         log.sync()?;
         state.sync()?;
-        keeper.create(Layout::InPlace, journal_bytes)?;
+        durability.create(Layout::InPlace, journal_bytes)?;
     }
     let databases = Arc::new(Databases::in_place(None, log.clone()));
-    Ok((Parts { directory: None, databases, log: Some(log), state: Some(state) }, keeper))
+    Ok((Parts { directory: None, databases, log: Some(log), state: Some(state) }, durability))
 }
 
-fn in_place_keeper(disk: &Arc<dyn Disk>) -> Result<Keeper, OpenError> {
-    let keeper = Keeper::open(disk.clone())?;
-    if keeper.layout == Layout::AppendOnly {
+fn open_durability_log(disk: &Arc<dyn Disk>) -> Result<DurabilityLog, OpenError> {
+    let durability = DurabilityLog::open(disk.clone())?;
+    if durability.layout == Layout::AppendOnly {
         let why = "it has the append-only layout, which only `SledDisk` and `MemoryDisk` support";
         return Err(OpenError::Format(why.into()));
     }
-    Ok(keeper)
+    Ok(durability)
 }
 
 /// Returns the name of a missing database of the in-place layout, if any.

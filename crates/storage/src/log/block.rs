@@ -13,7 +13,7 @@ use openraft::EntryPayload;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    format::{FormatError, MembershipRecord, seal, unseal},
+    format::{FormatError, MembershipRecord, decode_checked, encode_checked},
     raft_types::{Entry, LogId, Proposal},
 };
 
@@ -72,7 +72,7 @@ impl BlockBuilder {
             EntryPayload::Blank => self.payload(BLANK, &[]),
             EntryPayload::Normal(proposal) => self.payload(BATCH, proposal.bytes()),
             EntryPayload::Membership(membership) => {
-                self.payload(MEMBERSHIP, &seal(&MembershipRecord::from(membership)));
+                self.payload(MEMBERSHIP, &encode_checked(&MembershipRecord::from(membership)));
             }
         }
         self.chain = xxh3_64_with_seed(&self.bytes[start..], self.chain);
@@ -167,7 +167,9 @@ fn decode_entry(index: u64, bytes: &mut Bytes) -> Result<Entry, FormatError> {
     let payload = match kind {
         BLANK => EntryPayload::Blank,
         BATCH => EntryPayload::Normal(Proposal::from_bytes(payload)),
-        MEMBERSHIP => EntryPayload::Membership(unseal::<MembershipRecord>(&payload)?.restore()?),
+        MEMBERSHIP => {
+            EntryPayload::Membership(decode_checked::<MembershipRecord>(&payload)?.restore()?)
+        }
         kind => return Err(FormatError(format!("entry {index} is of an unknown kind {kind}"))),
     };
     Ok(Entry { log_id: LogId::new_term_index(term, index), payload })

@@ -108,7 +108,8 @@ impl Databases {
     /// all values of a node when it splits.
     fn write(&self, open: &mut Open) -> io::Result<Arc<dyn Database>> {
         // sled can write a value twice.
-        self.space.make_room(open.pending.iter().map(|(_, block)| 2 * block.len() as u64).sum());
+        self.space
+            .release_reserve(open.pending.iter().map(|(_, block)| 2 * block.len() as u64).sum());
         let database = match &open.database {
             Some(database) => database.clone(),
             None => open.database.insert(self.directory()?.create(&log_name(open.first))?).clone(),

@@ -33,7 +33,7 @@ use super::{
     shared::{BlockInfo, LogView, Op, Shared, complete},
 };
 use crate::{
-    durability::{Keeper, Layout, Pointer},
+    durability::{DurabilityLog, Layout, Pointer},
     error::Fatal,
     executor::Executor,
     format::{FormatError, Position, VoteRecord},
@@ -45,7 +45,7 @@ use crate::{
 /// The log's single writer.
 pub(crate) struct Flusher {
     shared: Arc<Shared>,
-    keeper: Keeper,
+    durability: DurabilityLog,
     executor: Executor,
     tail_bytes_max: usize,
     /// `Some` while the log has the in-place layout.
@@ -62,7 +62,7 @@ pub(crate) struct Flusher {
     /// The block being built, with entries not yet passed to the database.
     open: Option<BlockBuilder>,
     /// The blocks passed to the database since the last barrier.
-    fresh: Vec<Bytes>,
+    unjournaled_blocks: Vec<Bytes>,
     /// The thread that removes the last purge's databases, so that writes do not wait for it.
     remover: Option<JoinHandle<()>>,
     /// Set after a write error, which stops all further writes.
@@ -73,12 +73,12 @@ impl Flusher {
     /// Creates a flusher that continues from the keeper's record.
     pub(crate) fn new(
         shared: Arc<Shared>,
-        keeper: Keeper,
+        durability: DurabilityLog,
         in_place: Option<InPlace>,
         executor: Executor,
         tail_bytes_max: usize,
     ) -> Self {
-        let record = &keeper.record;
+        let record = &durability.record;
         Self {
             shared,
             executor,
@@ -89,9 +89,9 @@ impl Flusher {
             vote: record.vote,
             checkpoint: record.checkpoint,
             committed: record.committed,
-            keeper,
+            durability,
             open: None,
-            fresh: Vec::new(),
+            unjournaled_blocks: Vec::new(),
             remover: None,
             failed: false,
         }
@@ -99,7 +99,7 @@ impl Flusher {
 
     /// Runs on the current thread until the log is closed.
     pub(crate) fn run(mut self) {
-        while let Some(ops) = self.shared.take_blocking(self.is_tidy()) {
+        while let Some(ops) = self.shared.take_blocking(self.has_no_deferred_work()) {
             self.flush(ops);
         }
         self.end();
@@ -107,7 +107,7 @@ impl Flusher {
 
     /// Runs as a task until the log is closed. `barrier` is the simulated fsync latency.
     pub(crate) async fn run_task(mut self, barrier: SimulatedBarrier) {
-        while let Some(ops) = self.shared.take(self.is_tidy()).await {
+        while let Some(ops) = self.shared.take(self.has_no_deferred_work()).await {
             let barrier = barrier.get();
             if barrier.is_zero() {
                 tokio::task::yield_now().await;
@@ -119,17 +119,17 @@ impl Flusher {
         self.end();
     }
 
-    fn is_tidy(&self) -> bool {
-        self.failed || self.in_place.as_ref().is_none_or(InPlace::is_tidy)
+    fn has_no_deferred_work(&self) -> bool {
+        self.failed || self.in_place.as_ref().is_none_or(InPlace::has_no_deferred_work)
     }
 
     /// Settles at shutdown, so that the next open has no journal to replay.
     fn end(&mut self) {
-        while !self.is_tidy() {
-            self.tidy();
+        while !self.has_no_deferred_work() {
+            self.run_deferred_work();
         }
         if !self.failed
-            && let Err(error) = self.save_committed(true).and_then(|()| self.settle())
+            && let Err(error) = self.save_committed(true).and_then(|()| self.rotate_journal())
         {
             tracing::warn!(%error, "cannot flush the log at shutdown; the journal (write-ahead log) has its entries");
         }
@@ -139,25 +139,25 @@ impl Flusher {
     /// Makes `ops` durable and notifies their waiters, then does deferred work.
     fn flush(&mut self, ops: Vec<Op>) {
         if !ops.is_empty() {
-            self.barrier(ops);
+            self.commit_batch(ops);
         }
         if !self.failed {
-            self.tidy();
+            self.run_deferred_work();
         }
     }
 
-    fn tidy(&mut self) {
-        let tidied = match &mut self.in_place {
-            Some(log) => log.tidy(),
+    fn run_deferred_work(&mut self) {
+        let result = match &mut self.in_place {
+            Some(log) => log.run_deferred_work(),
             None => self.shared.databases.write_if_due(),
         };
-        if let Err(error) = tidied {
+        if let Err(error) = result {
             self.failed = true;
             self.shared.fail(&Fatal(format!("storage failed: writing the log: {error}")));
         }
     }
 
-    fn barrier(&mut self, ops: Vec<Op>) {
+    fn commit_batch(&mut self, ops: Vec<Op>) {
         let began = Instant::now();
         let result = panic::catch_unwind(AssertUnwindSafe(|| self.write_all(&ops)))
             .unwrap_or_else(|_| Err(io::Error::other("the flusher of the log panicked")));
@@ -177,7 +177,7 @@ impl Flusher {
     fn write_all(&mut self, ops: &[Op]) -> io::Result<()> {
         self.migrate()?;
         let affordable = self.shared.databases.space.journal_bytes_max();
-        self.keeper.affordable_bytes = usize::try_from(affordable).unwrap_or(usize::MAX);
+        self.durability.affordable_bytes = usize::try_from(affordable).unwrap_or(usize::MAX);
         for op in ops {
             match op {
                 Op::Append(entries, _) => self.append(entries)?,
@@ -192,17 +192,17 @@ impl Flusher {
         }
         self.write_open()?;
         self.save_committed(false)?;
-        self.describe();
-        if self.in_place.as_ref().is_none_or(|log| !log.is_cut()) {
-            if self.keeper.journal(&self.fresh)? {
-                self.fresh.clear();
+        self.update_record();
+        if self.in_place.as_ref().is_none_or(|log| !log.is_truncated()) {
+            if self.durability.write_frame(&self.unjournaled_blocks)? {
+                self.unjournaled_blocks.clear();
                 return Ok(());
             }
             self.shared.metrics.journal_full.fetch_add(1, Ordering::Relaxed);
         }
-        self.settle()?;
+        self.rotate_journal()?;
         // Add a frame, so that this acknowledgement does not depend on a single slot.
-        self.keeper.journal(&[]).map(drop)
+        self.durability.write_frame(&[]).map(drop)
     }
 
     /// Migrates from the in-place layout once no member can roll back to a release that needs it.
@@ -212,8 +212,8 @@ impl Flusher {
             && self.shared.level() >= APPEND_ONLY_LEVEL
             && self.shared.databases.directory().is_ok()
         {
-            (self.in_place, self.keeper.layout) = (None, Layout::AppendOnly);
-            self.settle()?;
+            (self.in_place, self.durability.layout) = (None, Layout::AppendOnly);
+            self.rotate_journal()?;
             self.remove_purged()?;
             tracing::info!("the log has the append-only layout now");
         }
@@ -221,20 +221,20 @@ impl Flusher {
     }
 
     /// Makes everything so far durable in the databases, and records that in a slot.
-    fn settle(&mut self) -> io::Result<()> {
+    fn rotate_journal(&mut self) -> io::Result<()> {
         self.write_open()?;
         match &mut self.in_place {
             Some(log) => log.sync()?,
             None => self.shared.databases.seal()?,
         }
-        self.describe();
-        self.fresh.clear();
-        self.keeper.settle()
+        self.update_record();
+        self.unjournaled_blocks.clear();
+        self.durability.rotate_journal()
     }
 
     /// Updates the in-memory record to match what was passed to the database.
-    fn describe(&mut self) {
-        let record = &mut self.keeper.record;
+    fn update_record(&mut self) {
+        let record = &mut self.durability.record;
         (record.last, record.chain, record.committed) = (self.last, self.chain, self.committed);
         (record.vote, record.checkpoint) = (self.vote, self.checkpoint);
     }
@@ -253,8 +253,8 @@ impl Flusher {
         for entry in entries {
             let position = Position::from(entry.log_id);
             if self.last.is_none() {
-                self.keeper.record.base = position.index;
-                self.keeper.record.base_chain = self.chain;
+                self.durability.record.base = position.index;
+                self.durability.record.base_chain = self.chain;
             }
             let full = self
                 .open
@@ -285,7 +285,7 @@ impl Flusher {
         let info = BlockInfo { last: block.last, chain_before: self.chain, pieces };
         self.change_view(|view| view.blocks.insert(block.first, info));
         self.chain = block.chain;
-        self.fresh.push(block.bytes);
+        self.unjournaled_blocks.push(block.bytes);
         Ok(())
     }
 
@@ -305,22 +305,22 @@ impl Flusher {
         let before = self.shared.view().blocks.range(..from).next_back().map(|(&at, &it)| (at, it));
         let mut shortened = None;
         if let Some((first, info)) = before {
-            let kept = self.beginning(first, from)?;
+            let kept = self.block_prefix(first, from)?;
             self.last = Some(Position { term: kept.last_term, index: kept.last });
             self.chain = kept.chain;
             shortened = (info.last >= from).then_some((kept, info));
         } else {
-            let record = &mut self.keeper.record;
+            let record = &mut self.durability.record;
             (self.last, self.chain, record.base) = (record.purged, record.base_chain, from);
         }
-        self.settle()?;
+        self.rotate_journal()?;
         let gone = self.change_view(|view| view.blocks.split_off(&from));
         if let Some(log) = &mut self.in_place {
             log.truncate(gone, shortened.as_mut())?;
         } else {
             // Remove them synchronously: the next database may reuse one of their names.
             let databases = &self.shared.databases;
-            databases.directory()?.remove(&databases.retain(self.keeper.record.entries()))?;
+            databases.directory()?.remove(&databases.retain(self.durability.record.entries()))?;
         }
         if let Some((kept, info)) = shortened {
             self.shared.view().blocks.insert(kept.first, BlockInfo { last: kept.last, ..info });
@@ -329,7 +329,7 @@ impl Flusher {
     }
 
     /// Re-encodes the block at `first` with only its entries before `end`.
-    fn beginning(&self, first: u64, end: u64) -> io::Result<block::Block> {
+    fn block_prefix(&self, first: u64, end: u64) -> io::Result<block::Block> {
         let bytes = self.shared.databases.get(first)?.ok_or_else(|| missing(first))?;
         let decoded = block::decode(bytes).map_err(damaged)?;
         let mut builder = BlockBuilder::new(first, decoded.chain_before);
@@ -344,7 +344,7 @@ impl Flusher {
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
         self.write_open()?;
         let upto = Position::from(upto);
-        let record = &mut self.keeper.record;
+        let record = &mut self.durability.record;
         if record.purged.is_some_and(|purged| purged.index >= upto.index) {
             return Ok(());
         }
@@ -353,13 +353,13 @@ impl Flusher {
             let kept = view.blocks.iter().find(|(_, info)| info.last > upto.index);
             kept.map(|(&first, info)| (first, info.chain_before))
         };
-        (record.base, record.base_chain) = kept.unwrap_or((upto.index + 1, restart(upto)));
+        (record.base, record.base_chain) = kept.unwrap_or((upto.index + 1, initial_chain(upto)));
         record.purged = Some(upto);
         if kept.is_none() {
             (self.last, self.chain) = (Some(upto), record.base_chain);
         }
         let base = record.base;
-        self.settle()?;
+        self.rotate_journal()?;
         let gone = self.change_view(|view| {
             let kept = view.blocks.split_off(&base);
             std::mem::replace(&mut view.blocks, kept)
@@ -373,7 +373,7 @@ impl Flusher {
 
     /// Removes purged databases. After a crash, the next open removes any that remain.
     fn remove_purged(&mut self) -> io::Result<()> {
-        let gone = self.shared.databases.retain(self.keeper.record.entries());
+        let gone = self.shared.databases.retain(self.durability.record.entries());
         let directory = self.shared.databases.directory()?.clone();
         if self.executor == Executor::Tasks || gone.is_empty() {
             return directory.remove(&gone);
@@ -405,7 +405,7 @@ impl Flusher {
 }
 
 /// Returns the initial chained hash of a log that begins after `after`.
-pub(super) fn restart(after: Position) -> u64 {
+pub(super) fn initial_chain(after: Position) -> u64 {
     xxh3_64_with_seed(&after.term.to_le_bytes(), after.index)
 }
 

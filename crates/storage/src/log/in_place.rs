@@ -17,7 +17,7 @@ use super::{VOTE_KEY, block::Block, block_key, shared::BlockInfo};
 use crate::{
     disk::{Batch, Database},
     error::OpenError,
-    format::{Position, VoteRecord, seal, unseal},
+    format::{Position, VoteRecord, decode_checked, encode_checked},
     fragment,
 };
 
@@ -27,25 +27,25 @@ const COMMITTED_KEY: &[u8] = b"C";
 /// Number of barriers (fsyncs) per write of the commit position. A stale position only makes a
 /// restart apply fewer entries until a leader reports the commit index, while a write costs time in
 /// its barrier.
-const BARRIERS_PER_COMMITTED: u32 = 32;
+const FSYNCS_PER_COMMITTED: u32 = 32;
 
 /// Maximum number of purged blocks to delete between two barriers.
-const DELETES_PER_BARRIER: usize = 4;
+const DELETES_PER_FSYNC: usize = 4;
 
 pub(crate) struct InPlace {
     db: Arc<dyn Database>,
     /// Barriers since the commit position was written.
-    barriers: u32,
+    fsyncs: u32,
     /// Purged blocks that are still in the database. After a crash, the next open deletes them.
     purged: VecDeque<(u64, BlockInfo)>,
     /// Whether the log was truncated since the last settlement. This forces another settlement,
     /// because replaying the journal requires the database as it was when the frames were written.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
 impl InPlace {
     pub(crate) fn new(db: Arc<dyn Database>) -> Self {
-        Self { db, barriers: 0, purged: VecDeque::new(), is_cut: false }
+        Self { db, fsyncs: 0, purged: VecDeque::new(), is_truncated: false }
     }
 
     pub(super) fn database(&self) -> &dyn Database {
@@ -54,14 +54,14 @@ impl InPlace {
 
     pub(super) fn read_committed(&self) -> Result<Option<Position>, OpenError> {
         let Some(bytes) = self.db.get(COMMITTED_KEY)? else { return Ok(None) };
-        unseal(&bytes)
+        decode_checked(&bytes)
             .map_err(|error| OpenError::Damaged(format!("the committed position: {error}")))
     }
 
     pub(super) fn read_vote(&self) -> Result<Option<VoteRecord>, OpenError> {
         let Some(bytes) = self.db.get(VOTE_KEY)? else { return Ok(None) };
-        let vote =
-            unseal(&bytes).map_err(|error| OpenError::Damaged(format!("the vote: {error}")))?;
+        let vote = decode_checked(&bytes)
+            .map_err(|error| OpenError::Damaged(format!("the vote: {error}")))?;
         Ok(Some(vote))
     }
 
@@ -100,7 +100,7 @@ impl InPlace {
     /// Makes all writes so far durable.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         self.db.sync()?;
-        self.is_cut = false;
+        self.is_truncated = false;
         Ok(())
     }
 
@@ -110,7 +110,7 @@ impl InPlace {
         gone: BTreeMap<u64, BlockInfo>,
         shortened: Option<&mut (Block, BlockInfo)>,
     ) -> io::Result<()> {
-        self.is_cut = true;
+        self.is_truncated = true;
         self.delete(gone.into_iter().rev().map(|(first, info)| (first, info.pieces)))?;
         if let Some((kept, info)) = shortened {
             info.pieces = self.replace(info.pieces, kept)?;
@@ -118,8 +118,8 @@ impl InPlace {
         Ok(())
     }
 
-    pub(super) fn is_cut(&self) -> bool {
-        self.is_cut
+    pub(super) fn is_truncated(&self) -> bool {
+        self.is_truncated
     }
 
     /// Queues purged blocks for deletion between later fsyncs.
@@ -127,7 +127,7 @@ impl InPlace {
         self.purged.extend(gone);
     }
 
-    pub(super) fn is_tidy(&self) -> bool {
+    pub(super) fn has_no_deferred_work(&self) -> bool {
         self.purged.is_empty()
     }
 
@@ -148,26 +148,26 @@ impl InPlace {
         })
     }
 
-    /// Deletes up to `DELETES_PER_BARRIER` purged blocks.
-    pub(super) fn tidy(&mut self) -> io::Result<()> {
+    /// Deletes up to `DELETES_PER_FSYNC` purged blocks.
+    pub(super) fn run_deferred_work(&mut self) -> io::Result<()> {
         let mut batch = Batch::default();
-        for (first, info) in self.purged.drain(..self.purged.len().min(DELETES_PER_BARRIER)) {
+        for (first, info) in self.purged.drain(..self.purged.len().min(DELETES_PER_FSYNC)) {
             fragment::delete(&mut batch, &block_key(first), info.pieces);
         }
         batch.apply_singly(&*self.db)
     }
 
     pub(super) fn save_vote(&self, vote: VoteRecord) -> io::Result<()> {
-        self.set(VOTE_KEY, seal(&vote))
+        self.set(VOTE_KEY, encode_checked(&vote))
     }
 
     /// Counts a barrier, and writes the commit position if it is due or `now` is set. Call it after
     /// writing the entries that the position covers, since a crash keeps a prefix of the writes.
     pub(super) fn save_committed(&mut self, at: Option<Position>, now: bool) -> io::Result<()> {
-        self.barriers += 1;
-        if now || self.barriers >= BARRIERS_PER_COMMITTED {
-            self.barriers = 0;
-            self.set(COMMITTED_KEY, seal(&at))?;
+        self.fsyncs += 1;
+        if now || self.fsyncs >= FSYNCS_PER_COMMITTED {
+            self.fsyncs = 0;
+            self.set(COMMITTED_KEY, encode_checked(&at))?;
         }
         Ok(())
     }

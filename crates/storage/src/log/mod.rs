@@ -126,7 +126,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        self.shared.room().await;
+        self.shared.wait_for_capacity().await;
         self.shared.append(entries, callback)
     }
 

@@ -21,13 +21,13 @@ use super::{
     BLOCK_PREFIX, Databases, InPlace, VOTE_KEY,
     block::{self, Decoded},
     block_key,
-    flush::restart,
+    flush::initial_chain,
     shared::{BlockInfo, LogView},
     tail::Tail,
 };
 use crate::{
     disk::{Database, log_name},
-    durability::{Keeper, Record},
+    durability::{DurabilityLog, Record},
     error::OpenError,
     format::{Position, VoteRecord},
     fragment::{self, Found},
@@ -58,30 +58,30 @@ impl Recovery {
     pub(crate) fn read(
         databases: &Databases,
         in_place: Option<&InPlace>,
-        keeper: &mut Keeper,
+        durability: &mut DurabilityLog,
         covered: Option<Position>,
         tail_bytes_max: usize,
     ) -> Result<Self, OpenError> {
-        let (settled, newest) = (keeper.settled.clone(), keeper.record.clone());
-        let mut log = Log::new(&settled, &newest, covered, tail_bytes_max);
+        let (slot_record, newest) = (durability.slot_record.clone(), durability.record.clone());
+        let mut log = Log::new(&slot_record, &newest, covered, tail_bytes_max);
         let (found, committed) = match in_place {
             Some(in_place) => {
                 log.scan(in_place.database(), u64::MAX)?;
                 (in_place.read_vote()?, in_place.read_committed()?)
             }
             None => {
-                for held in databases.holding(settled.entries()) {
+                for held in databases.holding(slot_record.entries()) {
                     let copy = databases.directory()?.open_copy(&log_name(held.start))?;
                     log.scan(&*copy, held.end)?;
                 }
                 (newest.vote, newest.committed)
             }
         };
-        log.check_end(&settled)?;
-        check_vote(found, &settled)?;
+        log.check_end(&slot_record)?;
+        check_vote(found, &slot_record)?;
         let vote = found.max(newest.vote);
-        (log.cut, log.end) = (false, u64::MAX);
-        for block in std::mem::take(&mut keeper.blocks) {
+        (log.is_torn, log.end) = (false, u64::MAX);
+        for block in std::mem::take(&mut durability.blocks) {
             log.replay(block)?;
         }
         log.check_end(&newest)?;
@@ -102,8 +102,11 @@ impl Recovery {
     }
 
     /// Removes the databases that no start reads: the one that was open, and those that were purged.
-    pub(crate) fn remove_unread(databases: &Databases, keeper: &Keeper) -> io::Result<()> {
-        databases.directory()?.remove(&databases.retain(keeper.settled.entries()))
+    pub(crate) fn remove_unread(
+        databases: &Databases,
+        durability: &DurabilityLog,
+    ) -> io::Result<()> {
+        databases.directory()?.remove(&databases.retain(durability.slot_record.entries()))
     }
 
     /// Resets the log to begin after `covered`.
@@ -112,7 +115,7 @@ impl Recovery {
         self.missing.clear();
         self.gone = blocks.into_iter().map(|(first, info)| (first, info.pieces)).collect();
         let record = &mut self.record;
-        record.chain = restart(covered);
+        record.chain = initial_chain(covered);
         (record.base, record.base_chain) = (covered.index + 1, record.chain);
         (record.last, record.purged) = (Some(covered), Some(covered));
         self.view.tail = Tail::new(covered.index + 1);
@@ -137,13 +140,13 @@ impl Recovery {
         self,
         databases: &Databases,
         in_place: Option<&InPlace>,
-        keeper: &mut Keeper,
+        durability: &mut DurabilityLog,
     ) -> io::Result<LogView> {
         let Self { view, record, stale, missing, vote, gone } = self;
         if let Some(log) = in_place {
             log.repair(stale, &missing, vote)?;
         } else {
-            Self::remove_unread(databases, keeper)?;
+            Self::remove_unread(databases, durability)?;
             let rebuilt = missing.into_iter().try_for_each(|(first, block)| {
                 databases.push(first, block);
                 databases.write_if_due()
@@ -152,11 +155,11 @@ impl Recovery {
                 return databases.discard_open().and(Err(error));
             }
         }
-        keeper.record = record;
-        keeper.begin()?;
+        durability.record = record;
+        durability.begin()?;
         match in_place {
             Some(log) => log.delete(gone)?,
-            None => Self::remove_unread(databases, keeper)?,
+            None => Self::remove_unread(databases, durability)?,
         }
         Ok(view)
     }
@@ -167,27 +170,27 @@ fn check_vote(found: Option<VoteRecord>, record: &Record) -> Result<(), OpenErro
     if found >= record.vote {
         return Ok(());
     }
-    let say = |vote: Option<VoteRecord>| match vote {
+    let describe = |vote: Option<VoteRecord>| match vote {
         Some(vote) => format!("a vote in term {} for member {}", vote.term, vote.voted_for),
         None => "no vote".to_owned(),
     };
     Err(damaged(format!(
         "the vote is missing: {} was recorded as durable, {} was found",
-        say(record.vote),
-        say(found)
+        describe(record.vote),
+        describe(found)
     )))
 }
 
 /// The log as read so far during recovery.
 struct Log<'a> {
     /// The record of what the databases must hold.
-    settled: &'a Record,
+    slot_record: &'a Record,
     /// The record of what the databases and the journal must hold together.
     newest: &'a Record,
     /// The last entry that the checkpoint covers.
     covered: Option<Position>,
     /// The log's entry at the index of `covered`.
-    there: Option<Position>,
+    entry_at_checkpoint: Option<Position>,
     view: LogView,
     /// The index of the next expected entry.
     next: u64,
@@ -200,7 +203,7 @@ struct Log<'a> {
     begun: bool,
     tail_bytes_max: usize,
     /// Set after a torn block, which no other block may follow.
-    cut: bool,
+    is_torn: bool,
     /// Entries at or after this index in the current database were truncated.
     end: u64,
     /// As in [`Recovery`].
@@ -210,26 +213,26 @@ struct Log<'a> {
 
 impl<'a> Log<'a> {
     fn new(
-        settled: &'a Record,
+        slot_record: &'a Record,
         newest: &'a Record,
         covered: Option<Position>,
         tail_bytes_max: usize,
     ) -> Self {
         // Before the first settlement with entries, only the frames record where the log begins.
-        let first = if settled.last.is_some() { settled } else { newest };
+        let first = if slot_record.last.is_some() { slot_record } else { newest };
         Self {
-            settled,
+            slot_record,
             newest,
             covered,
-            there: None,
+            entry_at_checkpoint: None,
             view: LogView::new(Tail::new(first.base)),
             next: first.base,
-            last: settled.purged,
+            last: slot_record.purged,
             chain: first.base_chain,
             base: (first.base, first.base_chain),
             begun: first.last.is_some(),
             tail_bytes_max,
-            cut: false,
+            is_torn: false,
             end: u64::MAX,
             stale: Vec::new(),
             missing: Vec::new(),
@@ -249,7 +252,7 @@ impl<'a> Log<'a> {
         if first >= self.end {
             return Ok(());
         }
-        if self.settled.last.is_some() && first < self.settled.base {
+        if self.slot_record.last.is_some() && first < self.slot_record.base {
             // Purged before the crash, but not yet deleted.
             self.stale.push((first, found.pieces));
             return Ok(());
@@ -258,7 +261,7 @@ impl<'a> Log<'a> {
             if self.recorded(first) {
                 return Err(damaged(format!("the log block of entry {first} is incomplete")));
             }
-            self.cut = true;
+            self.is_torn = true;
             self.stale.push((first, found.pieces));
             return Ok(());
         };
@@ -289,7 +292,7 @@ impl<'a> Log<'a> {
             self.begun = true;
             (self.next, self.base.0) = (first, first);
         }
-        if self.cut || first != self.next || decoded.chain_before != self.chain {
+        if self.is_torn || first != self.next || decoded.chain_before != self.chain {
             return Err(self.gap(first));
         }
         let (chain_before, end) = (decoded.chain_before, self.end);
@@ -297,7 +300,7 @@ impl<'a> Log<'a> {
             decoded.entries.into_iter().take_while(|(it, _)| it.log_id.index() < end)
         {
             let position = Position::from(entry.log_id);
-            for record in [self.settled, self.newest] {
+            for record in [self.slot_record, self.newest] {
                 if let Some(last) = record.last
                     && last.index == position.index
                     && (last != position || record.chain != chain)
@@ -309,7 +312,7 @@ impl<'a> Log<'a> {
                 }
             }
             if self.covered.is_some_and(|covered| covered.index == position.index) {
-                self.there = Some(position);
+                self.entry_at_checkpoint = Some(position);
             }
             self.chain = chain;
             self.next = position.index + 1;
@@ -326,7 +329,7 @@ impl<'a> Log<'a> {
     /// Returns true if the log contains or directly follows the checkpoint's last entry, and false
     /// if it ends before that entry. Fails on a gap or a conflict.
     fn joined(&self) -> Result<bool, OpenError> {
-        let (covered, purged) = (self.covered, self.settled.purged);
+        let (covered, purged) = (self.covered, self.slot_record.purged);
         if let Some(purged) = purged
             && covered.is_none_or(|covered| covered.index < purged.index)
         {
@@ -337,11 +340,12 @@ impl<'a> Log<'a> {
             )));
         }
         let Some(covered) = covered else { return Ok(true) };
-        let there = purged.filter(|purged| purged.index == covered.index).or(self.there);
-        match there {
-            Some(there) if there == covered => Ok(true),
-            Some(there) => {
-                Err(damaged(format!("the log holds {there} where the checkpoint covers {covered}")))
+        let found =
+            purged.filter(|purged| purged.index == covered.index).or(self.entry_at_checkpoint);
+        match found {
+            Some(found) if found == covered => Ok(true),
+            Some(found) => {
+                Err(damaged(format!("the log holds {found} where the checkpoint covers {covered}")))
             }
             None if self.next <= covered.index => Ok(false),
             None => Err(self.gap(self.next)),
@@ -350,7 +354,7 @@ impl<'a> Log<'a> {
 
     /// Returns whether the databases must hold the entry at `index`.
     fn recorded(&self, index: u64) -> bool {
-        self.settled.last.is_some_and(|last| index <= last.index)
+        self.slot_record.last.is_some_and(|last| index <= last.index)
     }
 
     fn gap(&self, found: u64) -> OpenError {

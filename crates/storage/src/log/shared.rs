@@ -166,7 +166,7 @@ impl Shared {
 
     /// Records the active feature level. The log stays readable by the releases that support this
     /// level.
-    pub(crate) fn know_level(&self, level: Level) {
+    pub(crate) fn raise_level(&self, level: Level) {
         self.level.fetch_max(level.get(), Ordering::Relaxed);
     }
 
@@ -212,7 +212,7 @@ impl Shared {
     }
 
     /// Waits until the queue has capacity. This is the backpressure from a slow disk.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         loop {
             let taken = self.taken.notified();
             let full = {
@@ -260,7 +260,7 @@ impl Shared {
     }
 
     /// Durably makes a checkpoint current: see [`Op::Checkpoint`].
-    pub(crate) async fn flip(&self, pointer: Pointer) -> io::Result<()> {
+    pub(crate) async fn set_checkpoint(&self, pointer: Pointer) -> io::Result<()> {
         let (done, flipped) = oneshot::channel();
         self.submit(|_| Ok(Op::Checkpoint(pointer, done)))?;
         wait(flipped).await
@@ -336,9 +336,9 @@ impl Shared {
             view.failed.get_or_insert_with(|| fatal.clone());
             std::mem::take(&mut view.queue)
         };
-        self.fatal.send_if_modified(|told| {
-            let first = told.is_none();
-            told.get_or_insert_with(|| fatal.clone());
+        self.fatal.send_if_modified(|reported| {
+            let first = reported.is_none();
+            reported.get_or_insert_with(|| fatal.clone());
             first
         });
         self.taken.notify_waiters();

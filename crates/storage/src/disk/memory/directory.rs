@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 
-use super::{Contents, MemoryDisk, Platter};
+use super::{Contents, DiskState, MemoryDisk};
 use crate::{
     disk::{Database, Directory, Disk, closed},
     error::OpenError,
@@ -29,69 +29,69 @@ impl MemoryDirectory {
         Self { disk, is_closed: AtomicBool::new(false) }
     }
 
-    fn platter(&self) -> io::Result<MutexGuard<'_, Platter>> {
-        let platter = self.disk.live()?;
-        platter.powered()?;
-        if self.is_closed.load(Ordering::Relaxed) { Err(closed()) } else { Ok(platter) }
+    fn disk_state(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+        let disk_state = self.disk.live()?;
+        disk_state.powered()?;
+        if self.is_closed.load(Ordering::Relaxed) { Err(closed()) } else { Ok(disk_state) }
     }
 }
 
 impl Directory for MemoryDirectory {
     fn list(&self, folder: &str) -> io::Result<Vec<String>> {
-        let platter = self.platter()?;
+        let disk_state = self.disk_state()?;
         let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
-        let paths = platter.databases.keys().chain(platter.files.keys());
+        let paths = disk_state.databases.keys().chain(disk_state.files.keys());
         let names = paths.filter_map(|path| path.strip_prefix(&prefix)?.split('/').next());
         Ok(names.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect())
     }
 
     fn write(&self, path: &str, parts: &[Bytes]) -> io::Result<()> {
-        let mut platter = self.platter()?;
+        let mut disk_state = self.disk_state()?;
         let (new, bytes) = (format!("{path}.new"), Bytes::from(parts.concat()));
-        platter.files.insert(new.clone(), bytes.slice(..bytes.len() / 2));
-        platter.spend()?;
-        platter.files.remove(&new);
-        platter.files.insert(path.to_owned(), bytes);
+        disk_state.files.insert(new.clone(), bytes.slice(..bytes.len() / 2));
+        disk_state.spend()?;
+        disk_state.files.remove(&new);
+        disk_state.files.insert(path.to_owned(), bytes);
         Ok(())
     }
 
     fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Option<Bytes>> {
         let range = range.unwrap_or(0..u64::MAX);
-        Ok(self.platter()?.files.get(path).map(|bytes| {
+        Ok(self.disk_state()?.files.get(path).map(|bytes| {
             let within = |at| usize::try_from(at).map_or(bytes.len(), |at| at.min(bytes.len()));
             bytes.slice(within(range.start.min(range.end))..within(range.end))
         }))
     }
 
     fn remove(&self, paths: &[String]) -> io::Result<()> {
-        let mut platter = self.platter()?;
+        let mut disk_state = self.disk_state()?;
         for path in paths {
             // Simulate a partially removed database, in case the power fails now.
-            if let Some(contents) = platter.databases.get_mut(path) {
+            if let Some(contents) = disk_state.databases.get_mut(path) {
                 contents.durable.pop_first();
             }
-            platter.spend()?;
-            platter.databases.remove(path);
-            platter.files.remove(path);
+            disk_state.spend()?;
+            disk_state.databases.remove(path);
+            disk_state.files.remove(path);
         }
         Ok(())
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn Database>> {
-        let mut platter = self.platter()?;
-        platter.spend()?;
-        if platter.databases.contains_key(name) {
+        let mut disk_state = self.disk_state()?;
+        disk_state.spend()?;
+        if disk_state.databases.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         let contents = Contents { is_unordered: true, ..Contents::default() };
-        platter.databases.insert(name.to_owned(), contents);
-        drop(platter);
+        disk_state.databases.insert(name.to_owned(), contents);
+        drop(disk_state);
         self.disk.open(name).map_err(io::Error::other)
     }
 
     /// Opens the database itself, since opening modifies nothing on this disk.
     fn open_copy(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
-        if !self.platter()?.databases.contains_key(name) {
+        if !self.disk_state()?.databases.contains_key(name) {
             return Err(OpenError::Damaged(format!("the {name} database is missing")));
         }
         self.disk.open(name)

@@ -23,7 +23,7 @@ use quorate_proto::{
 use serde_json::{Map, Value, json};
 
 use super::{
-    event::position,
+    event::resume_token,
     shape::{Shape, enum_prefix, is_hex},
 };
 use crate::{
@@ -47,7 +47,7 @@ pub(super) fn message(message: &DynamicMessage) -> Result<Value, ConvertError> {
             let document = serde_json::from_str(&typed::<v1::NetworkOptions>(message)?.json);
             return document.map_err(|error| ConvertError::new("", error.to_string()));
         }
-        Shape::Resume => return Ok(position(&typed(message)?).into()),
+        Shape::Resume => return Ok(resume_token(&typed(message)?).into()),
         Shape::Fields | Shape::Key | Shape::Selector => {}
     }
     match descriptor.name() {
@@ -127,7 +127,7 @@ fn single(name: &str, kind: &Kind, found: &Field) -> Result<Value, ConvertError>
         (Field::F64(number), _) => (*number).into(),
         (Field::String(text), _) => text.as_str().into(),
         (Field::Bytes(bytes), _) => String::from_utf8_lossy(bytes).into(),
-        (Field::EnumNumber(number), Kind::Enum(descriptor)) => word(descriptor, *number),
+        (Field::EnumNumber(number), Kind::Enum(descriptor)) => enum_value(descriptor, *number),
         (Field::Message(inner), _) => message(inner)?,
         (Field::EnumNumber(_) | Field::List(_) | Field::Map(_), _) => Value::Null,
     })
@@ -135,7 +135,7 @@ fn single(name: &str, kind: &Kind, found: &Field) -> Result<Value, ConvertError>
 
 /// Converts an enum value, such as `EVENT_TYPE_SNAPSHOT_END` to `snapshot_end`. An unspecified
 /// value becomes null, and an unknown one stays a number.
-fn word(descriptor: &EnumDescriptor, number: i32) -> Value {
+fn enum_value(descriptor: &EnumDescriptor, number: i32) -> Value {
     let Some(found) = descriptor.get_value(number) else { return number.into() };
     let name = found.name().to_owned();
     let word = name.strip_prefix(&enum_prefix(descriptor)).unwrap_or(&name).to_lowercase();

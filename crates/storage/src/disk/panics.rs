@@ -46,7 +46,7 @@ fn os_error(error: &io::Error) -> Option<io::Error> {
 }
 
 /// Installs the hook that silences panics in fenced calls. Must precede the first call. Idempotent.
-pub(super) fn keep_quiet() {
+pub(super) fn install_panic_hook() {
     static KEPT: Once = Once::new();
     // A panicking thread cannot change the hook.
     if thread::panicking() {
@@ -63,7 +63,10 @@ fn wrap_hook() {
 }
 
 /// Calls sled and turns a panic into an error.
-pub(super) fn fence<T>(what: &str, call: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
+pub(super) fn catch_panic<T>(
+    what: &str,
+    call: impl FnOnce() -> sled::Result<T>,
+) -> Result<T, Fault> {
     let outer = IN_CALL.replace(true);
     let called = catch_unwind(AssertUnwindSafe(call));
     IN_CALL.set(outer);
@@ -110,20 +113,20 @@ mod tests {
     #[test]
     fn only_panics_outside_of_calls_are_printed() {
         // From here on no other test changes the hook.
-        keep_quiet();
+        install_panic_hook();
         let printed = Arc::new(Mutex::new(Vec::new()));
-        let told = printed.clone();
+        let captured = printed.clone();
         panic::set_hook(Box::new(move |panic| {
             let message = panic.payload().downcast_ref::<&str>().map(ToString::to_string);
-            told.lock().unwrap().extend(message);
+            captured.lock().unwrap().extend(message);
         }));
         wrap_hook();
-        let fault = fence::<()>("open", || panic!("in a call")).unwrap_err().to_string();
+        let fault = catch_panic::<()>("open", || panic!("in a call")).unwrap_err().to_string();
         assert!(fault.starts_with("sled panicked in open: in a call ("), "{fault}");
         assert!(fault.contains("fence.rs:"), "{fault}");
         let outside = thread::spawn(|| panic!("outside")).join();
         assert!(outside.is_err());
-        assert_eq!(fence("get", || Ok(1)).unwrap(), 1);
+        assert_eq!(catch_panic("get", || Ok(1)).unwrap(), 1);
         let after = catch_unwind(|| panic!("afterwards"));
         assert!(after.is_err());
         let printed = printed.lock().unwrap();

@@ -15,23 +15,23 @@ use crate::{
 };
 
 /// Returns the worker that a partition counts against, if any.
-type At = fn(&Partition) -> Option<&Name>;
+type WorkerOf = fn(&Partition) -> Option<&Name>;
 
 /// The members of anti-affinity groups, indexed by worker.
 pub(super) struct GroupMembers {
-    at: At,
+    at: WorkerOf,
     /// Tuples of network, group, worker and partition key. `None` until the first lookup.
-    there: Option<BTreeSet<(Name, Name, Name, Bytes)>>,
+    index: Option<BTreeSet<(Name, Name, Name, Bytes)>>,
 }
 
 impl GroupMembers {
-    pub(super) fn new(at: At) -> Self {
-        Self { at, there: None }
+    pub(super) fn new(at: WorkerOf) -> Self {
+        Self { at, index: None }
     }
 
     /// Finds another partition on `worker` that shares a group with `partition`. Returns the group
     /// and that partition's id.
-    pub(super) fn other(
+    pub(super) fn find_conflict(
         &mut self,
         draft: &Draft<'_>,
         id: &PartitionId,
@@ -42,11 +42,11 @@ impl GroupMembers {
             return None;
         }
         let at = self.at;
-        let there = self.there.get_or_insert_with(|| look_up(draft, at));
+        let index = self.index.get_or_insert_with(|| build_index(draft, at));
         let own = Key::partition(id).bytes;
         partition.apart.iter().find_map(|group| {
             let first = (id.network.clone(), group.clone(), worker.clone(), Bytes::new());
-            let here = there.range(first..).take_while(|(network, other, at, _)| {
+            let here = index.range(first..).take_while(|(network, other, at, _)| {
                 (network, other, at) == (&id.network, group, worker)
             });
             let mut others = here.filter(|(.., key)| *key != own);
@@ -57,27 +57,27 @@ impl GroupMembers {
 
     /// Updates the index after a partition has changed.
     pub(super) fn changed(&mut self, id: &PartitionId, before: &Partition, after: &Partition) {
-        let (at, Some(there)) = (self.at, &mut self.there) else { return };
+        let (at, Some(index)) = (self.at, &mut self.index) else { return };
         for place in places(at, id, before) {
-            there.remove(&place);
+            index.remove(&place);
         }
-        there.extend(places(at, id, after));
+        index.extend(places(at, id, after));
     }
 }
 
-fn look_up(draft: &Draft<'_>, at: At) -> BTreeSet<(Name, Name, Name, Bytes)> {
-    let mut there = BTreeSet::new();
+fn build_index(draft: &Draft<'_>, at: WorkerOf) -> BTreeSet<(Name, Name, Name, Bytes)> {
+    let mut index = BTreeSet::new();
     for (key, record) in draft.range(&KeyRange::all(Kind::Partition)) {
         let Record::Partition(partition) = &record.value else { continue };
         if partition.apart.is_empty() {
             continue;
         }
-        there.extend(key.as_partition().iter().flat_map(|id| places(at, id, partition)));
+        index.extend(key.as_partition().iter().flat_map(|id| places(at, id, partition)));
     }
-    there
+    index
 }
 
-fn places(at: At, id: &PartitionId, partition: &Partition) -> Vec<(Name, Name, Name, Bytes)> {
+fn places(at: WorkerOf, id: &PartitionId, partition: &Partition) -> Vec<(Name, Name, Name, Bytes)> {
     let Some(worker) = at(partition) else { return Vec::new() };
     let key = Key::partition(id).bytes;
     let place = |group: &Name| (id.network.clone(), group.clone(), worker.clone(), key.clone());
