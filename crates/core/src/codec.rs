@@ -69,7 +69,7 @@ pub fn encode_at<T: Serialize>(level: Level, value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a value into the buffer `buffer`, or into a new allocation if it does not fit.
+/// Encodes a value into `buffer`, or into a new allocation if it does not fit.
 pub(crate) fn encode_within<'a, T: Serialize>(buffer: &'a mut [u8], value: &T) -> Cow<'a, [u8]> {
     let config = bincode::config::standard();
     buffer[0] = FORMAT;

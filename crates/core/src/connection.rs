@@ -5,8 +5,8 @@
 //! therefore does not rewrite the edges of its connections.
 //!
 //! ```text
-//! an end has no owner: no status
-//!       |  both have one                 retried, at most so often
+//! an endpoint has no owner: no status
+//!       |  both have owners              retried, up to attempts_max times
 //!       v                         +--------------------------------+
 //!   connecting --------- up       v                                |
 //!       |   ^            |    connecting ---> up               (back-off)

@@ -4,7 +4,7 @@
 //! ```text
 //! records --values--> objects --changes--> lines of a change stream
 //!                        |
-//!                        +--messages--> requests and answers of all gRPC methods, by their descriptors
+//!                        +--messages--> requests and responses of all gRPC methods, by their descriptors
 //! ```
 //!
 //! Field names are a stable interface: fields are added, never renamed. Must not know the caller or

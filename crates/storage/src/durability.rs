@@ -3,15 +3,15 @@
 //!
 //! sled can silently lose its newest writes if its file is corrupt, and each sync costs it several
 //! writes and a file metadata update. So acknowledgements rely on two operations outside sled, a
-//! barrier (one journal write and fsync) and a settlement (journal rotation):
+//! commit (one journal write and fsync) and a journal rotation:
 //!
 //! ```text
-//! barrier:    frame of the journal: record after it, the log blocks since the last barrier
-//! settlement: log database sealed, then the record into the older of two slots, journal empty
+//! commit:   write one journal frame: the updated record, and the log blocks since the last frame
+//! rotation: seal the log database, write the record to the older of two slots, restart the journal
 //! ```
 //!
 //! The record holds the last vote, the last durable entry and a chained hash of the log up to that
-//! entry. A settlement happens when the journal is full, and for changes that a frame cannot
+//! entry. A rotation happens when the journal is full, and for changes that a frame cannot
 //! express, such as a truncation or a purge. At open, the databases must hold everything that the
 //! newest slot describes; the journal has the rest. The record identifies its journal by a random
 //! id and by the last frame written, so a foreign journal or an older copy is rejected.
@@ -19,7 +19,7 @@
 //! Invariants: slots and frames share one sequence counter; nothing is acknowledged before its
 //! frame or slot is durable; a slot is written after the sync that it describes, except that a
 //! truncation or purge is recorded before the entries are removed. A crash during a write corrupts
-//! only that slot or frame, whose contents were never acknowledged. An acknowledged settlement is
+//! only that slot or frame, whose contents were never acknowledged. An acknowledged rotation is
 //! followed by a frame, so that if its slot is corrupted later, the frame reveals the loss.
 
 use std::{
@@ -78,7 +78,7 @@ impl Layout {
 /// The durability record: what the log must hold after a crash.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// Sequence number, incremented by each frame and settlement. The slot with the higher one
+    /// Sequence number, incremented by each frame and rotation. The slot with the higher one
     /// wins.
     pub(crate) sequence: u64,
     /// The last durable vote.
@@ -123,7 +123,7 @@ pub(crate) struct Pointer {
 /// Reads and writes the durability record and the journal.
 pub(crate) struct DurabilityLog {
     disk: Arc<dyn Disk>,
-    /// The slot for the next settlement: the one that does not hold the newest record.
+    /// The slot for the next rotation: the one that does not hold the newest record.
     next: Slot,
     /// Journal offset of the next frame.
     at: usize,
@@ -131,12 +131,12 @@ pub(crate) struct DurabilityLog {
     grown_bytes: usize,
     /// How much of the journal a small disk can afford to use.
     pub(crate) affordable_bytes: usize,
-    /// Changed only right before a settlement.
+    /// Changed only right before a rotation.
     pub(crate) layout: Layout,
     /// The record to write next. Callers modify it freely; it becomes durable with `rotate_journal` or
     /// [`DurabilityLog::write_frame`].
     pub(crate) record: Record,
-    /// The record of the last settlement: what the databases must hold.
+    /// The record of the last rotation: what the databases must hold.
     pub(crate) slot_record: Record,
     /// The log blocks recovered from the journal at open, in order: those between `slot_record` and
     /// `record`.
@@ -172,7 +172,7 @@ impl DurabilityLog {
             let why = "the durability record is missing, but the journal exists";
             return Err(OpenError::Damaged(why.into()));
         }
-        // Treat the journal as full until the first settlement.
+        // Treat the journal as full until the first rotation.
         let at = record.journal.bytes();
         let next = other(slot);
         Ok(Self {
@@ -203,7 +203,7 @@ impl DurabilityLog {
         self.rotate_journal()
     }
 
-    /// Records the settlement at startup. Afterwards, the record always refers to a frame that is
+    /// Records the rotation at startup. Afterwards, the record always refers to a frame that is
     /// in the journal.
     pub(crate) fn begin(&mut self) -> io::Result<()> {
         self.rotate_journal()?;
@@ -214,7 +214,7 @@ impl DurabilityLog {
         Ok(())
     }
 
-    /// Records a settlement: writes the record to a slot and restarts the journal. The databases
+    /// Records a rotation: writes the record to a slot and restarts the journal. The databases
     /// must hold everything that the record describes. Durable when it returns.
     pub(crate) fn rotate_journal(&mut self) -> io::Result<()> {
         self.record.sequence += 1;
@@ -253,9 +253,9 @@ impl DurabilityLog {
         Ok(true)
     }
 
-    /// Writes a frame with the record and the log blocks since the last frame or settlement.
+    /// Writes a frame with the record and the log blocks since the last frame or rotation.
     /// Returns true once it is durable, or false if it does not fit, in which case the caller must
-    /// settle.
+    /// rotate the journal.
     pub(crate) fn write_frame(&mut self, blocks: &[Bytes]) -> io::Result<bool> {
         if planted(Mutation::SkippedSync) {
             return Ok(true);

@@ -1,12 +1,12 @@
 //! The file format of the journal: a write-ahead log of everything acknowledged since the last
-//! settlement (journal rotation).
+//! journal rotation.
 //!
-//! The file is overwritten from its start after each settlement (see [`crate::durability`]). Its
+//! The file is overwritten from its start after each rotation (see [`crate::durability`]). Its
 //! blocks are allocated and written before use, so making a frame durable takes one in-place write
 //! and one device flush, with no metadata update.
 //!
 //! ```text
-//! file:   frame | frame | frame | what is left of older frames, or blank sectors
+//! file:   frame | frame | frame | remains of older frames, or blank sectors
 //! frame:  sector of 512 bytes*, a multiple of 8 of them
 //! sector: crc32 u32 of what follows | version u8 | journal u64 | sequence u64
 //!         | number u16 | count u16 | used u16 | payload
@@ -19,7 +19,7 @@
 //! distinguishable from a corrupt, zeroed or foreign one. A torn frame was never acknowledged, and
 //! ends the journal; corruption is an error.
 //!
-//! Invariant: the newest frame before a settlement stays until a newer one overwrites it, so a file
+//! Invariant: the newest frame before a rotation stays until a newer one overwrites it, so a file
 //! with neither is an older copy. Not detectable: the loss of the very last frames, after the disk
 //! reported them durable.
 
@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(scanned(&file, 0), Ok(Vec::new()));
         let end = write(&mut file, 5, &payloads());
         assert_eq!(scanned(&file, 4), Ok(payloads()));
-        // Settled with 11: all of it is older.
+        // Rotated at 11: all of it is older.
         assert_eq!(scanned(&file, 11), Ok(Vec::new()));
         let newer = vec![vec![1; 600], vec![2; 20]];
         assert!(write(&mut file, 12, &newer) < end);
@@ -414,7 +414,7 @@ mod tests {
         }
     }
 
-    /// The last frame before the settlement must be there, or one after it, be it a part of one.
+    /// The last frame before the rotation must be there, or one after it, be it a part of one.
     #[test]
     fn an_older_copy_is_noticed() {
         let mut file = MARK.blank(0);

@@ -31,15 +31,15 @@
 //!
 //! An appended entry is readable from memory immediately. One thread, the flusher, takes all queued
 //! entries and votes in order, and writes their blocks and the updated record as one journal
-//! *frame* (group commit). After the fsync, which the code calls a *barrier*, it notifies openraft.
+//! *frame* (group commit). After the fsync, which metrics call a *barrier*, it notifies openraft.
 //! Frames start at multiples of 4,096 bytes, so a torn write cannot damage an earlier frame. The
 //! blocks go to the open database later and without a sync, which is safe: the journal has them.
 //!
-//! When the journal is full, the flusher rotates it, which the code calls a *settlement*. It seals
+//! When the journal is full, the flusher *rotates* it. It seals
 //! the open database, writes the record to the older slot, and only then overwrites the journal
 //! from its start. A crash before the slot is durable leaves the other slot and the whole journal.
 //! A frame follows before anything is acknowledged, so that a slot that is corrupted later is
-//! noticed. Truncations and purges also settle, so entries are recorded as gone before they are
+//! noticed. Truncations and purges also rotate it, so entries are recorded as gone before they are
 //! removed. A failed log write is never retried: the coordinator stops.
 //!
 //! # Checkpoints

@@ -1,8 +1,8 @@
 //! Opens a disk, checks it, and gives openraft its log and its state machine.
 //!
 //! ```text
-//! open:  durability record, databases, identity       refuses what is locked, damaged or foreign
-//! start: checkpoint, log                              refuses what is missing or damaged
+//! open:  durability record, databases, identity       fails if locked, corrupt or foreign
+//! start: checkpoint, log                              fails if data is missing or corrupt
 //! ```
 
 use std::{

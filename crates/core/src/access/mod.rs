@@ -1,9 +1,9 @@
 //! Role-based access control (RBAC).
 //!
 //! ```text
-//! account --> roles --> permissions: a right on an area, or on some names of it
+//! account --> roles --> permissions: a right on an area, or on some names in it
 //!                             |
-//! command, filter, read --> needs: each is covered by a permission, or all is refused
+//! command, filter, read --> needs: a permission must cover each, or the request is denied
 //! ```
 //!
 //! Defines roles, accounts and the permissions that each command requires. Must not know how

@@ -3,11 +3,11 @@
 //! ```text
 //!            grant               revoke
 //! waiting ------------> granted ---------> revoking
-//!  ^   |                 |   |                |
-//!  |   +-- release ------|---+-- release -----+--> gone (idle: from granted too)
-//!  +--- grace is over, its partition has no owner any more ---+
 //!
-//! whatever it is -- its session ends, its partition is deleted --> gone
+//! granted, revoking -- its partition loses its owner ----------------------> waiting
+//! revoking ----------- the grace period ends ------------------------------> waiting
+//! granted ------------ idle -----------------------------------------------> deleted
+//! any state ---------- release, its session ends, its partition is deleted -> deleted
 //! ```
 //!
 //! An allocation that a partition requires ([`super::requirement`]) is granted and revoked like any

@@ -2,10 +2,10 @@
 //! Otherwise every deadline would stall until wall-clock time caught up.
 //!
 //! ```text
-//!            the new time            the clock that was ahead
-//! -------------+------------------------+---------------+---->
-//!   stays      |  began in the future:  |  is due later: has as long
-//!              |  begins now            |  from now on as it had
+//!          corrected time             old clock (ahead)
+//! -------------+--------------------------+------------------------>
+//!   unchanged  | start times after this   | deadlines keep their
+//!              | are reset to it          | remaining duration
 //! ```
 //!
 //! Invariant: no record has a start time later than the clock.

@@ -1,8 +1,8 @@
 //! Request deduplication: a session's window of sequence numbers (serials) and its cached replies.
 //!
 //! ```text
-//! serials:  forgotten ... acknowledged | kept or to come, in any order | outside
-//!                                      +-------- session_window_max ---+
+//! serials:  discarded ... acknowledged | cached or unused, in any order | rejected
+//!                                      +------ session_window_max ------+
 //! ```
 //!
 //! Invariants: a reply is cached from the first outcome of its serial until the caller acknowledges

@@ -1,9 +1,9 @@
 //! The state machine's transition function, the only code that changes the state.
 //!
 //! ```text
-//! command -> checks -> draft (what would change) -> limits -> commit (revision, event, history)
-//!               |                                      |
-//!               +------------- rejection --------------+
+//! command -> checks -> draft (the staged changes) -> limits -> commit (revision, event, history)
+//!               |                                       |
+//!               +------------- rejection ---------------+
 //! ```
 //!
 //! Invariants: a command is fully validated before the first record changes, so a rejection needs

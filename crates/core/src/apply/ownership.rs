@@ -6,7 +6,7 @@
 //!      ^                           |                       |
 //!      +------- session ends ------+------- released ------+
 //!
-//! assigned, releasing -- its network has it no more --> deleted -- released, session ends --> gone
+//! assigned, releasing -- removed from its network --> deleted -- released, session ends --> record removed
 //! ```
 //!
 //! Invariants: only an unowned partition is granted, and only to a worker that is active, has the

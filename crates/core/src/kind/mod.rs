@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! definition --> Kind, Record, TypedRecord, the ids in keys, filters and their ranges, limits,
-//!                what ends with a session, notices, the number on the wire and on disk
+//!                session binding, notices, the tag on the wire and on disk
 //! ```
 //!
 //! To add a kind, append its definition to the list. Every field of a definition is mandatory, and

@@ -6,7 +6,7 @@
 //! declares the level that introduced it, and the state holds the level in effect:
 //!
 //! ```text
-//! members say which level they know -> all know a higher one -> Command::RaiseLevel -> what is newer may be used
+//! members report their levels -> all support a higher one -> Command::RaiseLevel -> its features are enabled
 //! ```
 //!
 //! A level's number is the format version that prefixes everything stored ([`crate::codec`]). It is

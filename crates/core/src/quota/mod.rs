@@ -1,9 +1,9 @@
 //! Quotas: bounds on the bytes of the whole store and of the entries below a prefix.
 //!
 //! ```text
-//! each voter reports its memory  --> the smallest --> default store quota, default size of the history
-//! each voter reports its disk    --> the majority's --> a limit of store and history, whatever is set
-//! an administrator sets a quota  -------------------> store quota, prefix quotas
+//! each voter reports its memory  --> the minimum    --> default store quota, default history size
+//! each voter reports its disk    --> the majority's --> hard limit on store and history, overriding quotas
+//! an administrator sets a quota  ---------------------> store quota, prefix quotas
 //! ```
 //!
 //! Limits are records of the internal kind [`Kind::Quota`]. They take no revision and appear in no watch, so

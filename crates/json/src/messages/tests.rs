@@ -1,4 +1,4 @@
-//! Requests and answers of all methods, as JSON and back.
+//! Requests and responses of all methods, as JSON and back.
 
 use proptest::prelude::*;
 use prost::Message as _;

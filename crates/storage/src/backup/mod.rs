@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! magic 8 bytes | version u8 | format of core's types u8, which is the state's level
-//! length u32 | header block       where it comes from, and what it holds
+//! length u32 | header block       origin and summary of the contents
 //! length u32 | records block ...  in key order
-//! length u32 | end block          how much there was, and the checksum of it all
+//! length u32 | end block          totals, and the checksum of the whole backup
 //! ```
 //!
 //! Blocks have the checkpoint format: each has its own checksum, and numbers are little-endian. The

@@ -1,8 +1,8 @@
 //! Checkpoints as immutable files.
 //!
 //! ```text
-//! checkpoints/<number>.blocks    blocks, one after the other
-//! checkpoints/<number>.manifest  a sealed `Index`
+//! checkpoints/<number>.blocks    blocks, concatenated
+//! checkpoints/<number>.manifest  a checksummed `Index`
 //! ```
 
 use std::{collections::BTreeSet, io, ops::Range, sync::Arc};

@@ -15,7 +15,7 @@
 //! - `transfer`: receiving blocks from a peer
 //!
 //! ```text
-//! blocks, manifest -> sync -> log barrier -> durability record -> old generations go
+//! blocks, manifest -> sync -> log fsync -> durability record -> old generations are removed
 //! ```
 //!
 //! Invariants: the durability record points to a complete, synced checkpoint; an older one never

@@ -15,7 +15,7 @@ use crate::{
 
 const JOURNAL_BYTES: usize = 16 << 10;
 
-/// Returns a disk with `frames` frames written since the last settlement.
+/// Returns a disk with `frames` frames written since the last rotation.
 fn written(frames: u64) -> Arc<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::new());
     let mut durability = DurabilityLog::open(disk.clone()).unwrap();

@@ -22,7 +22,7 @@ fn record() -> Record {
     }
 }
 
-/// A keeper of a new disk.
+/// The durability log of a new disk.
 fn new(disk: &MemoryDisk) -> DurabilityLog {
     let mut durability = DurabilityLog::open(Arc::new(disk.clone())).unwrap();
     assert!(!durability.found);

@@ -1,6 +1,6 @@
 //! The sled databases of the log, each named after its first entry.
 //!
-//! Blocks are appended to the open database. A settlement (journal rotation) seals it: it is
+//! Blocks are appended to the open database. A journal rotation seals it: it is
 //! synced, closed and never written again. Until then the journal holds all of its acknowledged
 //! blocks, so a start discards it. A sealed database is read from a copy, and removed as a whole.
 //! Truncated entries stay in it, so it is valid only up to the first index of the next database.

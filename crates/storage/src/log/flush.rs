@@ -1,16 +1,16 @@
-//! The flusher: writes queued log operations in order, makes each batch durable with one barrier
-//! (fsync, as a group commit), and then notifies the waiters.
+//! The flusher: writes queued log operations in order, makes each batch durable with one fsync
+//! (group commit), and then notifies the waiters.
 //!
 //! ```text
-//! queue: append, append, vote, append | taken together
-//!        blocks and the record after them to the journal: the barrier
-//!        callbacks, in order
-//!        the same blocks to the open database, when enough have come together
+//! queue: append, append, vote, append | taken as one batch
+//!        1. write the blocks and the updated record to the journal, and fsync
+//!        2. run the callbacks, in order
+//!        3. write the same blocks to the open database, once enough have accumulated
 //! ```
 //!
-//! If a batch does not fit in the journal, a settlement (journal rotation) replaces the barrier:
+//! If a batch does not fit in the journal, the journal is rotated instead:
 //! the database is sealed, then the record is written to its slot. Truncations and purges also
-//! settle, so that they are recorded before anything is removed.
+//! rotate it, so that they are recorded before anything is removed.
 //!
 //! Invariant: `chain` and `last` describe what was passed to the database; the record describes
 //! what is durable. A failure is fatal: nothing is retried.
@@ -61,7 +61,7 @@ pub(crate) struct Flusher {
     committed: Option<Position>,
     /// The block being built, with entries not yet passed to the database.
     open: Option<BlockBuilder>,
-    /// The blocks passed to the database since the last barrier.
+    /// The blocks passed to the database since the last frame or rotation.
     unjournaled_blocks: Vec<Bytes>,
     /// The thread that removes the last purge's databases, so that writes do not wait for it.
     remover: Option<JoinHandle<()>>,
@@ -70,7 +70,7 @@ pub(crate) struct Flusher {
 }
 
 impl Flusher {
-    /// Creates a flusher that continues from the keeper's record.
+    /// Creates a flusher that continues from the durability record.
     pub(crate) fn new(
         shared: Arc<Shared>,
         durability: DurabilityLog,
@@ -123,7 +123,7 @@ impl Flusher {
         self.failed || self.in_place.as_ref().is_none_or(InPlace::has_no_deferred_work)
     }
 
-    /// Settles at shutdown, so that the next open has no journal to replay.
+    /// Rotates the journal at shutdown, so that the next open has no journal to replay.
     fn end(&mut self) {
         while !self.has_no_deferred_work() {
             self.run_deferred_work();

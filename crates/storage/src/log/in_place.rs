@@ -24,21 +24,21 @@ use crate::{
 /// The key of the commit position in the in-place layout.
 const COMMITTED_KEY: &[u8] = b"C";
 
-/// Number of barriers (fsyncs) per write of the commit position. A stale position only makes a
+/// Number of fsyncs per write of the commit position. A stale position only makes a
 /// restart apply fewer entries until a leader reports the commit index, while a write costs time in
-/// its barrier.
+/// its batch.
 const FSYNCS_PER_COMMITTED: u32 = 32;
 
-/// Maximum number of purged blocks to delete between two barriers.
+/// Maximum number of purged blocks to delete between two fsyncs.
 const DELETES_PER_FSYNC: usize = 4;
 
 pub(crate) struct InPlace {
     db: Arc<dyn Database>,
-    /// Barriers since the commit position was written.
+    /// Number of fsyncs since the commit position was written.
     fsyncs: u32,
     /// Purged blocks that are still in the database. After a crash, the next open deletes them.
     purged: VecDeque<(u64, BlockInfo)>,
-    /// Whether the log was truncated since the last settlement. This forces another settlement,
+    /// Whether the log was truncated since the last rotation. This forces another rotation,
     /// because replaying the journal requires the database as it was when the frames were written.
     is_truncated: bool,
 }
@@ -161,7 +161,7 @@ impl InPlace {
         self.set(VOTE_KEY, encode_checked(&vote))
     }
 
-    /// Counts a barrier, and writes the commit position if it is due or `now` is set. Call it after
+    /// Counts an fsync, and writes the commit position if it is due or `now` is set. Call it after
     /// writing the entries that the position covers, since a crash keeps a prefix of the writes.
     pub(super) fn save_committed(&mut self, at: Option<Position>, now: bool) -> io::Result<()> {
         self.fsyncs += 1;

@@ -1,7 +1,7 @@
 //! Log recovery: reads the log at open, checks it against the durability record and the checkpoint,
 //! and replays the journal.
 //!
-//! The databases must hold exactly the entries that the last settlement recorded. Later blocks come
+//! The databases must hold exactly the entries that the last rotation recorded. Later blocks come
 //! from the journal. In the in-place layout the database may have them too: complete ones are kept,
 //! and torn ones are dropped. Anything that the newest record does not cover was never
 //! acknowledged.
@@ -218,7 +218,7 @@ impl<'a> Log<'a> {
         covered: Option<Position>,
         tail_bytes_max: usize,
     ) -> Self {
-        // Before the first settlement with entries, only the frames record where the log begins.
+        // Before the first rotation with entries, only the frames record where the log begins.
         let first = if slot_record.last.is_some() { slot_record } else { newest };
         Self {
             slot_record,
