@@ -1,34 +1,28 @@
 //! One attempt to POST to a URL.
 //!
-//! Redirects are followed here rather than by reqwest, which turns a POST into a GET without a body on 301 to 303,
-//! and forwards custom headers such as `X-Api-Key` to other hosts.
+//! Only the redirects 307 and 308 are followed, because the others turn a POST into a GET without a body. Configured
+//! headers such as `X-Api-Key` are not forwarded to other hosts.
 
 use std::{
-    error::Error,
     fmt,
     time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
-use reqwest::{
-    Client, Response, Url,
+use http::{
     header::{CONTENT_TYPE, HeaderMap, LOCATION},
-    redirect::Policy,
+    response::Parts,
 };
 use tokio::{task::spawn_blocking, time::timeout};
+use url::Url;
 
-use crate::{OptionsError, PostError, RequestOptions, retry};
+use crate::{OptionsError, PostError, RequestOptions, retry, transport::Transport};
 
 const REDIRECTS_MAX: usize = 10;
-/// Limits for draining a response body, which is read only so that the connection can be reused.
-const DRAIN_BYTES_MAX: usize = 64 << 10;
-const DRAIN_TIME_MAX: Duration = Duration::from_millis(5);
-/// Idle timeout of pooled connections. Below the 5 s after which many servers close them.
-const IDLE_MAX: Duration = Duration::from_secs(4);
 
 /// A URL with its options and its connection pool.
 pub struct Endpoint {
-    client: Client,
+    transport: Transport,
     url: Url,
     options: RequestOptions,
     timeout: Duration,
@@ -47,16 +41,9 @@ impl Endpoint {
         let rule = || OptionsError("must be a URL that begins with http:// or https://".into());
         let url = Url::parse(url).ok().filter(is_http).ok_or_else(rule)?;
         options.headers(&url)?;
-        let client = Client::builder()
-            .tls_backend_preconfigured(options.tls()?)
-            .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
-            .redirect(Policy::none())
-            .no_proxy()
-            .pool_idle_timeout(IDLE_MAX)
-            .build()
-            .map_err(|error| OptionsError(root_cause(error)))?;
+        let transport = Transport::new(options.tls()?);
         let timeout = options.timeout_ms.map_or(timeout, |ms| Duration::from_millis(ms.get()));
-        Ok(Self { client, url, options, timeout })
+        Ok(Self { transport, url, options, timeout })
     }
 
     /// Posts once, following 307 and 308. Configured headers replace those in `headers`.
@@ -79,17 +66,14 @@ impl Endpoint {
         for _ in 0..=REDIRECTS_MAX {
             // Credentials travel as a header. These calls fail only for URLs without a host.
             let _ = (url.set_username(""), url.set_password(None));
-            let request = self.client.post(url.clone()).headers(headers.clone());
-            // hyper omits the length of an empty body, which some servers refuse with 411.
-            let request = request.headers(private.clone()).header("content-length", body.len());
-            let response = request.body(body.clone()).send().await;
-            let mut response = response.map_err(|it| PostError::transient(root_cause(it)))?;
-            // Only the status matters, so errors in the body are ignored.
-            let _ = timeout(DRAIN_TIME_MAX, drain(&mut response)).await;
-            if !matches!(response.status().as_u16(), 307 | 308) {
+            let mut all = headers.clone();
+            all.extend(private.clone());
+            let response = self.transport.post(&url, all, body.clone()).await;
+            let response = response.map_err(PostError::transient)?;
+            if !matches!(response.status.as_u16(), 307 | 308) {
                 return self.judge(&response);
             }
-            let next = redirect_target(&url, response.headers()).map_err(PostError::permanent)?;
+            let next = redirect_target(&url, &response.headers).map_err(PostError::permanent)?;
             if !keeps_credentials(&url, &next) {
                 private.clear();
             }
@@ -110,8 +94,8 @@ impl Endpoint {
         headers.map_err(PostError::transient)
     }
 
-    fn judge(&self, response: &Response) -> Result<(), PostError> {
-        let status = response.status();
+    fn judge(&self, response: &Parts) -> Result<(), PostError> {
+        let status = response.status;
         if status.is_success() {
             return Ok(());
         }
@@ -119,7 +103,7 @@ impl Endpoint {
         Err(PostError {
             why: format!("the response is {status}{hint}"),
             attempts_max: retry::attempts_max(&self.options, status),
-            retry_after: retry::retry_after(response.headers(), SystemTime::now()),
+            retry_after: retry::retry_after(&response.headers, SystemTime::now()),
         })
     }
 }
@@ -159,22 +143,4 @@ fn redirect_target(from: &Url, headers: &HeaderMap) -> Result<Url, &'static str>
 /// upgraded to HTTPS on the default ports.
 fn keeps_credentials(from: &Url, to: &Url) -> bool {
     from.host() == to.host() && from.port() == to.port()
-}
-
-async fn drain(response: &mut Response) {
-    let mut bytes = 0;
-    while bytes < DRAIN_BYTES_MAX
-        && let Ok(Some(chunk)) = response.chunk().await
-    {
-        bytes += chunk.len();
-    }
-}
-
-/// Returns the innermost cause, since the outer errors only say that a request failed.
-fn root_cause(error: reqwest::Error) -> String {
-    let mut cause: &dyn Error = &error.without_url();
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }

@@ -11,6 +11,7 @@ mod endpoint;
 mod options;
 mod retry;
 mod secret;
+mod transport;
 
 pub use endpoint::{Endpoint, redact_url};
 pub use options::{OptionsError, RequestOptions};

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use reqwest::{
+use http::{
     StatusCode,
     header::{DATE, HeaderMap, RETRY_AFTER},
 };

@@ -6,12 +6,12 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use http::{HeaderMap, StatusCode};
 use quorate_tls::{Authority, Purpose};
-use reqwest::{StatusCode, header::HeaderMap};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
-    net::TcpListener,
+    net::{TcpListener, TcpSocket},
     task::JoinHandle,
 };
 
@@ -55,6 +55,77 @@ async fn server(heads: &[&str]) -> (String, JoinHandle<Vec<String>>) {
         requests
     };
     (address, tokio::spawn(serve))
+}
+
+#[tokio::test]
+async fn a_request_has_an_escaped_target_and_default_headers() {
+    let (address, requests) = server(&["200 OK"]).await;
+    let url = format!(" HTTP://u:p@{address}/x/../a b/\u{e9}?q=\u{fc} 1#fragment");
+    post(&endpoint(&url, "").unwrap()).await.unwrap();
+    let request = requests.await.unwrap().remove(0);
+    let mut lines: Vec<_> = request.lines().collect();
+    lines.sort_unstable();
+    let expected = [
+        "",
+        BODY,
+        "POST /a%20b/%C3%A9?q=%C3%BC%201 HTTP/1.1",
+        "accept: */*",
+        "authorization: Basic dTpw",
+        "content-length: 6",
+        &format!("host: {address}"),
+        concat!("user-agent: quorate/", env!("CARGO_PKG_VERSION")),
+    ];
+    assert_eq!(lines, expected);
+}
+
+#[tokio::test]
+async fn configured_headers_replace_the_callers_and_the_defaults() {
+    let (address, requests) = server(&["200 OK"]).await;
+    let options = "headers = { Accept = 'own', User-Agent = 'own', Host = 'own', X-Id = 'own' }";
+    let mut headers = HeaderMap::new();
+    headers.insert("x-id", "caller".parse().unwrap());
+    let endpoint = endpoint(&format!("http://{address}"), options).unwrap();
+    endpoint.post(headers, BODY.into()).await.unwrap();
+    let request = requests.await.unwrap().remove(0);
+    for name in ["accept", "user-agent", "host", "x-id"] {
+        let values: Vec<_> = request.lines().filter_map(|it| it.strip_prefix(name)).collect();
+        assert_eq!(values, [": own"], "{request}");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_is_reused_and_an_empty_body_has_a_length() {
+    let (address, listener) = listen().await;
+    let serve = async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        drop(listener);
+        for _ in 0..2 {
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                assert!(stream.read_buf(&mut request).await.unwrap() > 0);
+            }
+            assert!(String::from_utf8(request).unwrap().contains("content-length: 0\r\n"));
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await.unwrap();
+        }
+    };
+    let endpoint = endpoint(&format!("http://{address}"), "").unwrap();
+    let send = async {
+        for _ in 0..2 {
+            endpoint.post(HeaderMap::new(), "".into()).await.unwrap();
+        }
+    };
+    tokio::join!(serve, send);
+}
+
+#[tokio::test]
+async fn a_refused_connection_is_named_and_retried() {
+    // Bound but not listening, so that nobody else gets the port.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let url = format!("http://{}", socket.local_addr().unwrap());
+    let error = post(&endpoint(&url, "").unwrap()).await.unwrap_err();
+    let expected = format!("POST to {url}: Connection refused");
+    assert!(error.to_string().starts_with(&expected) && error.should_retry(&mut 0), "{error}");
 }
 
 #[tokio::test]
