@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Owns certificate and key parsing, trust decisions, TLS connections, a minimal certificate
-//! authority (CA), and tokens. All cryptography comes from rustls and ring.
+//! authority (CA; the default feature `authority`), and tokens. All cryptography comes from rustls and ring.
 //!
 //! Invariants: credentials are replaced atomically, and only by valid ones. Every handshake has a
 //! timeout. A monitored connection is closed when its peer's certificate expires, unless that is
@@ -18,6 +18,7 @@
 
 mod accept;
 mod allowlist;
+#[cfg(feature = "authority")]
 mod authority;
 mod certificate;
 mod connect;
@@ -40,8 +41,9 @@ mod trust;
 /// For the other crates of Quorate. Not part of the released API.
 #[doc(hidden)]
 pub mod internal {
+    #[cfg(feature = "authority")]
+    pub use crate::authority::{is_ca, renew, verify};
     pub use crate::{
-        authority::{is_ca, renew, verify},
         members::Members,
         naming::{Holder, Naming},
         refusal::utc,
@@ -49,6 +51,7 @@ pub mod internal {
 }
 
 pub use accept::{Accepted, Acceptor, Mode};
+#[cfg(feature = "authority")]
 pub use authority::{Authority, Issued, Purpose};
 pub use certificate::Certificate;
 pub use connect::{Connector, Expected};
@@ -60,4 +63,5 @@ pub use secret::Secret;
 pub use stream::Stream;
 
 #[cfg(test)]
+#[cfg(feature = "authority")]
 mod tests;
