@@ -16,7 +16,9 @@ use http::{
 use tokio::{task::spawn_blocking, time::timeout};
 use url::Url;
 
-use crate::{OptionsError, PostError, RequestOptions, retry, transport::Transport};
+use crate::{
+    OptionsError, PostError, RequestOptions, retry, tls::tls_config, transport::Transport,
+};
 
 const REDIRECTS_MAX: usize = 10;
 
@@ -41,7 +43,7 @@ impl Endpoint {
         let rule = || OptionsError("must be a URL that begins with http:// or https://".into());
         let url = Url::parse(url).ok().filter(is_http).ok_or_else(rule)?;
         options.headers(&url)?;
-        let transport = Transport::new(options.tls()?);
+        let transport = Transport::new(tls_config(options.ca_file.as_deref(), None)?);
         let timeout = options.timeout_ms.map_or(timeout, |ms| Duration::from_millis(ms.get()));
         Ok(Self { transport, url, options, timeout })
     }

@@ -11,7 +11,14 @@ mod endpoint;
 mod options;
 mod retry;
 mod secret;
+mod tls;
 mod transport;
+
+/// For the other crates of Quorate. Not part of the released API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::tls::tls_config;
+}
 
 pub use endpoint::{Endpoint, redact_url};
 pub use options::{OptionsError, RequestOptions};

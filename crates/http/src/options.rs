@@ -1,10 +1,9 @@
-//! Request options as configuration files spell them, and the headers and TLS settings that follow from them.
+//! Request options as configuration files spell them, and the headers that follow from them.
 
 use std::{
     collections::BTreeMap,
     num::{NonZeroU32, NonZeroU64},
     path::PathBuf,
-    sync::Arc,
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -12,10 +11,6 @@ use http::header::{
     AUTHORIZATION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING,
 };
 use percent_encoding::percent_decode_str;
-use rustls::{
-    ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, pem::PemObject as _},
-};
 use serde::Deserialize;
 use url::Url;
 
@@ -29,7 +24,7 @@ pub struct RequestOptions {
     bearer_token: Option<Secret>,
     username: Option<Secret>,
     password: Option<Secret>,
-    ca_file: Option<PathBuf>,
+    pub(crate) ca_file: Option<PathBuf>,
     pub(crate) timeout_ms: Option<NonZeroU64>,
     pub(crate) retry_statuses: Option<Vec<Statuses>>,
     pub(crate) conflict_attempts: Option<NonZeroU32>,
@@ -78,30 +73,5 @@ impl RequestOptions {
             add(AUTHORIZATION, format!("Basic {encoded}"))?;
         }
         Ok(headers)
-    }
-
-    /// Builds a TLS configuration that trusts `ca_file`, or else the system's CAs. A system without
-    /// any can still use plain HTTP.
-    pub(crate) fn tls(&self) -> Result<ClientConfig, OptionsError> {
-        let mut roots = RootCertStore::empty();
-        if let Some(file) = &self.ca_file {
-            let error = |why| OptionsError(format!("ca_file {}: {why}", file.display()));
-            let certificates: Result<Vec<_>, _> =
-                CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
-            roots.add_parsable_certificates(certificates.map_err(|it| error(it.to_string()))?);
-            if roots.is_empty() {
-                return Err(error("contains no PEM certificate".to_owned()));
-            }
-        } else {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        }
-        #[expect(deprecated, reason = "ring is the only provider in this workspace")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| OptionsError(error.to_string()))?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        Ok(config)
     }
 }

@@ -8,7 +8,11 @@ use std::{
 
 use http::{HeaderMap, StatusCode};
 use quorate_tls::{Authority, Purpose};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
+use rustls::{
+    ServerConfig,
+    crypto::CryptoProvider,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     net::{TcpListener, TcpSocket},
@@ -194,8 +198,10 @@ async fn https_verifies_the_server_and_is_never_downgraded() {
     let own = authority.sign(Purpose::Member, "server", &["127.0.0.1".into()], valid).unwrap();
     let chain = vec![CertificateDer::from_pem_slice(own.certificate.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(own.key.as_bytes()).unwrap();
-    #[expect(deprecated, reason = "ring is the only provider in this workspace")]
-    let config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+    let provider = internal::tls_config(None, None).unwrap().crypto_provider().clone();
+    let builder =
+        ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = builder.unwrap().with_no_client_auth().with_single_cert(chain, key);
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
     let (address, listener) = listen().await;
     let url = format!("https://{address}");
@@ -213,6 +219,29 @@ async fn https_verifies_the_server_and_is_never_downgraded() {
     let trusting = endpoint(&url, &format!("ca_file = {:?}", file.path())).unwrap();
     post(&trusting).await.unwrap();
     assert!(post(&trusting).await.unwrap_err().to_string().contains("HTTPS to HTTP"));
+    assert!(CryptoProvider::get_default().is_none());
+}
+
+#[test]
+fn a_client_certificate_needs_its_own_key() {
+    let valid = Duration::from_secs(3600);
+    let authority = Authority::new("ca", valid).unwrap();
+    let own = authority.sign(Purpose::Client, "client", &[], valid).unwrap();
+    let [certificate, key, other] = [own.certificate, own.key, authority.issued().key].map(|pem| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, pem).unwrap();
+        file.into_temp_path()
+    });
+    let config = |certificate, key| internal::tls_config(None, Some((certificate, key)));
+    assert!(config(&certificate, &key).unwrap().client_auth_cert_resolver.has_certs());
+    for (certificate, key, why) in [
+        (&key, &key, "no PEM certificate"),
+        (&certificate, &certificate, "no PEM private key"),
+        (&certificate, &other, "KeyMismatch"),
+    ] {
+        let error = config(certificate, key).unwrap_err().to_string();
+        assert!(error.contains(why), "{error}");
+    }
 }
 
 #[test]

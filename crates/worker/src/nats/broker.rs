@@ -4,8 +4,8 @@
 
 use std::{fmt, fs::File, path::PathBuf};
 
-use async_nats::{ConnectOptions, ServerAddr};
-use quorate_http::Secret;
+use async_nats::{ConnectOptions, ServerAddr, rustls::ClientConfig};
+use quorate_http::{OptionsError, Secret, internal::tls_config};
 use serde::Deserialize;
 
 /// The table `broker`.
@@ -105,13 +105,14 @@ impl Broker {
             File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
             options = options.require_tls(true);
         }
-        if let Some(path) = given.ca_file.clone() {
-            options = options.add_root_certificates(path);
-        }
-        if let Some((certificate, key)) = given.certificate.clone().zip(given.key.clone()) {
-            options = options.add_client_certificate(certificate, key);
-        }
         Ok(options)
+    }
+
+    /// Reads the TLS settings, which any server may ask for. Without them the client library would
+    /// install a process-wide provider, or panic in a host that enables two. Blocks while it reads files.
+    pub(super) fn tls_config(&self) -> Result<ClientConfig, OptionsError> {
+        let BrokerOptions { ca_file, certificate, key, .. } = &self.options;
+        tls_config(ca_file.as_deref(), certificate.as_deref().zip(key.as_deref()))
     }
 }
 

@@ -27,8 +27,9 @@ impl Connection {
     pub(super) async fn open(broker: &Arc<Broker>, name: &ProcessName) -> Result<Self, String> {
         let failed = |error: &dyn Display| format!("cannot connect to {broker}: {error}");
         let shared = broker.clone();
-        let options = spawn_blocking(move || shared.connect_options()).await;
-        let options = options.map_err(|error| failed(&error))??;
+        let read = spawn_blocking(move || (shared.connect_options(), shared.tls_config())).await;
+        let (options, tls) = read.map_err(|error| failed(&error))?;
+        let options = options?.tls_client_config(tls.map_err(|error| failed(&error))?);
         let (report, fault) = watch::channel(None);
         let on_event = move |event| {
             let why = match event {

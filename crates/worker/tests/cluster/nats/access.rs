@@ -3,6 +3,7 @@
 use std::fs;
 
 use async_nats::ConnectOptions;
+use quorate_http::internal::tls_config;
 use quorate_node::config::ReservedPort;
 use serde_json::json;
 
@@ -53,9 +54,8 @@ async fn mutual_tls_a_token_and_a_list_with_a_dead_server() {
         format!("cert_file: {certificate:?}, key_file: {key:?}, ca_file: {ca:?}, verify: true");
     let config = format!("tls {{ {tls} }}\nauthorization {{ token: \"a/secret\" }}");
     let Some(mut server) = Server::stopped(&config) else { return rig.cluster.end().await };
-    server.options = ConnectOptions::with_token("a/secret".into())
-        .add_root_certificates(ca.clone())
-        .add_client_certificate(certificate.clone(), key.clone());
+    let config = tls_config(Some(&ca), Some((&certificate, &key))).unwrap();
+    server.options = ConnectOptions::with_token("a/secret".into()).tls_client_config(config);
     server.start().await;
     for stream in ["IN", "OUT"] {
         server.create(stream, json!({})).await;
