@@ -19,6 +19,7 @@ pub use crate::{
         submit, submit_once,
     },
     left_behind::state_warnings,
+    mirror::{Mirror, Records, Update},
 };
 
 /// Serves gRPC calls without a connection.

@@ -36,6 +36,7 @@ mod exactly_once;
 pub mod internal;
 mod left_behind;
 pub mod locks;
+mod mirror;
 pub mod network;
 pub mod network_file;
 pub mod ownership;

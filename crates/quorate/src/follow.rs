@@ -7,7 +7,7 @@ use quorate_core::{Filter, Kind, Record, text_file};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use crate::{Client, Error, background::LogLimit, mirror::Mirror};
+use crate::{Client, Error, background::LogLimit, mirror::LiveMirror};
 
 /// The latest valid value of a key. Cheap to clone. See [`Client::follow`].
 #[derive(Debug)]
@@ -33,8 +33,8 @@ impl Client {
         let filter = Filter { kinds: vec![Kind::Entry], key_prefix, ..Filter::default() };
         // A snapshot is no older than what the client has seen, so this makes it linearizable.
         self.get(key).await?;
-        let mirror = Mirror::open(&self.raw, filter).await?;
-        let first = decode(key, mirror.records().get(&key.into_key()))?;
+        let mirror = LiveMirror::open(&self.raw, filter).await?;
+        let first = decode(key, mirror.get(&key.into_key()))?;
         let (values, value) = watch::channel(Arc::new(first));
         let (problems, problem) = watch::channel(None);
         self.background.follow(update(key.to_owned(), mirror, values, problems));
@@ -79,7 +79,7 @@ impl<T> Clone for Followed<T> {
 /// Keeps the value current until the last handle is dropped.
 async fn update<T: DeserializeOwned>(
     name: String,
-    mut mirror: Mirror,
+    mut mirror: LiveMirror,
     values: watch::Sender<Arc<T>>,
     problems: watch::Sender<Option<String>>,
 ) {
@@ -91,7 +91,7 @@ async fn update<T: DeserializeOwned>(
         };
         match changed {
             Ok(changed) if changed.iter().any(|(changed, _)| *changed == key) => {
-                let decoded = decode(&name, mirror.records().get(&key));
+                let decoded = decode(&name, mirror.get(&key));
                 invalid = decoded.as_ref().err().map(ToString::to_string);
                 problems.send_replace(invalid.clone());
                 match decoded {

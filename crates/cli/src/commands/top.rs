@@ -7,7 +7,10 @@ use std::{
 };
 
 use anyhow::Result;
-use quorate_client::{Client, Error, Start, WatchEvent, WatchOptions, internal::deployment_status};
+use quorate_client::{
+    Client, Error, Start, WatchOptions,
+    internal::{Mirror, Update, deployment_status},
+};
 use quorate_core::{
     Filter, Kind, Name,
     internal::deployment::{pause_key, pending_key},
@@ -15,7 +18,7 @@ use quorate_core::{
 use quorate_worker::internal::{Overflow, reported_lag, reported_problems};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Context, follow::Records};
+use super::Context;
 use crate::{
     output::{
         busiest::{BusyRow, add_lag, add_problems, busiest},
@@ -88,7 +91,7 @@ async fn show(context: &Context, name: &Name, follows: bool) -> Result<()> {
         give_up_after: Some(context.global.timeout()),
         ..WatchOptions::default()
     });
-    let (mut records, mut is_whole) = (Records::new(), false);
+    let mut mirror = Mirror::default();
     let mut redraw_at: Option<Instant> = None;
     loop {
         let next = match redraw_at {
@@ -96,31 +99,15 @@ async fn show(context: &Context, name: &Name, follows: bool) -> Result<()> {
             None => Some(watch.next().await),
         };
         match next.transpose().map_err(|error| context.explain(&error))? {
-            Some(WatchEvent::Snapshot { records: found, .. }) => records.extend(found),
-            Some(WatchEvent::Changes { changes, .. }) => {
-                for change in changes {
-                    match change.current {
-                        Some(record) => drop(records.insert(change.key, record)),
-                        None => drop(records.remove(&change.key)),
-                    }
+            Some(event) => match mirror.apply(event, |_, _, _| {}) {
+                Some(Update::Snapshot) => redraw_at = Some(Instant::now()),
+                Some(Update::Changes) => {
+                    redraw_at.get_or_insert_with(|| Instant::now() + REDRAW_EVERY);
                 }
-                redraw_at.get_or_insert_with(|| Instant::now() + REDRAW_EVERY);
-            }
-            Some(WatchEvent::Resync { .. }) => {
-                records.clear();
-                is_whole = false;
-            }
-            Some(WatchEvent::SnapshotEnd { .. }) => {
-                is_whole = true;
-                redraw_at = Some(Instant::now());
-            }
-            Some(WatchEvent::Progress { .. }) => {}
+                None => {}
+            },
             None => {
-                redraw_at = None;
-                if !is_whole {
-                    continue;
-                }
-                let mut rows = busiest(name, &records);
+                let mut rows = busiest(name, mirror.records());
                 let problems = annotate(&client, name, &mut rows).await;
                 let problems =
                     problems.unwrap_or_else(|error| format!("\n! cannot read problems: {error}\n"));

@@ -10,16 +10,13 @@
 //! Invariants: a partition's epoch is monotonic. Nothing restarts in a released epoch, even if the
 //! change stream lags behind the release. The end of one epoch is reported before the next begins.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
-use quorate_core::{Epoch, Key, Name, Partition, PartitionId, PartitionState, Record};
+use quorate_core::{Epoch, Key, Name, Owner, Partition, PartitionId, PartitionState, Record};
 use quorate_proto::convert::WatchEvent;
 
 use super::{OwnedPartition, OwnershipEvent};
-use crate::session::Lease;
+use crate::{mirror::Mirror, session::Lease};
 
 /// The partitions that a worker owns under one session.
 #[derive(Debug)]
@@ -27,8 +24,8 @@ pub(super) struct Holdings {
     worker: Name,
     lease: Arc<Lease>,
     partitions: BTreeMap<PartitionId, Holding>,
-    /// The partitions seen so far in the watch snapshot being received.
-    listed: BTreeSet<PartitionId>,
+    /// The records of the owned partitions.
+    mirror: Mirror,
 }
 
 #[derive(Debug)]
@@ -51,41 +48,24 @@ enum Phase {
 impl Holdings {
     /// Creates empty holdings for a new session.
     pub(super) fn new(worker: Name, lease: Arc<Lease>) -> Self {
-        Self { worker, lease, partitions: BTreeMap::new(), listed: BTreeSet::new() }
+        Self { worker, lease, partitions: BTreeMap::new(), mirror: Mirror::default() }
     }
 
     /// Applies a change stream event. Returns the resulting ownership events, in order.
     pub(super) fn take_in(&mut self, event: WatchEvent) -> Vec<OwnershipEvent> {
-        let mut told = Vec::new();
-        match event {
-            WatchEvent::Snapshot { records, .. } => {
-                for (key, record) in records {
-                    self.listed.extend(key.as_partition());
-                    self.record(&key, Some(&record.value), &mut told);
-                }
-            }
-            WatchEvent::Changes { changes, .. } => {
-                for change in changes {
-                    let current = change.current.as_ref().map(|record| &record.value);
-                    self.record(&change.key, current, &mut told);
-                }
-            }
-            WatchEvent::SnapshotEnd { .. } => {
-                let listed = std::mem::take(&mut self.listed);
-                let gone: Vec<_> =
-                    self.partitions.keys().filter(|id| !listed.contains(id)).cloned().collect();
-                gone.iter().for_each(|id| self.ended(id, &mut told));
-            }
-            WatchEvent::Resync { .. } => self.begin_again(),
-            WatchEvent::Progress { .. } => {}
-        }
+        let (mut mirror, mut told) = (std::mem::take(&mut self.mirror), Vec::new());
+        let (worker, session) = (self.worker.clone(), self.lease.id());
+        let is_own = |owner: &Owner| owner.worker == worker && owner.session == session;
+        let owns = |record: &Record| matches!(record, Record::Partition(it) if it.owner.as_ref().is_some_and(is_own));
+        mirror.apply_filtered(event, owns, |key, _, current| self.record(key, current, &mut told));
+        self.mirror = mirror;
         told
     }
 
     /// Prepares for a new watch snapshot. Partitions stay owned until the snapshot shows otherwise,
     /// since no other worker is granted them while the session is alive.
     pub(super) fn begin_again(&mut self) {
-        self.listed.clear();
+        self.mirror.reset_snapshot();
     }
 
     /// Records that the caller has stopped a partition. Returns true if a release must be sent to
@@ -117,24 +97,17 @@ impl Holdings {
         self.partitions.values().for_each(|holding| holding.partition.revoke());
     }
 
-    /// Applies a partition's current record. `None` means that the record is gone.
+    /// Applies a partition's current record. `None` means that the worker does not own it.
     fn record(&mut self, key: &Key, current: Option<&Record>, told: &mut Vec<OwnershipEvent>) {
         let Some(id) = key.as_partition() else { return };
         match current {
-            Some(Record::Partition(partition)) if self.owns(partition) => {
+            Some(Record::Partition(partition)) => {
                 if let Some(epoch) = partition.epoch {
                     self.owned(id, epoch, partition, told);
                 }
             }
             _ => self.ended(&id, told),
         }
-    }
-
-    fn owns(&self, partition: &Partition) -> bool {
-        partition
-            .owner
-            .as_ref()
-            .is_some_and(|owner| owner.worker == self.worker && owner.session == self.lease.id())
     }
 
     fn owned(

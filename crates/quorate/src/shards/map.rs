@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     background::LogLimit,
-    mirror::{Changed, Mirror},
+    mirror::{Changed, LiveMirror},
 };
 
 /// The shard map, which keeps the table's remote owners current. Dropping it stops the table.
@@ -19,8 +19,8 @@ pub(super) struct Map {
     definition: Definition,
     /// This process's worker, whose shards the owner task publishes instead.
     own: Option<Name>,
-    partitions: Mirror,
-    workers: Mirror,
+    partitions: LiveMirror,
+    workers: LiveMirror,
     table: Arc<Table>,
 }
 
@@ -36,8 +36,10 @@ impl Map {
             (Some(definition.name.clone()), definition.worker_prefix().into());
         let partitions = Filter { kinds: vec![Kind::Partition], network, ..Filter::default() };
         let workers = Filter { kinds: vec![Kind::Worker], key_prefix, ..Filter::default() };
-        let (partitions, workers) =
-            tokio::try_join!(Mirror::open(client, partitions), Mirror::open(client, workers))?;
+        let (partitions, workers) = tokio::try_join!(
+            LiveMirror::open(client, partitions),
+            LiveMirror::open(client, workers)
+        )?;
         let map = Self { definition, own, partitions, workers, table };
         map.publish_all();
         Ok(map)
@@ -71,12 +73,12 @@ impl Map {
                 numbers(&previous.processes).for_each(|number| self.table.set_remote(number, None));
             }
         }
-        let current = changed.iter().filter_map(|(key, _)| self.partitions.records().get(key));
+        let current = changed.iter().filter_map(|(key, _)| self.partitions.get(key));
         current.for_each(|record| self.publish(record));
     }
 
     fn publish_all(&self) {
-        self.partitions.records().values().for_each(|record| self.publish(record));
+        self.partitions.values().for_each(|record| self.publish(record));
     }
 
     fn publish(&self, record: &Record) {
@@ -94,7 +96,7 @@ impl Map {
         if partition.state != PartitionState::Assigned || Some(worker) == self.own.as_ref() {
             return None;
         }
-        match self.workers.records().get(&Key::worker(worker))? {
+        match self.workers.get(&Key::worker(worker))? {
             Record::Worker(worker) => Some(worker.address.as_str().into()),
             _ => None,
         }

@@ -17,7 +17,10 @@ use std::{
     sync::Arc,
 };
 
-use quorate_client::definition::{EdgeOptions, EdgeShare, NetworkOptions, options_key};
+use quorate_client::{
+    definition::{EdgeOptions, EdgeShare, NetworkOptions, options_key},
+    internal::Mirror,
+};
 use quorate_core::{
     Allocation, AllocationState, Connection, ConnectionId, ConnectionStatus, Epoch, Filter, Holder,
     Key, Kind, Name, Network, Partition, PartitionId, PartitionState, ProcessEdge, Record,
@@ -47,8 +50,8 @@ pub(crate) const PORT: &str = "out";
 pub(crate) struct Directory {
     networks: BTreeMap<Name, NetworkView>,
     workers: BTreeMap<Name, Arc<Worker>>,
-    /// The keys that each watch has reported.
-    feeds: BTreeMap<Feed, FeedKeys>,
+    /// The records that each watch has reported.
+    feeds: BTreeMap<Feed, Mirror>,
 }
 
 /// A watch that feeds the directory.
@@ -105,14 +108,6 @@ impl Feed {
     }
 }
 
-#[derive(Debug, Default)]
-struct FeedKeys {
-    /// The keys of the existing records.
-    known: BTreeSet<Key>,
-    /// The keys listed so far by the snapshot in progress.
-    listed: BTreeSet<Key>,
-}
-
 /// The cached records of one network.
 #[derive(Debug, Default)]
 struct NetworkView {
@@ -154,41 +149,9 @@ impl Directory {
             view.set_options(of_kind(Kind::Entry));
             return true;
         }
-        let mut keys = self.feeds.remove(feed).unwrap_or_default();
-        let is_complete = match event {
-            WatchEvent::Snapshot { records, .. } => {
-                for (key, record) in records {
-                    self.record(feed, &key, Some(&record.value));
-                    keys.listed.insert(key);
-                }
-                false
-            }
-            WatchEvent::SnapshotEnd { .. } => {
-                let listed = std::mem::take(&mut keys.listed);
-                for gone in keys.known.difference(&listed) {
-                    self.record(feed, gone, None);
-                }
-                keys.known = listed;
-                true
-            }
-            WatchEvent::Changes { changes, .. } => {
-                for change in changes {
-                    let current = change.current.as_ref().map(|record| &record.value);
-                    self.record(feed, &change.key, current);
-                    match current {
-                        Some(_) => keys.known.insert(change.key),
-                        None => keys.known.remove(&change.key),
-                    };
-                }
-                true
-            }
-            WatchEvent::Resync { .. } => {
-                keys.listed.clear();
-                false
-            }
-            WatchEvent::Progress { .. } => false,
-        };
-        self.feeds.insert(feed.clone(), keys);
+        let mut mirror = self.feeds.remove(feed).unwrap_or_default();
+        let is_complete = mirror.apply(event, |key, _, new| self.record(feed, key, new)).is_some();
+        self.feeds.insert(feed.clone(), mirror);
         if let Feed::Grants { network, pool } = feed
             && is_complete
         {

@@ -14,14 +14,14 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use quorate_client::{Start, WatchEvent, WatchOptions};
-use quorate_core::{Filter, Key, Record, Versioned};
+use quorate_client::{
+    Start, WatchEvent, WatchOptions,
+    internal::{Mirror, Records},
+};
+use quorate_core::{Filter, Key, Record};
 use serde::Serialize;
 
 pub(super) use self::rows::{
@@ -35,9 +35,6 @@ use crate::{
     },
     signals::until_stopped,
 };
-
-/// The local copy of the records from which rows are derived.
-pub(super) type Records = BTreeMap<Key, Arc<Versioned<Record>>>;
 
 /// A list whose rows are derived from records.
 pub(super) trait RecordList {
@@ -68,7 +65,7 @@ pub(super) trait RecordList {
 /// A watched list, with the rows as last printed.
 struct ShownList<L: RecordList> {
     list: L,
-    records: Records,
+    mirror: Mirror,
     shown: BTreeMap<L::Id, L::Row>,
     touched: BTreeSet<L::Id>,
 }
@@ -76,23 +73,13 @@ struct ShownList<L: RecordList> {
 impl<L: RecordList> ShownList<L> {
     fn new(list: L) -> Self {
         let touched = list.always().into_iter().collect();
-        Self { list, records: BTreeMap::new(), shown: BTreeMap::new(), touched }
+        Self { list, mirror: Mirror::default(), shown: BTreeMap::new(), touched }
     }
 
-    fn change(&mut self, key: &Key, after: Option<Arc<Versioned<Record>>>) {
-        let before = match after.clone() {
-            Some(after) => self.records.insert(key.clone(), after),
-            None => self.records.remove(key),
-        };
-        let before = before.as_ref().map(|record| &record.value);
-        let touched = self.list.change(key, before, after.as_ref().map(|record| &record.value));
-        self.touched.extend(touched);
-    }
-
-    /// Discards all records before a new snapshot, and marks their rows as affected.
-    fn forget(&mut self) {
-        let keys: Vec<Key> = self.records.keys().cloned().collect();
-        keys.iter().for_each(|key| self.change(key, None));
+    /// Applies a watch event. Returns true if it completes an update.
+    fn apply(&mut self, event: WatchEvent) -> bool {
+        let Self { list, mirror, touched, .. } = self;
+        mirror.apply(event, |key, old, new| touched.extend(list.change(key, old, new))).is_some()
     }
 
     /// Returns the rows that differ from what was printed, and records them as printed.
@@ -102,7 +89,7 @@ impl<L: RecordList> ShownList<L> {
     {
         let mut differing = Vec::new();
         for id in std::mem::take(&mut self.touched) {
-            let now = self.list.row(&id, &self.records);
+            let now = self.list.row(&id, self.mirror.records());
             match (self.shown.remove(&id), now) {
                 (Some(before), Some(now)) => {
                     if before != now {
@@ -146,26 +133,10 @@ where
     });
     let mut followed = ShownList::new(list);
     let mut output: Option<Shown> = None;
-    // While a snapshot is incomplete, the rows do not correspond to any revision.
-    let mut whole = false;
     loop {
         let event = watch.next().await.map_err(|error| context.explain(&error))?;
         let revision = event.revision();
-        match event {
-            WatchEvent::Snapshot { records, .. } => {
-                records.into_iter().for_each(|(key, record)| followed.change(&key, Some(record)));
-            }
-            WatchEvent::Changes { changes, .. } => {
-                changes.into_iter().for_each(|it| followed.change(&it.key, it.current));
-            }
-            WatchEvent::Resync { .. } => {
-                followed.forget();
-                whole = false;
-            }
-            WatchEvent::SnapshotEnd { .. } => whole = true,
-            WatchEvent::Progress { .. } => continue,
-        }
-        if !whole {
+        if !followed.apply(event) {
             continue;
         }
         let rows = followed.differing();

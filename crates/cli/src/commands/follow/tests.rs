@@ -1,8 +1,11 @@
 //! What is shown adds up to the list.
 
+use std::sync::Arc;
+
+use quorate_client::WatchedChange;
 use quorate_core::{
     Entry, Load, LoadId, Name, Owner, Partition, PartitionId, PartitionState, Resources, Revision,
-    SessionId, Worker, WorkerState,
+    SessionId, Versioned, Worker, WorkerState,
 };
 
 use super::*;
@@ -11,10 +14,25 @@ fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
+fn versioned(value: Record) -> Arc<Versioned<Record>> {
+    Arc::new(Versioned { created: Revision(1), modified: Revision(1), version: 1, value })
+}
+
+fn write<L: RecordList>(followed: &mut ShownList<L>, key: &Key, value: Option<Record>) {
+    let (key, current) = (key.clone(), value.map(versioned));
+    let changes = vec![WatchedChange { key, current, created: false, previous: None }];
+    let (revision, origin, time_ms) = (Revision(1), Default::default(), 0);
+    followed.apply(WatchEvent::Changes {
+        revision,
+        changes,
+        origin,
+        time_ms,
+        previous_left_out: false,
+    });
+}
+
 fn put<L: RecordList>(followed: &mut ShownList<L>, key: &Key, value: Record) {
-    let (created, modified, version) = (Revision(1), Revision(1), 1);
-    let record = Versioned { created, modified, version, value };
-    followed.change(key, Some(Arc::new(record)));
+    write(followed, key, Some(value));
 }
 
 fn shown<L: RecordList>(followed: &mut ShownList<L>) -> Vec<(Mark, Vec<String>)>
@@ -35,10 +53,10 @@ fn rows_come_change_and_go_and_stay_silent_when_they_are_the_same() {
     put(&mut followed, &key, Record::Entry("2".into()));
     let changed = shown(&mut followed);
     assert_eq!((changed[0].0, changed[0].1[4].as_str()), (Mark::Changed, "2"));
-    followed.change(&key, None);
+    write(&mut followed, &key, None);
     assert_eq!(shown(&mut followed)[0].0, Mark::Gone);
     put(&mut followed, &key, Record::Entry(Entry::from("3")));
-    followed.change(&key, None);
+    write(&mut followed, &key, None);
     assert_eq!(shown(&mut followed), [], "it was never seen");
 }
 
@@ -49,10 +67,10 @@ fn a_new_snapshot_shows_the_difference_only() {
         put(&mut followed, &Key::entry(key), Record::Entry("1".into()));
     }
     assert_eq!(shown(&mut followed).len(), 2);
-    followed.forget();
-    for key in ["b", "c"] {
-        put(&mut followed, &Key::entry(key), Record::Entry("1".into()));
-    }
+    let records = ["b", "c"].map(|key| (Key::entry(key), versioned(Record::Entry("1".into()))));
+    let revision = Revision(2);
+    assert!(!followed.apply(WatchEvent::Snapshot { revision, records: records.into() }));
+    assert!(followed.apply(WatchEvent::SnapshotEnd { revision }));
     let marks: Vec<_> =
         shown(&mut followed).into_iter().map(|(mark, row)| (mark, row[0].clone())).collect();
     assert_eq!(marks, [(Mark::Gone, "a".to_owned()), (Mark::New, "c".to_owned())]);

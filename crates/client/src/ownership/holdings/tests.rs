@@ -1,9 +1,9 @@
 //! One partition of a cluster, a change stream that is behind, and a worker that does as it is told.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use proptest::{collection::vec, prelude::*};
-use quorate_core::{Owner, PlacedProcess, Resources, RestoreEpoch, Revision, SessionId, Versioned};
+use quorate_core::{PlacedProcess, Resources, RestoreEpoch, Revision, SessionId, Versioned};
 use quorate_proto::convert::WatchedChange;
 
 use super::*;
