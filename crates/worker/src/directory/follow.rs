@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::{Client, Error, Start, WatchEvent, WatchOptions, definition::options_key};
-use quorate_core::{Filter, Key, Kind, Name};
+use quorate_core::{Filter, Key, Kind, Name, Revision};
 use tokio::{sync::mpsc, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -52,7 +52,11 @@ async fn forward(
     tell: &mpsc::Sender<WatchedNews>,
 ) -> Result<(), Error> {
     let mut watch = client.watch(from_snapshot(feed.filter()));
-    while tell.send((feed.clone(), watch.next().await?)).await.is_ok() {}
+    // The feed's previous watch may have ended in the middle of a snapshot.
+    let mut event = WatchEvent::Resync { revision: Revision(0) };
+    while tell.send((feed.clone(), event)).await.is_ok() {
+        event = watch.next().await?;
+    }
     Ok(())
 }
 
