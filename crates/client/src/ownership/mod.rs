@@ -93,6 +93,7 @@ use std::{fmt, time::Duration};
 use futures::future::BoxFuture;
 use quorate_core::{Epoch, Name, PartitionId};
 use quorate_proto::Reason;
+use tokio::time::{Instant, sleep_until};
 
 pub use self::{event::OwnershipEvent, partition::OwnedPartition};
 use self::{
@@ -132,28 +133,31 @@ impl Client {
     /// [`Ownership::release`] does this for a single worker.
     ///
     /// # Errors
-    /// Fails if the cluster rejects the release.
+    /// Fails if the cluster rejects the release, or with reason `WRONG_CLUSTER` if it was restored
+    /// or replaced.
     pub async fn release_for_certain(
         &self,
         partition: &PartitionId,
         epoch: Epoch,
     ) -> Result<(), Error> {
         loop {
+            let retry_at = Instant::now() + RETRY_AFTER;
             // Idempotent: the epoch identifies the ownership to end.
             match self.release_partition(partition, epoch).await {
                 Ok(_) => return Ok(()),
                 Err(error) if error.reason() == Some(Reason::StaleEpoch) => return Ok(()),
-                Err(error) if is_in_doubt(&error) => {}
+                Err(error) if is_in_doubt(&error) => sleep_until(retry_at).await,
                 Err(error) => return Err(error),
             }
         }
     }
 }
 
-/// Returns whether an idempotent call may be retried. It has used its full timeout, so no backoff
-/// is needed.
+/// Returns whether an idempotent call should be retried. Such an error can be immediate, so the
+/// caller must pace its retries. A response from another cluster is permanent.
 fn is_in_doubt(error: &Error) -> bool {
-    error.is_retryable() || error.kind() == ErrorKind::OutcomeUnknown
+    (error.is_retryable() || error.kind() == ErrorKind::OutcomeUnknown)
+        && error.reason() != Some(Reason::WrongCluster)
 }
 
 /// A worker and the partitions that it owns. Dropping it closes the session in the background,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::Name;
 use quorate_proto::Reason;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{incarnation::Incarnation, is_in_doubt};
 use crate::{
@@ -52,6 +52,7 @@ impl Registration {
             sleep(pause).await;
             let (give_up, mut told) = (Instant::now() + patience, false);
             loop {
+                let retry_at = Instant::now() + RETRY_AFTER;
                 // Idempotent for the same session.
                 let registered = client.register_worker(&worker, &session, profile.clone()).await;
                 let Err(error) = registered else { return Ok(()) };
@@ -63,7 +64,9 @@ impl Registration {
                         tracing::info!(%worker, "waiting for the lost session to expire");
                     }
                     sleep(RETRY_AFTER).await;
-                } else if !is_in_doubt(&error) {
+                } else if is_in_doubt(&error) {
+                    sleep_until(retry_at).await;
+                } else {
                     return Err(error);
                 }
             }

@@ -7,9 +7,9 @@ use quorate_client::{
     Client, ClientConfig, Error, Ownership, OwnershipEvent, Reason, SessionLoss, SessionOptions,
     WorkerProfile, session::Clock,
 };
-use quorate_core::Name;
+use quorate_core::{Epoch, Name, PartitionId, RestoreEpoch, Revision};
 use quorate_proto::{ErrorDetails, v1, v1::watch_request::Start as Sent};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use crate::{
@@ -224,6 +224,21 @@ async fn a_name_that_is_taken_is_an_error_and_the_next_call_tries_again() {
     let error = next(&mut ownership).await.unwrap_err();
     assert_eq!(error.reason(), Some(Reason::AlreadyExists));
     assert_eq!(told(&mut ownership, 1).await, ["registered 0.1"], "under the same session");
+}
+
+#[tokio::test]
+async fn a_release_pauses_between_retries_and_fails_on_another_cluster() {
+    let broken = || Step::Fail(Status::unavailable("broken off"));
+    let restored = Step::Answer(v1::ResponseHeader { restore_epoch: 1, ..header(6) });
+    let one = Coordinator::start([broken(), broken(), Step::Answer(header(5)), restored]).await;
+    let client = client(&[one.endpoint()]);
+    let id = PartitionId { network: Name::new("net").unwrap(), index: 0 };
+    let epoch = Epoch { restore: RestoreEpoch(0), revision: Revision(3) };
+    let started = Instant::now();
+    client.release_for_certain(&id, epoch).await.unwrap();
+    assert!(started.elapsed() >= Duration::from_millis(400));
+    let released = timeout(PATIENCE, client.release_for_certain(&id, epoch)).await.unwrap();
+    assert_eq!(released.unwrap_err().reason(), Some(Reason::WrongCluster));
 }
 
 /// A clock that the test can move on: the machine slept.
