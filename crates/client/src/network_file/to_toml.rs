@@ -1,6 +1,7 @@
 //! Serializes a network in Quorate's own TOML format.
 //!
-//! Invariant: the output parses back to the same spec. Defaults are omitted.
+//! Invariant: the output parses back to the same spec. Defaults are omitted. A process config
+//! that TOML cannot represent is written as a comment.
 
 use std::fmt::{self, Write as _};
 
@@ -20,6 +21,9 @@ pub fn to_toml(spec: &NetworkSpec) -> String {
 }
 
 /// Writes a network and its options in Quorate's own format.
+///
+/// TOML has no null and no integers above `i64::MAX`. A process config that contains one is written
+/// as JSON in a warning comment, so it is absent when the text is parsed again.
 #[must_use]
 pub fn definition_to_toml(definition: &NetworkDefinition) -> String {
     render(&definition.spec, &definition.options)
@@ -60,9 +64,19 @@ fn write_network(out: &mut String, spec: &NetworkSpec, options: &NetworkOptions)
 
 fn write_process_options(out: &mut String, options: &ProcessOptions) -> fmt::Result {
     let ProcessOptions { config, attempts, scale_target_ppm, timeout_ms, .. } = options;
-    // TOML has no null, so a config that came from a file never contains one.
-    if let Ok(config) = toml::Value::try_from(config.to_value()) {
-        writeln!(out, "config = {config}")?;
+    let config = config.to_value();
+    match toml::Value::try_from(&config) {
+        Ok(config) => writeln!(out, "config = {config}")?,
+        Err(_) if config.is_null() => {}
+        Err(_) => {
+            // JSON escapes every control character that a TOML comment forbids, except DEL.
+            let json = config.to_string().replace('\x7f', "\\u007f");
+            writeln!(
+                out,
+                "# WARNING: TOML cannot represent this config; applying this file removes it."
+            )?;
+            writeln!(out, "# config = {json}")?;
+        }
     }
     if let Some(timeout_ms) = timeout_ms {
         writeln!(out, "timeout_ms = {timeout_ms}")?;

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use proptest::prelude::*;
-use quorate_client::network_file::{Format, parse_with_options, to_toml, to_toml_with_options};
+use quorate_client::network_file::{
+    Format, definition_to_toml, parse_definition, parse_with_options, to_toml, to_toml_with_options,
+};
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, Parallelism, PartitionPolicy, Process, ProcessEdge,
     Resources,
@@ -158,6 +160,19 @@ to = \"b\"
 rate = 3
 "
     );
+}
+
+#[test]
+fn a_config_with_a_null_is_written_as_a_warning() {
+    let (text, path) =
+        ("[[processes]]\nid = 'a'\ncomponent = 'x'\nattempts = 7", Path::new("net.toml"));
+    let mut definition = parse_definition(text, Format::Toml, path).unwrap();
+    let without_config = definition.clone();
+    let options = definition.options.processes.values_mut().next().unwrap();
+    options.config = (&serde_json::json!({ "a": [null, "\n\x7f"] })).into();
+    let text = definition_to_toml(&definition);
+    assert!(text.contains("# WARNING") && text.contains(r#"# config = {"a":[null,"#), "{text}");
+    assert_eq!(parse_definition(&text, Format::Toml, path).unwrap(), without_config);
 }
 
 #[test]
