@@ -19,7 +19,7 @@ use tonic::{
 
 use crate::{internal::InProcess, token_file::TokenFile};
 
-/// The response to a request on either [`Carrier`].
+/// The response to a request on either [`Transport`].
 pub(crate) type ResponseFuture = Either<
     channel::ResponseFuture,
     BoxFuture<'static, Result<http::Response<Body>, transport::Error>>,
@@ -27,12 +27,12 @@ pub(crate) type ResponseFuture = Either<
 
 /// The transport to a coordinator: a network channel or an in-process service.
 #[derive(Clone)]
-pub(crate) enum Carrier {
+pub(crate) enum Transport {
     Network(Channel),
     InProcess(InProcess),
 }
 
-impl fmt::Debug for Carrier {
+impl fmt::Debug for Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Network(channel) => channel.fmt(f),
@@ -44,13 +44,13 @@ impl fmt::Debug for Carrier {
 /// A transport that sets the `Authorization` header of each request.
 #[derive(Debug, Clone)]
 pub(crate) struct AuthorizedChannel {
-    carrier: Carrier,
+    transport: Transport,
     token: Option<Arc<TokenFile>>,
 }
 
 impl AuthorizedChannel {
-    pub(crate) fn new(carrier: Carrier, token: Option<Arc<TokenFile>>) -> Self {
-        Self { carrier, token }
+    pub(crate) fn new(transport: Transport, token: Option<Arc<TokenFile>>) -> Self {
+        Self { transport, token }
     }
 
     /// Returns the current `Authorization` header value.
@@ -65,9 +65,9 @@ impl Service<http::Request<Body>> for AuthorizedChannel {
     type Future = ResponseFuture;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        match &mut self.carrier {
-            Carrier::Network(channel) => channel.poll_ready(context),
-            Carrier::InProcess(_) => Poll::Ready(Ok(())),
+        match &mut self.transport {
+            Transport::Network(channel) => channel.poll_ready(context),
+            Transport::InProcess(_) => Poll::Ready(Ok(())),
         }
     }
 
@@ -75,9 +75,9 @@ impl Service<http::Request<Body>> for AuthorizedChannel {
         if let Some(token) = self.token() {
             request.headers_mut().insert(AUTHORIZATION, token.as_ref().clone());
         }
-        match &mut self.carrier {
-            Carrier::Network(channel) => Either::Left(channel.call(request)),
-            Carrier::InProcess(service) => Either::Right(service(request).map(Ok).boxed()),
+        match &mut self.transport {
+            Transport::Network(channel) => Either::Left(channel.call(request)),
+            Transport::InProcess(service) => Either::Right(service(request).map(Ok).boxed()),
         }
     }
 }

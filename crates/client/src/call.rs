@@ -9,7 +9,7 @@
 //! ```
 //!
 //! An attempt that cannot be retried, or is long-running, gets the call's whole timeout. It is sent
-//! only to a coordinator known to be responsive (`answering`), because a frozen one would use up
+//! only to a coordinator known to be responsive (`probe`), because a frozen one would use up
 //! that timeout.
 //!
 //! Invariants: no call outlasts its deadline. A write is retried only if no earlier attempt can
@@ -17,8 +17,8 @@
 //! applied, no error reports the write as not applied, unless the cluster returned the outcome of
 //! that sequence number.
 
-mod answering;
 mod attempts;
+mod probe;
 
 use std::{
     future::{Future, IntoFuture},
@@ -170,7 +170,7 @@ macro_rules! rpc {
         }
     };
     ($safety:ident, $($procedure:tt)+) => {
-        crate::call::rpc!(@procedure $safety, alone, $($procedure)+);
+        crate::call::rpc!(@procedure $safety, unary, $($procedure)+);
     };
 }
 pub(crate) use rpc;

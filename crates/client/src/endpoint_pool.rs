@@ -3,7 +3,7 @@
 //! Connections are opened lazily and reopened when lost. A failed endpoint is avoided with
 //! exponential backoff. The endpoint that responded last is tried first.
 //!
-//! Invariant: an endpoint counts as responsive for [`ANSWERED_LATELY`] after a response.
+//! Invariant: an endpoint counts as responsive for [`RESPONSIVE_FOR`] after a response.
 
 use std::{
     sync::{
@@ -17,10 +17,10 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::time::Instant;
-use tonic::transport::Endpoint as Transport;
+use tonic::transport::Endpoint as TonicEndpoint;
 
 use crate::{
-    authorized::{AuthorizedChannel, Carrier},
+    authorized::{AuthorizedChannel, Transport},
     config::{Backoff, ClientConfig, Endpoint, FirstEndpoint},
     error::Error,
     internal::Embedding,
@@ -34,7 +34,7 @@ const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
 /// How long a response counts as evidence that an endpoint is alive.
-const ANSWERED_LATELY: Duration = Duration::from_secs(1);
+const RESPONSIVE_FOR: Duration = Duration::from_secs(1);
 
 /// An endpoint's index in its pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +77,7 @@ struct Member {
     turn: AtomicUsize,
     health: Mutex<Health>,
     /// Held while probing this endpoint.
-    asking: tokio::sync::Mutex<()>,
+    probe_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -166,8 +166,8 @@ impl EndpointPool {
     }
 
     /// Returns whether the endpoint responded recently enough to need no probe.
-    pub(crate) fn answered_lately(&self, index: EndpointIndex) -> bool {
-        self.answered_within(index, ANSWERED_LATELY)
+    pub(crate) fn responded_recently(&self, index: EndpointIndex) -> bool {
+        self.answered_within(index, RESPONSIVE_FOR)
     }
 
     /// Returns whether the endpoint responded within `age_max` and has not failed since.
@@ -183,8 +183,8 @@ impl EndpointPool {
     }
 
     /// Acquires the endpoint's probe lock, so that only one call probes it at a time.
-    pub(crate) async fn asking(&self, index: EndpointIndex) -> tokio::sync::MutexGuard<'_, ()> {
-        self.members[index.0].asking.lock().await
+    pub(crate) async fn probe_lock(&self, index: EndpointIndex) -> tokio::sync::MutexGuard<'_, ()> {
+        self.members[index.0].probe_lock.lock().await
     }
 
     /// Records that the endpoint is unreachable or cannot serve requests. Returns its backoff
@@ -217,7 +217,7 @@ impl Member {
         embedding: &Embedding,
     ) -> Result<Self, Error> {
         let endpoint = Endpoint::parse(text)?;
-        let transport = Transport::from_shared(format!("http://{endpoint}"))
+        let transport = TonicEndpoint::from_shared(format!("http://{endpoint}"))
             .map_err(|error| Error::invalid("endpoints", format!("{text:?}: {error}")))?
             .http2_keep_alive_interval(config.keep_alive_interval)
             .keep_alive_timeout(config.keep_alive_timeout)
@@ -237,8 +237,10 @@ impl Member {
             .map_err(|error| Error::invalid("security", error.to_string()))?;
         let channels = (0..config.connections_per_endpoint.get()).map(|_| {
             let carrier = match &embedding.in_process {
-                Some(service) => Carrier::InProcess(service.clone()),
-                None => Carrier::Network(transport.connect_with_connector_lazy(connector.clone())),
+                Some(service) => Transport::InProcess(service.clone()),
+                None => {
+                    Transport::Network(transport.connect_with_connector_lazy(connector.clone()))
+                }
             };
             let channel = AuthorizedChannel::new(carrier, security.token());
             let pipeline = Pipeline::new(channel.clone(), config.message_bytes_max, embedding);
@@ -250,7 +252,7 @@ impl Member {
             channels,
             turn: AtomicUsize::new(0),
             health: Mutex::default(),
-            asking: tokio::sync::Mutex::default(),
+            probe_lock: tokio::sync::Mutex::default(),
         })
     }
 }

@@ -45,7 +45,7 @@ pub(crate) enum Effect {
 
 /// A problem with a write's session or sequence number, as opposed to its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CallTrouble {
+pub(crate) enum DedupError {
     /// The sequence number's session has ended.
     SessionEnded,
     /// The session has too many writes in flight.
@@ -128,20 +128,20 @@ impl Error {
     }
 
     /// Returns the problem with the write's session or sequence number, if that caused the error.
-    pub(crate) fn call_trouble(&self) -> Option<CallTrouble> {
+    pub(crate) fn dedup_error(&self) -> Option<DedupError> {
         let of_call = self.field().starts_with("call.") || self.field().starts_with("context.");
         match self.reason()? {
-            Reason::SessionExpired if of_call => Some(CallTrouble::SessionEnded),
-            Reason::LimitExceeded if of_call => Some(CallTrouble::WindowFull),
-            Reason::SerialTooOld => Some(CallTrouble::WrongSerial),
-            _ if of_call => Some(CallTrouble::WrongSerial),
+            Reason::SessionExpired if of_call => Some(DedupError::SessionEnded),
+            Reason::LimitExceeded if of_call => Some(DedupError::WindowFull),
+            Reason::SerialTooOld => Some(DedupError::WrongSerial),
+            _ if of_call => Some(DedupError::WrongSerial),
             _ => None,
         }
     }
 
     /// Returns whether the state machine's apply step rejected the write, which makes this the
     /// recorded outcome of its sequence number.
-    pub(crate) fn is_of_apply(&self) -> bool {
+    pub(crate) fn is_state_machine_rejection(&self) -> bool {
         let rejected = matches!(self.kind(), ErrorKind::Rejected | ErrorKind::NotFound);
         rejected
             && self.reason().is_some_and(|reason| {
@@ -166,7 +166,7 @@ impl Error {
     }
 
     /// The deadline passed before anything was sent, or between attempts.
-    pub(crate) fn no_time(message: impl Into<String>) -> Self {
+    pub(crate) fn deadline_exceeded(message: impl Into<String>) -> Self {
         let details = ErrorDetails { reason: None, ..ErrorDetails::new(Reason::NoQuorum, message) };
         Self::of(ErrorKind::Unavailable, details.with_code(Code::DeadlineExceeded))
     }
@@ -174,20 +174,20 @@ impl Error {
     /// The deadline passed while an attempt was in flight.
     pub(crate) fn timed_out(effect: Effect, after: Duration) -> Self {
         let message = format!("no response within {after:.1?}");
-        let error = Self::no_time(message);
+        let error = Self::deadline_exceeded(message);
         if effect == Effect::Write { error.into_unknown() } else { error }
     }
 
     /// Returns whether `other`, from another attempt of the same call, is more informative. A
     /// coordinator's error response ranks above a connection failure, which ranks above a timeout.
-    pub(crate) fn tells_less_than(&self, other: &Self) -> bool {
-        let telling = |error: &Self| match error {
+    pub(crate) fn is_less_informative_than(&self, other: &Self) -> bool {
+        let rank = |error: &Self| match error {
             _ if error.is_cut_short() => 0,
             _ if !error.0.connected => 1,
             _ if error.reason().is_none() => 2,
             _ => 3,
         };
-        telling(self) < telling(other)
+        rank(self) < rank(other)
     }
 
     /// Returns whether this is a bare timeout of a request that was certainly not applied.
@@ -243,7 +243,7 @@ impl Error {
             (_, Some(Reason::LimitExceeded)) if details.code == Code::ResourceExhausted => {
                 ErrorKind::Unavailable
             }
-            (_, None) if passes(details.code) => ErrorKind::Unavailable,
+            (_, None) if is_transient(details.code) => ErrorKind::Unavailable,
             _ => ErrorKind::Rejected,
         };
         Self::of(kind, details)
@@ -301,7 +301,7 @@ impl Error {
 }
 
 /// Returns whether `code` indicates a transient condition.
-fn passes(code: Code) -> bool {
+fn is_transient(code: Code) -> bool {
     matches!(
         code,
         Code::Unavailable

@@ -25,7 +25,7 @@ use http::HeaderValue;
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_proto::v1::{
-    self, pipelined_answer::Answer, pipelined_call::Request as Asked,
+    self, pipelined_answer::Answer, pipelined_call::Request as AnyRequest,
     store_service_client::StoreServiceClient,
 };
 use tokio::{
@@ -53,13 +53,13 @@ pub(crate) trait Pipelined: Message + Sized + Send + 'static {
     type Answer: Send + 'static;
 
     /// Wraps the request for the stream.
-    fn ask(self) -> Asked;
+    fn wrap(self) -> AnyRequest;
 
     /// Unwraps a request. Returns `None` if it has another type.
-    fn unasked(asked: Asked) -> Option<Self>;
+    fn unwrap_request(wrapped: AnyRequest) -> Option<Self>;
 
     /// Unwraps a response. Returns `None` if it has another type.
-    fn answered(answer: Answer) -> Option<Self::Answer>;
+    fn unwrap_response(answer: Answer) -> Option<Self::Answer>;
 }
 
 macro_rules! pipelined {
@@ -67,18 +67,18 @@ macro_rules! pipelined {
         impl Pipelined for v1::$request {
             type Answer = v1::$answer;
 
-            fn ask(self) -> Asked {
-                Asked::$name(self)
+            fn wrap(self) -> AnyRequest {
+                AnyRequest::$name(self)
             }
 
-            fn unasked(asked: Asked) -> Option<Self> {
-                match asked {
-                    Asked::$name(request) => Some(request),
+            fn unwrap_request(wrapped: AnyRequest) -> Option<Self> {
+                match wrapped {
+                    AnyRequest::$name(request) => Some(request),
                     _ => None,
                 }
             }
 
-            fn answered(answer: Answer) -> Option<v1::$answer> {
+            fn unwrap_response(answer: Answer) -> Option<v1::$answer> {
                 match answer {
                     Answer::$name(answer) => Some(answer),
                     _ => None,
@@ -100,31 +100,31 @@ pub(crate) struct Pipeline {
     channel: AuthorizedChannel,
     message_bytes_max: usize,
     /// Set once the coordinator is known not to support pipelining.
-    is_unknown: AtomicBool,
+    is_unsupported: AtomicBool,
     /// The runtime for the stream's task. `None` uses the first caller's runtime.
     runtime: Option<Handle>,
     /// The stream's input queue, and the token that the stream was opened with.
     queue: Mutex<Option<Queue>>,
 }
 
-type Queue = (mpsc::Sender<Waiting>, Option<Arc<HeaderValue>>);
+type Queue = (mpsc::Sender<QueuedCall>, Option<Arc<HeaderValue>>);
 
 /// A queued call.
 #[derive(Debug)]
-struct Waiting {
-    asked: Asked,
+struct QueuedCall {
+    wrapped: AnyRequest,
     timeout_ms: u32,
     mark: SentMark,
-    answer: oneshot::Sender<Told>,
+    answer: oneshot::Sender<CallResult>,
 }
 
 /// The result delivered to a caller.
 #[derive(Debug)]
-enum Told {
+enum CallResult {
     Answer(Box<Answer>),
     Failure(Status),
     /// The coordinator does not support pipelining: send the request as a unary RPC.
-    Alone(Asked),
+    Unsupported(AnyRequest),
 }
 
 impl Pipeline {
@@ -133,9 +133,9 @@ impl Pipeline {
         message_bytes_max: usize,
         embedding: &Embedding,
     ) -> Self {
-        let is_unknown = AtomicBool::new(false);
+        let is_unsupported = AtomicBool::new(false);
         let (queue, runtime) = (Mutex::default(), embedding.runtime.clone());
-        Self { channel, message_bytes_max, is_unknown, queue, runtime }
+        Self { channel, message_bytes_max, is_unsupported, queue, runtime }
     }
 
     /// Sends a request on the stream and waits for its response.
@@ -148,31 +148,32 @@ impl Pipeline {
         timeout: Duration,
         mark: SentMark,
     ) -> Result<Result<M::Answer, Status>, M> {
-        if self.is_unknown.load(Ordering::Relaxed) || request.encoded_len() > REQUEST_BYTES_MAX {
+        if self.is_unsupported.load(Ordering::Relaxed) || request.encoded_len() > REQUEST_BYTES_MAX
+        {
             return Err(request);
         }
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
-        let (answer, told) = oneshot::channel();
-        let waiting = Waiting { asked: request.ask(), timeout_ms, mark, answer };
-        if let Err(SendError(Waiting { asked, .. })) = self.queue().send(waiting).await {
+        let (answer, result) = oneshot::channel();
+        let waiting = QueuedCall { wrapped: request.wrap(), timeout_ms, mark, answer };
+        if let Err(SendError(QueuedCall { wrapped, .. })) = self.queue().send(waiting).await {
             // The stream or its runtime has ended. A unary RPC will surface the cause.
-            return M::unasked(asked).map_or_else(|| Ok(Err(broken())), Err);
+            return M::unwrap_request(wrapped).map_or_else(|| Ok(Err(broken())), Err);
         }
         let wrong =
             || Status::internal("the coordinator's response is for a different kind of call");
-        match told.await {
-            Ok(Told::Answer(answer)) => Ok(M::answered(*answer).ok_or_else(wrong)),
-            Ok(Told::Failure(status)) => Ok(Err(status)),
-            Ok(Told::Alone(asked)) => {
-                self.is_unknown.store(true, Ordering::Relaxed);
-                M::unasked(asked).map_or_else(|| Ok(Err(wrong())), Err)
+        match result.await {
+            Ok(CallResult::Answer(answer)) => Ok(M::unwrap_response(*answer).ok_or_else(wrong)),
+            Ok(CallResult::Failure(status)) => Ok(Err(status)),
+            Ok(CallResult::Unsupported(wrapped)) => {
+                self.is_unsupported.store(true, Ordering::Relaxed);
+                M::unwrap_request(wrapped).map_or_else(|| Ok(Err(wrong())), Err)
             }
             Err(_) => Ok(Err(broken())),
         }
     }
 
     /// Returns the stream's input queue, opening the stream if necessary.
-    fn queue(&self) -> mpsc::Sender<Waiting> {
+    fn queue(&self) -> mpsc::Sender<QueuedCall> {
         let (mut queue, token) = (self.queue.lock(), self.channel.token());
         match &*queue {
             // A stream is authenticated by the token it was opened with, so a new token needs a new
@@ -196,27 +197,27 @@ fn broken() -> Status {
 /// Opens the stream and drives it until it ends or all senders are dropped.
 async fn run(
     mut client: StoreServiceClient<AuthorizedChannel>,
-    mut waiting: mpsc::Receiver<Waiting>,
+    mut waiting: mpsc::Receiver<QueuedCall>,
 ) {
     let (requests, outgoing) = mpsc::channel(1);
     let failure = match client.pipeline(ReceiverStream::new(outgoing)).await {
         Ok(answers) => {
-            let mut sent = Sent::default();
-            let failure = pump(requests, answers.into_inner(), &mut waiting, &mut sent).await;
-            for answer in sent.answers.into_values() {
-                drop(answer.send(Told::Failure(failure.clone())));
+            let mut in_flight = InFlight::default();
+            let failure = pump(requests, answers.into_inner(), &mut waiting, &mut in_flight).await;
+            for answer in in_flight.answers.into_values() {
+                drop(answer.send(CallResult::Failure(failure.clone())));
             }
             failure
         }
         Err(status) => status,
     };
     waiting.close();
-    while let Some(Waiting { asked, answer, .. }) = waiting.recv().await {
-        let told = match failure.code() {
-            Code::Unimplemented => Told::Alone(asked),
-            _ => Told::Failure(failure.clone()),
+    while let Some(QueuedCall { wrapped, answer, .. }) = waiting.recv().await {
+        let result = match failure.code() {
+            Code::Unimplemented => CallResult::Unsupported(wrapped),
+            _ => CallResult::Failure(failure.clone()),
         };
-        drop(answer.send(told));
+        drop(answer.send(result));
     }
 }
 
@@ -224,17 +225,17 @@ async fn run(
 async fn pump(
     requests: mpsc::Sender<v1::PipelineRequest>,
     mut responses: tonic::Streaming<v1::PipelineResponse>,
-    waiting: &mut mpsc::Receiver<Waiting>,
-    sent: &mut Sent,
+    waiting: &mut mpsc::Receiver<QueuedCall>,
+    in_flight: &mut InFlight,
 ) -> Status {
     let mut requests = Some(requests);
-    let mut first: Option<Waiting> = None;
+    let mut first: Option<QueuedCall> = None;
     loop {
         tokio::select! {
             biased;
             response = responses.next() => match response {
                 Some(Ok(response)) => {
-                    response.answers.into_iter().for_each(|answer| sent.tell(answer));
+                    response.answers.into_iter().for_each(|answer| in_flight.complete(answer));
                     if response.ending {
                         requests = None;
                         // New calls go elsewhere instead of waiting for the calls in flight here.
@@ -244,9 +245,9 @@ async fn pump(
                 Some(Err(status)) => return status,
                 None => return broken(),
             },
-            permit = room(requests.clone()), if first.is_some() => {
+            permit = reserve(requests.clone()), if first.is_some() => {
                 let (Some(permit), Some(first)) = (permit, first.take()) else { return broken() };
-                permit.send(sent.message(first, waiting));
+                permit.send(in_flight.message(first, waiting));
             }
             next = waiting.recv(), if requests.is_some() && first.is_none() => match next {
                 Some(next) => first = Some(next),
@@ -255,16 +256,16 @@ async fn pump(
         }
         if requests.is_none() {
             while let Some(unsent) = first.take().or_else(|| waiting.try_recv().ok()) {
-                drop(unsent.answer.send(Told::Failure(broken())));
+                drop(unsent.answer.send(CallResult::Failure(broken())));
             }
-            if sent.answers.is_empty() {
+            if in_flight.answers.is_empty() {
                 return broken();
             }
         }
     }
 }
 
-async fn room(
+async fn reserve(
     requests: Option<mpsc::Sender<v1::PipelineRequest>>,
 ) -> Option<mpsc::OwnedPermit<v1::PipelineRequest>> {
     requests?.reserve_owned().await.ok()
@@ -272,25 +273,25 @@ async fn room(
 
 /// The calls in flight, by id.
 #[derive(Debug, Default)]
-struct Sent {
-    answers: BTreeMap<u64, oneshot::Sender<Told>>,
+struct InFlight {
+    answers: BTreeMap<u64, oneshot::Sender<CallResult>>,
     last_id: u64,
 }
 
-impl Sent {
+impl InFlight {
     /// Builds the next message from `first` and any other queued calls.
     fn message(
         &mut self,
-        first: Waiting,
-        waiting: &mut mpsc::Receiver<Waiting>,
+        first: QueuedCall,
+        waiting: &mut mpsc::Receiver<QueuedCall>,
     ) -> v1::PipelineRequest {
         let (mut next, mut bytes, mut calls) = (Some(first), 0, Vec::new());
-        while let Some(Waiting { asked, timeout_ms, mark, answer }) = next {
+        while let Some(QueuedCall { wrapped, timeout_ms, mark, answer }) = next {
             if !answer.is_closed() {
                 self.last_id += 1;
                 self.answers.insert(self.last_id, answer);
                 mark.set();
-                let request = Some(asked);
+                let request = Some(wrapped);
                 let call = v1::PipelinedCall { id: self.last_id, timeout_ms, request };
                 bytes += call.encoded_len();
                 calls.push(call);
@@ -300,17 +301,17 @@ impl Sent {
         v1::PipelineRequest { calls }
     }
 
-    fn tell(&mut self, answer: v1::PipelinedAnswer) {
+    fn complete(&mut self, answer: v1::PipelinedAnswer) {
         // A response that no caller waits for is dropped.
         let Some(caller) = self.answers.remove(&answer.id) else { return };
-        let told = match answer.answer {
+        let result = match answer.answer {
             Some(Answer::Failure(failure)) => {
                 let (code, message) = (Code::from_i32(failure.code), failure.message);
-                Told::Failure(Status::with_details(code, message, failure.details))
+                CallResult::Failure(Status::with_details(code, message, failure.details))
             }
-            Some(answer) => Told::Answer(Box::new(answer)),
-            None => Told::Failure(Status::internal("the coordinator's response is empty")),
+            Some(answer) => CallResult::Answer(Box::new(answer)),
+            None => CallResult::Failure(Status::internal("the coordinator's response is empty")),
         };
-        drop(caller.send(told));
+        drop(caller.send(result));
     }
 }

@@ -62,7 +62,7 @@ impl MarkingChannel {
     ///
     /// # Errors
     /// Always returns the request, to be sent as a unary RPC.
-    pub(crate) async fn alone<M, A>(
+    pub(crate) async fn unary<M, A>(
         &self,
         request: tonic::Request<M>,
     ) -> Result<Result<tonic::Response<A>, Status>, tonic::Request<M>> {

@@ -84,7 +84,7 @@ impl SnapshotDownload {
         let message = match timeout(SILENCE_MAX, self.messages.message()).await {
             Err(_) => return Err(Error::timed_out(Effect::None, SILENCE_MAX)),
             Ok(Err(status)) => return Err(Error::from_status(&status, Effect::None)),
-            Ok(Ok(None)) => return Err(Error::no_time("the backup is truncated")),
+            Ok(Ok(None)) => return Err(Error::deadline_exceeded("the backup is truncated")),
             Ok(Ok(Some(message))) => message,
         };
         self.complete = message.last;

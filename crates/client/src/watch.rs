@@ -154,7 +154,7 @@ impl Watch {
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
         loop {
             if let Some(Step { event, token }) = self.ready.pop_front() {
-                self.stand_at(token);
+                self.advance_to(token);
                 return Ok(event);
             }
             if let Some(error) = &self.ended {
@@ -207,11 +207,13 @@ impl Watch {
         let message = match timeout(silence, connection.messages.message()).await {
             Err(_) => return Err(Error::timed_out(Effect::None, silence)),
             Ok(Err(status)) => return Err(Error::from_status(&status, Effect::None)),
-            Ok(Ok(None)) => return Err(Error::no_time("the coordinator ended the stream")),
+            Ok(Ok(None)) => {
+                return Err(Error::deadline_exceeded("the coordinator ended the stream"));
+            }
             Ok(Ok(Some(message))) => message,
         };
         let index = connection.index;
-        self.take_in(message)?;
+        self.process(message)?;
         self.client.pool().succeeded(index);
         self.attempts = Attempts::new();
         Ok(())
@@ -265,7 +267,7 @@ impl Watch {
         }
     }
 
-    fn take_in(&mut self, message: decoded::Response) -> Result<(), Error> {
+    fn process(&mut self, message: decoded::Response) -> Result<(), Error> {
         let unreadable = |error: ConvertError| Error::unreadable(Effect::None, &error);
         let header = Header::of(message.header).map_err(unreadable)?;
         let wrong = |message| Error::wrong_cluster(Effect::None, message);
@@ -275,16 +277,16 @@ impl Watch {
         let events = events.collect::<Result<_, _>>().map_err(unreadable)?;
         let resume = message.resume.map(|token| Revision(token.revision));
         let identity = Identity { cluster_id, restore_epoch };
-        let steps = self.cursor.take_in(identity, events, resume).map_err(unreadable)?;
+        let steps = self.cursor.process(identity, events, resume).map_err(unreadable)?;
         if steps.is_empty() && self.ready.is_empty() {
-            self.stand_at(self.cursor.token());
+            self.advance_to(self.cursor.token());
         }
         self.ready.extend(steps);
         Ok(())
     }
 
     /// Records that the caller has received everything up to `token`.
-    fn stand_at(&mut self, token: Option<ResumeToken>) {
+    fn advance_to(&mut self, token: Option<ResumeToken>) {
         self.delivered = token;
         if let Some(token) = token {
             // A notification costs as much as decoding an event, even if nobody is waiting.
@@ -375,6 +377,8 @@ impl Position {
     /// Fails if the watch is dropped first.
     pub async fn wait_for(&mut self, revision: Revision) -> Result<Revision, Error> {
         let passed = self.0.wait_for(|position| *position >= revision).await;
-        passed.map(|position| *position).map_err(|_| Error::no_time("the watch has ended"))
+        passed
+            .map(|position| *position)
+            .map_err(|_| Error::deadline_exceeded("the watch has ended"))
     }
 }

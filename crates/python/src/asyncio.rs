@@ -24,12 +24,12 @@ use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    error::Trouble,
+    error::CallError,
     runtime::{InRuntime, runtime},
 };
 
 /// A deferred conversion of a future's result into a Python object.
-type Making = Box<dyn for<'py> FnOnce(Python<'py>) -> PyResult<Py<PyAny>> + Send>;
+type IntoPython = Box<dyn for<'py> FnOnce(Python<'py>) -> PyResult<Py<PyAny>> + Send>;
 
 /// Completed results that have not yet been delivered to their event loop.
 struct Mailbox {
@@ -38,7 +38,7 @@ struct Mailbox {
     has_run: Arc<Notify>,
     /// Results with their asyncio futures. The references are weak, so that an abandoned future can
     /// be collected.
-    answered: Mutex<Vec<(Py<PyWeakrefReference>, Making)>>,
+    completed: Mutex<Vec<(Py<PyWeakrefReference>, IntoPython)>>,
 }
 
 /// The mailboxes of the live event loops, usually one.
@@ -53,7 +53,7 @@ impl Mailbox {
         }
         let wakes =
             eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(io::Error::from)?;
-        let mailbox = Arc::new(Self { wakes, has_run: Arc::default(), answered: Mutex::default() });
+        let mailbox = Arc::new(Self { wakes, has_run: Arc::default(), completed: Mutex::default() });
         let drain = Drain(mailbox.clone());
         event_loop.call_method1(intern!(py, "add_reader"), (mailbox.wakes.as_raw_fd(), drain))?;
         let of = PyWeakrefReference::new(event_loop)?.unbind();
@@ -73,11 +73,11 @@ impl Mailbox {
         mailboxes.iter().find(|(of, _)| is_its(of)).map(|(_, mailbox)| mailbox.clone())
     }
 
-    fn put(&self, future: Py<PyWeakrefReference>, making: Making) {
-        let mut answered = self.answered.lock();
-        let is_first = answered.is_empty();
-        answered.push((future, making));
-        drop(answered);
+    fn put(&self, future: Py<PyWeakrefReference>, into_python: IntoPython) {
+        let mut completed = self.completed.lock();
+        let is_first = completed.is_empty();
+        completed.push((future, into_python));
+        drop(completed);
         if is_first {
             self.wake();
         }
@@ -99,16 +99,16 @@ impl Drain {
         // Reset the eventfd first, so that any result added from now on wakes the loop again.
         let _ = rustix::io::read(&self.0.wakes, &mut [0; 8]);
         self.0.has_run.notify_waiters();
-        let answered = std::mem::take(&mut *self.0.answered.lock());
+        let completed = std::mem::take(&mut *self.0.completed.lock());
         // Undelivered results need the runtime when they are dropped.
         let _context = runtime()?.enter();
-        for (future, making) in answered {
+        for (future, into_python) in completed {
             // The future may have been abandoned.
             let Some(future) = future.bind(py).upgrade() else { continue };
             if future.call_method0(intern!(py, "done"))?.is_truthy()? {
                 continue;
             }
-            match making(py) {
+            match into_python(py) {
                 Ok(value) => future.call_method1(intern!(py, "set_result"), (value,))?,
                 Err(error) => future.call_method1(intern!(py, "set_exception"), (error,))?,
             };
@@ -139,7 +139,7 @@ impl Answer {
 /// Spawns `work` and returns an awaitable for it on the running loop.
 pub(crate) fn awaitable<T>(
     py: Python<'_>,
-    work: impl Future<Output = Result<T, Trouble>> + Send + 'static,
+    work: impl Future<Output = Result<T, CallError>> + Send + 'static,
 ) -> PyResult<Py<PyAny>>
 where
     T: for<'py> IntoPyObject<'py> + Send + 'static,
@@ -174,7 +174,7 @@ fn running_loop(py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
 }
 
 /// Converts a result into a Python object or exception.
-pub(crate) fn into_python<T>(py: Python<'_>, result: Result<T, Trouble>) -> PyResult<Py<PyAny>>
+pub(crate) fn into_python<T>(py: Python<'_>, result: Result<T, CallError>) -> PyResult<Py<PyAny>>
 where
     T: for<'py> IntoPyObject<'py>,
 {

@@ -11,10 +11,10 @@ use quorate_client::{
 
 use crate::{
     deploy,
-    error::Trouble,
-    face::Face,
+    error::CallError,
+    face::CallAdapter,
     fork::reseed_after_fork,
-    locks::{HeldLock, Leader, Turn},
+    locks::{HeldLock, Leader, Held},
     network::{AppliedNetwork, Caller},
     record::{Record, Scan},
     runtime::{InRuntime, runtime},
@@ -30,7 +30,7 @@ use crate::{
 #[pyclass(frozen, subclass, module = "quorate")]
 pub(crate) struct Client {
     pub(crate) client: InRuntime<quorate_client::Client>,
-    face: Face,
+    face: CallAdapter,
 }
 
 #[pymethods]
@@ -68,11 +68,11 @@ impl Client {
                 None => Ok(security),
             }
         };
-        let exception = |trouble: Trouble| trouble.into_exception(py);
-        let security = secured().map_err(|error| exception(Trouble::new("Rejected", error)))?;
+        let exception = |trouble: CallError| trouble.into_exception(py);
+        let security = secured().map_err(|error| exception(CallError::new("Rejected", error)))?;
         let client = quorate_client::Client::secured(config, security);
         let client = client.map_err(|error| exception(error.into()))?;
-        Ok(Self { client: InRuntime::new(client), face: Face::new(blocking) })
+        Ok(Self { client: InRuntime::new(client), face: CallAdapter::new(blocking) })
     }
 
     #[getter]
@@ -177,7 +177,7 @@ impl Client {
         let session = session.get().session.checked()?.clone();
         let within = within.map(seconds).transpose()?;
         self.face.run(py, async move {
-            let turn = Turn::take(&client, &session, &queue, value.map(|it| it.0), within).await?;
+            let turn = Held::take(&client, &session, &queue, value.map(|it| it.0), within).await?;
             Ok(HeldLock::new(turn, face))
         })
     }

@@ -7,7 +7,7 @@ use quorate_client::{
 };
 use quorate_core::Name;
 
-use crate::{error::Trouble, network::AppliedNetwork};
+use crate::{error::CallError, network::AppliedNetwork};
 
 /// Applies a definition, and waits for its drain as long as that makes progress.
 pub(crate) async fn apply(
@@ -15,7 +15,7 @@ pub(crate) async fn apply(
     name: Name,
     definition: NetworkDefinition,
     force: bool,
-) -> Result<AppliedNetwork, Trouble> {
+) -> Result<AppliedNetwork, CallError> {
     let before = current(&client, &name).await;
     let mut applied = submit(&client, &name, &definition, force).await?;
     finish(&client, before, &definition, &mut applied).await?;
@@ -29,7 +29,7 @@ pub(crate) async fn apply_once(
     name: Name,
     definition: NetworkDefinition,
     rollback: bool,
-) -> Result<(), Trouble> {
+) -> Result<(), CallError> {
     let before = current(&client, &name).await;
     match submit_once(&client, &name, &definition, rollback).await? {
         Some(mut applied) if applied.value.is_pending => drop(tokio::spawn(async move {
@@ -58,12 +58,12 @@ async fn finish(
     before: Option<NetworkDefinition>,
     definition: &NetworkDefinition,
     applied: &mut Response<AppliedDefinition>,
-) -> Result<(), Trouble> {
+) -> Result<(), CallError> {
     let name = applied.value.network.name.clone();
     let report = |what: &str| tracing::info!("the change of network {name} waits for {what}");
     match await_switch(client, definition, applied, report).await? {
         Waited::Failed(why) => {
-            return Err(Trouble::new("Rejected", format!("network {name} was not changed: {why}")));
+            return Err(CallError::new("Rejected", format!("network {name} was not changed: {why}")));
         }
         Waited::Stalled(what) => tracing::warn!(
             "the change of network {name} stays pending, and waits for {what}; `apply_network(network, force=True)` switches \

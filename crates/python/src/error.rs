@@ -6,7 +6,7 @@ use quorate_worker::{CallerError, RequestError, WorkerError};
 
 /// An error that is built without the GIL and converted into a Python exception later.
 #[derive(Debug, Clone)]
-pub(crate) struct Trouble {
+pub(crate) struct CallError {
     /// The name of the exception class.
     kind: &'static str,
     pub(crate) message: String,
@@ -17,7 +17,7 @@ pub(crate) struct Trouble {
     rule: String,
 }
 
-impl Trouble {
+impl CallError {
     /// Creates a client-side error for an operation that was not applied.
     pub(crate) fn new(kind: &'static str, message: impl ToString) -> Self {
         let (field, rule) = (String::new(), String::new());
@@ -42,7 +42,7 @@ impl Trouble {
     }
 }
 
-impl From<Error> for Trouble {
+impl From<Error> for CallError {
     fn from(error: Error) -> Self {
         let kind = match error.kind() {
             ErrorKind::NotFound => "NotFound",
@@ -61,7 +61,7 @@ impl From<Error> for Trouble {
     }
 }
 
-impl From<quorate::Error> for Trouble {
+impl From<quorate::Error> for CallError {
     fn from(error: quorate::Error) -> Self {
         match error {
             quorate::Error::Call(error) => error.into(),
@@ -71,7 +71,7 @@ impl From<quorate::Error> for Trouble {
     }
 }
 
-impl From<NotApplied> for Trouble {
+impl From<NotApplied> for CallError {
     fn from(NotApplied { error, options_stay, .. }: NotApplied) -> Self {
         let mut trouble = Self::from(error);
         if let Some(why) = options_stay {
@@ -81,7 +81,7 @@ impl From<NotApplied> for Trouble {
     }
 }
 
-impl From<LockError> for Trouble {
+impl From<LockError> for CallError {
     fn from(error: LockError) -> Self {
         match error {
             LockError::Call(error) => error.into(),
@@ -91,7 +91,7 @@ impl From<LockError> for Trouble {
     }
 }
 
-impl From<CallerError> for Trouble {
+impl From<CallerError> for CallError {
     fn from(error: CallerError) -> Self {
         match error {
             CallerError::Cluster(error) => error.into(),
@@ -100,7 +100,7 @@ impl From<CallerError> for Trouble {
     }
 }
 
-impl From<RequestError> for Trouble {
+impl From<RequestError> for CallError {
     fn from(error: RequestError) -> Self {
         match error {
             RequestError::TooLarge { .. } => Self::new("Rejected", error),
@@ -115,7 +115,7 @@ impl From<RequestError> for Trouble {
     }
 }
 
-impl From<WorkerError> for Trouble {
+impl From<WorkerError> for CallError {
     fn from(error: WorkerError) -> Self {
         match error {
             WorkerError::Cluster(error) => error.into(),

@@ -17,18 +17,18 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     asyncio::{awaitable, into_python, probe},
-    error::Trouble,
+    error::CallError,
     fork::{Owner, reseed_after_fork},
     runtime::{InRuntime, runtime},
 };
 
 /// How often a blocking call checks for signals, such as Ctrl-C.
-const LOOKS_EVERY: Duration = Duration::from_millis(50);
+const SIGNAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The call adapter, which selects blocking or async calls. Usable only in the OS process that
 /// created it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Face {
+pub(crate) struct CallAdapter {
     /// Whether calls block. Otherwise they return awaitables.
     is_blocking: bool,
     pub(crate) owner: Owner,
@@ -37,7 +37,7 @@ pub(crate) struct Face {
 /// Makes an eventfd readable when it is dropped.
 struct Wake(Arc<OwnedFd>);
 
-impl Face {
+impl CallAdapter {
     pub(crate) fn new(is_blocking: bool) -> Self {
         Self { is_blocking, owner: Owner::current() }
     }
@@ -46,7 +46,7 @@ impl Face {
     pub(crate) fn run<T>(
         self,
         py: Python<'_>,
-        work: impl Future<Output = Result<T, Trouble>> + Send + 'static,
+        work: impl Future<Output = Result<T, CallError>> + Send + 'static,
     ) -> PyResult<Py<PyAny>>
     where
         T: for<'py> IntoPyObject<'py> + Send + 'static,
@@ -65,7 +65,7 @@ impl Face {
     /// holds the resource.
     pub(crate) fn close<F>(self, py: Python<'_>, close: impl FnOnce() -> F) -> PyResult<Py<PyAny>>
     where
-        F: Future<Output = Result<(), Trouble>> + Send + 'static,
+        F: Future<Output = Result<(), CallError>> + Send + 'static,
     {
         if self.owner.is_current() {
             return self.run(py, close());
@@ -89,9 +89,9 @@ pub(crate) fn wait<T: Send + 'static>(
     let runtime = runtime()?;
     let mut work = Box::pin(work);
     loop {
-        let looked =
-            py.detach(|| runtime.block_on(async { timeout(LOOKS_EVERY, &mut work).await }));
-        match looked {
+        let polled =
+            py.detach(|| runtime.block_on(async { timeout(SIGNAL_CHECK_INTERVAL, &mut work).await }));
+        match polled {
             Ok(result) => return Ok(result),
             Err(_) => py.check_signals()?,
         }

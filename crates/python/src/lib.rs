@@ -5,7 +5,7 @@
 //!   (what users see)   (thin)                     \--> the calling thread waits
 //! ```
 //!
-//! Every call is a future of the Rust client. A [`face::Face`] (the call adapter) exposes it to
+//! Every call is a future of the Rust client. A [`face::CallAdapter`] (the call adapter) exposes it to
 //! Python as an awaitable or as a blocking call. This crate must not duplicate decisions of the
 //! Rust client.
 

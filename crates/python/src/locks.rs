@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    error::Trouble,
-    face::Face,
+    error::CallError,
+    face::CallAdapter,
     runtime::InRuntime,
     text::{Text, to_str},
 };
@@ -22,12 +22,12 @@ const CANDIDACY: Duration = Duration::from_secs(1);
 
 /// A held lock or leadership.
 #[derive(Debug)]
-pub(crate) enum Turn {
+pub(crate) enum Held {
     Lock(Lock),
     Leadership(Leadership),
 }
 
-impl Turn {
+impl Held {
     /// Campaigns in an election if `value` is given, and otherwise acquires a lock. `within` limits
     /// the wait.
     pub(crate) async fn take(
@@ -94,31 +94,31 @@ impl Turn {
 /// A lock or a leadership, held until it is released.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct HeldLock {
-    face: Face,
-    turn: Mutex<Option<Arc<InRuntime<Turn>>>>,
+    face: CallAdapter,
+    turn: Mutex<Option<Arc<InRuntime<Held>>>>,
     /// The in-flight operations that use the lock. They end when it is released.
-    lookers: TaskTracker,
+    in_flight: TaskTracker,
     released: CancellationToken,
     epoch: Epoch,
     key: Key,
 }
 
 impl HeldLock {
-    pub(crate) fn new(turn: Turn, face: Face) -> Self {
+    pub(crate) fn new(turn: Held, face: CallAdapter) -> Self {
         Self {
             face,
             epoch: turn.epoch(),
             key: turn.key().clone(),
             turn: Mutex::new(Some(Arc::new(InRuntime::new(turn)))),
-            lookers: TaskTracker::new(),
+            in_flight: TaskTracker::new(),
             released: CancellationToken::new(),
         }
     }
 
     /// Runs `work` on the held lock. The future yields `None` if the lock is released first.
-    fn look<F, T>(
+    fn with_held<F, T>(
         &self,
-        work: impl FnOnce(Arc<InRuntime<Turn>>) -> F,
+        work: impl FnOnce(Arc<InRuntime<Held>>) -> F,
     ) -> impl Future<Output = Option<T>> + Send + 'static
     where
         F: Future<Output = T> + Send + 'static,
@@ -126,7 +126,7 @@ impl HeldLock {
     {
         let (released, turn) = (self.released.clone(), self.turn.lock().clone());
         let work = turn.map(work);
-        self.lookers.track_future(async move {
+        self.in_flight.track_future(async move {
             tokio::select! {
                 biased;
                 () = released.cancelled() => None,
@@ -156,7 +156,7 @@ impl HeldLock {
     /// Waits until the lock or leadership is lost or released.
     fn lost(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         self.face.owner.check()?;
-        let lost = self.look(|turn| async move { turn.lost().await });
+        let lost = self.with_held(|turn| async move { turn.lost().await });
         self.face.run(py, async move {
             lost.await;
             Ok(())
@@ -166,27 +166,27 @@ impl HeldLock {
     /// Publishes a new value for a leadership.
     fn proclaim(&self, py: Python<'_>, value: Text) -> PyResult<Py<PyAny>> {
         self.face.owner.check()?;
-        let said = self.look(|turn| async move {
+        let proclaimed = self.with_held(|turn| async move {
             match &**turn {
-                Turn::Leadership(it) => it.proclaim(value.0).await.map_err(Trouble::from),
-                Turn::Lock(_) => Err(Trouble::new(
+                Held::Leadership(it) => it.proclaim(value.0).await.map_err(CallError::from),
+                Held::Lock(_) => Err(CallError::new(
                     "Rejected",
                     "only a leadership can proclaim a value, not a lock",
                 )),
             }
         });
         self.face.run(py, async move {
-            said.await.unwrap_or_else(|| Err(Trouble::new("LockLost", "it was released")))
+            proclaimed.await.unwrap_or_else(|| Err(CallError::new("LockLost", "it was released")))
         })
     }
 
     fn release(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         self.face.close(py, || {
-            let (turn, lookers) = (self.turn.lock().take(), self.lookers.clone());
+            let (turn, in_flight) = (self.turn.lock().take(), self.in_flight.clone());
             self.released.cancel();
-            lookers.close();
+            in_flight.close();
             async move {
-                lookers.wait().await;
+                in_flight.wait().await;
                 match turn.and_then(Arc::into_inner) {
                     Some(turn) => Ok(turn.into_inner().give_up().await?),
                     None => Ok(()),

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 
 use crate::{
     client::seconds,
-    error::Trouble,
-    face::Face,
+    error::CallError,
+    face::CallAdapter,
     runtime::InRuntime,
     text::{Data, Text},
 };
@@ -37,12 +37,12 @@ pub(crate) struct AppliedNetwork {
 
 impl AppliedNetwork {
     /// Parses `text` as a network file, or reads the file at that path if `is_path` is set.
-    pub(crate) fn read(text: &str, is_path: bool) -> Result<NetworkDefinition, Trouble> {
+    pub(crate) fn read(text: &str, is_path: bool) -> Result<NetworkDefinition, CallError> {
         let read = match is_path {
             true => read_definition(Path::new(text)),
             false => parse_definition(text, Format::Toml, Path::new("network")),
         };
-        read.map_err(|error| Trouble::new("Rejected", error))
+        read.map_err(|error| CallError::new("Rejected", error))
     }
 
     pub(crate) fn new(applied: &Response<AppliedDefinition>) -> Self {
@@ -61,7 +61,7 @@ impl AppliedNetwork {
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Caller {
     caller: InRuntime<quorate_worker::Caller>,
-    face: Face,
+    face: CallAdapter,
 }
 
 impl Caller {
@@ -69,8 +69,8 @@ impl Caller {
         client: &Client,
         network: &Name,
         process: &Name,
-        face: Face,
-    ) -> Result<Self, Trouble> {
+        face: CallAdapter,
+    ) -> Result<Self, CallError> {
         let options = CallerOptions::default();
         let caller = quorate_worker::Caller::new(client, network, process, options).await?;
         Ok(Self { caller: InRuntime::new(caller), face })
@@ -86,7 +86,7 @@ impl Caller {
         self.face.run(py, async move {
             let ended = async { caller.send(key.0, data.0).await?.ended().await };
             let ended = timeout(within, ended).await.map_err(|_| {
-                Trouble::from(RequestError::TimedOut(within)).because(caller.link_error())
+                CallError::from(RequestError::TimedOut(within)).because(caller.link_error())
             })?;
             Ok(ended?)
         })

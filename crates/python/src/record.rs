@@ -9,7 +9,7 @@ use quorate_client::{Call, Error, Page, Response, ResumeToken, WatchedChange, re
 use quorate_core::{ClusterId, Key, KeyedRecord, RestoreEpoch, Revision, Versioned};
 use tokio::sync::Mutex;
 
-use crate::{error::Trouble, face::Face, runtime::InRuntime, text::to_str};
+use crate::{error::CallError, face::CallAdapter, runtime::InRuntime, text::to_str};
 
 /// A key-value entry that was read from the store.
 #[derive(Clone, PartialEq)]
@@ -76,12 +76,12 @@ type Pages = BoxStream<'static, Result<Response<Page>, Error>>;
 /// A paginated read of the entries in a range.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Scan {
-    face: Face,
+    face: CallAdapter,
     pages: InRuntime<Arc<Mutex<Pages>>>,
 }
 
 impl Scan {
-    pub(crate) fn new(face: Face, call: Call<Range>) -> Self {
+    pub(crate) fn new(face: CallAdapter, call: Call<Range>) -> Self {
         Self { face, pages: InRuntime::new(Arc::new(Mutex::new(call.pages().boxed()))) }
     }
 }
@@ -191,12 +191,12 @@ fn write_token(token: ResumeToken) -> String {
 }
 
 /// Parses the output of [`write_token`].
-pub(crate) fn read_token(text: &str) -> Result<ResumeToken, Trouble> {
+pub(crate) fn read_token(text: &str) -> Result<ResumeToken, CallError> {
     let mut parts = text.split('-');
     let mut part = |radix| u64::from_str_radix(parts.next()?, radix).ok();
     let read = (|| Some((part(16)?, part(10)?, part(10)?)))();
     let (cluster_id, restore_epoch, revision) = read
-        .ok_or_else(|| Trouble::new("Rejected", format!("{text:?} is not a valid change token")))?;
+        .ok_or_else(|| CallError::new("Rejected", format!("{text:?} is not a valid change token")))?;
     Ok(ResumeToken {
         cluster_id: ClusterId(cluster_id),
         restore_epoch: RestoreEpoch(restore_epoch),

@@ -2,13 +2,13 @@
 
 use pyo3::prelude::*;
 
-use crate::{face::Face, runtime::InRuntime};
+use crate::{face::CallAdapter, runtime::InRuntime};
 
 /// A session (a lease) that is renewed automatically.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Session {
     pub(crate) session: InRuntime<quorate_client::Session>,
-    pub(crate) face: Face,
+    pub(crate) face: CallAdapter,
 }
 
 #[pymethods]

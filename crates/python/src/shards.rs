@@ -8,7 +8,7 @@ use quorate::{Route, ShardEvent, ShardGuard};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    face::{Face, wait},
+    face::{CallAdapter, wait},
     runtime::InRuntime,
     text::Text,
     transaction::Transaction,
@@ -17,14 +17,14 @@ use crate::{
 /// One shard in one epoch. It may hold a guard, which delays the shard's handoff until it is released.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Shard {
-    face: Face,
+    face: CallAdapter,
     shard: InRuntime<(quorate::Shard, Mutex<Option<ShardGuard>>)>,
 }
 
 /// Finds the owners of keys.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Router {
-    face: Face,
+    face: CallAdapter,
     router: InRuntime<quorate::Router>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Router {
 /// Python waits until an event is ready and takes it afterwards, so a cancelled wait loses none.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Shards {
-    face: Face,
+    face: CallAdapter,
     router: InRuntime<quorate::Router>,
     /// The task's request queue. Each caller has at most one request in it.
     requests: InRuntime<mpsc::UnboundedSender<Request>>,
@@ -55,11 +55,11 @@ enum Request {
 }
 
 impl Shard {
-    fn new(shard: quorate::Shard, face: Face) -> Self {
+    fn new(shard: quorate::Shard, face: CallAdapter) -> Self {
         Self { face, shard: InRuntime::new((shard, Mutex::default())) }
     }
 
-    fn guarded(guard: ShardGuard, face: Face) -> Self {
+    fn guarded(guard: ShardGuard, face: CallAdapter) -> Self {
         let shard = quorate::Shard::clone(&guard);
         Self { face, shard: InRuntime::new((shard, Mutex::new(Some(guard)))) }
     }
@@ -99,7 +99,7 @@ impl Shard {
 }
 
 impl Router {
-    pub(crate) fn new(router: quorate::Router, face: Face) -> Self {
+    pub(crate) fn new(router: quorate::Router, face: CallAdapter) -> Self {
         Self { face, router: InRuntime::new(router) }
     }
 }
@@ -120,7 +120,7 @@ impl Router {
     }
 }
 
-fn routed(route: Route, face: Face) -> Routed {
+fn routed(route: Route, face: CallAdapter) -> Routed {
     match route {
         Route::Local(guard) => (Some(Shard::guarded(guard, face)), None),
         Route::Remote(address) => (None, Some(address.to_string())),
@@ -129,7 +129,7 @@ fn routed(route: Route, face: Face) -> Routed {
 
 impl Shards {
     /// Must be called within the runtime. Dropping the result hands the shards off in the background.
-    pub(crate) fn new(shards: quorate::Shards, face: Face) -> Self {
+    pub(crate) fn new(shards: quorate::Shards, face: CallAdapter) -> Self {
         let ((requests, received), ready) = (mpsc::unbounded_channel(), Ready::default());
         let router = InRuntime::new(shards.router());
         tokio::spawn(serve(shards, received, ready.clone()));

@@ -9,12 +9,12 @@ use quorate::SingletonContext;
 use tokio::{sync::mpsc, time::timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::{client::seconds, face::Face, runtime::InRuntime, transaction::Transaction};
+use crate::{client::seconds, face::CallAdapter, runtime::InRuntime, transaction::Transaction};
 
 /// This copy's candidacy for a singleton.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Singleton {
-    face: Face,
+    face: CallAdapter,
     singleton: InRuntime<Mutex<Option<quorate::Singleton>>>,
     runs: InRuntime<Arc<tokio::sync::Mutex<mpsc::Receiver<Run>>>>,
     /// Cancelled when Python must end its job and start no new one.
@@ -24,7 +24,7 @@ pub(crate) struct Singleton {
 /// One run of the job. This copy resigns when it is finished or dropped.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Run {
-    face: Face,
+    face: CallAdapter,
     context: InRuntime<SingletonContext>,
     /// Cancelled when the job must end.
     ending: CancellationToken,
@@ -33,7 +33,7 @@ pub(crate) struct Run {
 
 impl Singleton {
     /// Must be called within the runtime.
-    pub(crate) fn start(client: &quorate::Client, name: &str, face: Face) -> Self {
+    pub(crate) fn start(client: &quorate::Client, name: &str, face: CallAdapter) -> Self {
         let ((sender, runs), interrupted) = (mpsc::channel(1), CancellationToken::new());
         let parent = interrupted.clone();
         let singleton = client.singleton(name, move |context| {

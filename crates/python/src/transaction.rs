@@ -4,7 +4,7 @@ use pyo3::prelude::*;
 use quorate_client::{Response, TransactionBuilder, entries};
 use quorate_core::{Key, KeyRange, OperationReply, Revision, Test, TransactionReply};
 
-use crate::{face::Face, record::Record, session::Session, text::Text};
+use crate::{face::CallAdapter, record::Record, session::Session, text::Text};
 
 /// The conditions, the steps if they hold, and the steps if not.
 #[derive(FromPyObject)]
@@ -20,7 +20,7 @@ impl Transaction<'_> {
         self,
         py: Python<'_>,
         builder: TransactionBuilder,
-        face: Face,
+        face: CallAdapter,
     ) -> PyResult<Py<PyAny>> {
         let Self(when, then, otherwise) = self;
         let add = |builder, step: &Bound<'_, Step>| step.get().add_to(builder);
@@ -77,9 +77,9 @@ impl Condition {
 
 /// An operation in a transaction.
 #[pyclass(frozen, module = "quorate")]
-pub(crate) struct Step(Doing);
+pub(crate) struct Step(StepKind);
 
-enum Doing {
+enum StepKind {
     Get(Text),
     Put(Text, Text, Option<Py<Session>>),
     Delete(KeyRange),
@@ -88,12 +88,12 @@ enum Doing {
 impl Step {
     fn add_to(&self, builder: TransactionBuilder) -> PyResult<TransactionBuilder> {
         Ok(match &self.0 {
-            Doing::Get(key) => builder.get(key.0.clone()),
-            Doing::Put(key, value, None) => builder.put(key.0.clone(), value.0.clone()),
-            Doing::Put(key, value, Some(session)) => {
+            StepKind::Get(key) => builder.get(key.0.clone()),
+            StepKind::Put(key, value, None) => builder.put(key.0.clone(), value.0.clone()),
+            StepKind::Put(key, value, Some(session)) => {
                 builder.put_bound(key.0.clone(), value.0.clone(), session.get().session.checked()?)
             }
-            Doing::Delete(range) => builder.delete(range.clone()),
+            StepKind::Delete(range) => builder.delete(range.clone()),
         })
     }
 }
@@ -103,26 +103,26 @@ impl Step {
     /// Reads an entry into `TransactionResult.records`.
     #[staticmethod]
     fn get(key: Text) -> Self {
-        Self(Doing::Get(key))
+        Self(StepKind::Get(key))
     }
 
     /// Writes an entry, which may be bound to a session.
     #[staticmethod]
     #[pyo3(signature = (key, value, session = None))]
     fn put(key: Text, value: Text, session: Option<Py<Session>>) -> Self {
-        Self(Doing::Put(key, value, session))
+        Self(StepKind::Put(key, value, session))
     }
 
     /// Deletes an entry.
     #[staticmethod]
     fn delete(key: Text) -> Self {
-        Self(Doing::Delete(KeyRange::Single(Key::entry(key.0))))
+        Self(StepKind::Delete(KeyRange::Single(Key::entry(key.0))))
     }
 
     /// Deletes all entries whose keys start with `prefix`.
     #[staticmethod]
     fn delete_prefix(prefix: Text) -> Self {
-        Self(Doing::Delete(entries(prefix.0)))
+        Self(StepKind::Delete(entries(prefix.0)))
     }
 }
 

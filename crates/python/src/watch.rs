@@ -11,7 +11,7 @@ use quorate_core::{ClusterId, Filter, Kind, RestoreEpoch, Revision};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    face::Face,
+    face::CallAdapter,
     record::{Change, read_token},
     runtime::InRuntime,
 };
@@ -24,28 +24,28 @@ const CHANGES_MAX: usize = 512;
 /// Python waits until an event is ready and takes it afterwards, so a cancelled wait loses nothing.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Watch {
-    face: Face,
+    face: CallAdapter,
     stream: InRuntime<Arc<tokio::sync::Mutex<Stream>>>,
     closed: CancellationToken,
-    ready: Arc<Mutex<VecDeque<News>>>,
+    ready: Arc<Mutex<VecDeque<Event>>>,
 }
 
 struct Stream {
     watch: quorate_client::Watch,
     /// The client and options for restarting from now if the start revision is compacted. `None`
     /// once the stream has started, or if it must not restart.
-    anew: Option<(Client, WatchOptions)>,
+    restart: Option<(Client, WatchOptions)>,
 }
 
 /// An event's kind, with the entries that it affects.
-type News = (&'static str, Vec<Change>);
+type Event = (&'static str, Vec<Change>);
 
 impl Watch {
     /// Creates a watch. Without `start`, it begins after the highest revision that the client has
     /// seen, so there is no gap after an earlier read.
     pub(crate) fn new(
         client: &Client,
-        face: Face,
+        face: CallAdapter,
         prefix: Bytes,
         start: Option<Start>,
         with_previous: bool,
@@ -55,11 +55,11 @@ impl Watch {
         let options = WatchOptions { filter, with_previous, resync, ..WatchOptions::default() };
         let seen = client.seen_revision();
         let is_free = start.is_none() && seen > Revision(0);
-        let anew = is_free.then(|| (client.clone(), options.clone()));
+        let restart = is_free.then(|| (client.clone(), options.clone()));
         let after_seen = if is_free { Start::From(seen.next()) } else { Start::Now };
         let start = start.unwrap_or(after_seen);
         let watch = client.watch(WatchOptions { start, ..options });
-        let stream = InRuntime::new(Arc::new(tokio::sync::Mutex::new(Stream { watch, anew })));
+        let stream = InRuntime::new(Arc::new(tokio::sync::Mutex::new(Stream { watch, restart })));
         Self { face, stream, closed: CancellationToken::new(), ready: Arc::default() }
     }
 }
@@ -67,8 +67,8 @@ impl Watch {
 impl Stream {
     async fn next(&mut self) -> Result<WatchEvent, Error> {
         let event = self.watch.next().await;
-        let anew = self.anew.take();
-        match (event, anew) {
+        let restart = self.restart.take();
+        match (event, restart) {
             (Err(error), Some((client, options))) if error.reason() == Some(Reason::Compacted) => {
                 self.watch = client.watch(options);
                 self.watch.next().await
@@ -105,12 +105,12 @@ impl Watch {
                     event = stream.next() => event?,
                 };
                 let mut ready = ready.lock();
-                take_in(&mut ready, event, stream.watch.token());
+                enqueue(&mut ready, event, stream.watch.token());
                 // Batch the events that have already arrived.
                 while ready.iter().map(|(_, changes)| changes.len()).sum::<usize>() < CHANGES_MAX
                     && let Some(Ok(event)) = stream.watch.next().now_or_never()
                 {
-                    take_in(&mut ready, event, stream.watch.token());
+                    enqueue(&mut ready, event, stream.watch.token());
                 }
             }
             Ok(())
@@ -130,14 +130,14 @@ impl Watch {
     }
 
     /// Returns the next event, or `None` if none is ready.
-    fn take(&self) -> Option<News> {
+    fn take(&self) -> Option<Event> {
         self.ready.lock().pop_front()
     }
 }
 
 /// Queues an event. Consecutive events of one kind, such as the changes of several revisions, are
 /// merged.
-fn take_in(ready: &mut VecDeque<News>, event: WatchEvent, token: Option<ResumeToken>) {
+fn enqueue(ready: &mut VecDeque<Event>, event: WatchEvent, token: Option<ResumeToken>) {
     let (what, changes) = match event {
         WatchEvent::Changes { revision, changes, .. } => {
             let after = token.unwrap_or(ResumeToken {

@@ -101,7 +101,7 @@ impl Client {
 
     /// Returns whether to retry a startup step. An embedded node waits for a quorum, as it does
     /// while starting. A remote client fails instead, because its addresses may be wrong.
-    pub(crate) fn waits_out(&self, error: &Error, log: &mut LogLimit) -> bool {
+    pub(crate) fn should_retry_startup(&self, error: &Error, log: &mut LogLimit) -> bool {
         let Error::Call(error) = error else { return false };
         let is_outage = matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown);
         let waits = is_outage && self.embedding.in_process.is_some();

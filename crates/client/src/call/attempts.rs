@@ -28,10 +28,10 @@ use quorate_proto::{
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{Call, Carried, Operation, Response, Safety, answering};
+use super::{Call, Carried, Operation, Response, Safety, probe};
 use crate::{
     endpoint_pool::{EndpointIndex, TriedEndpoints, delay},
-    error::{CallTrouble, Effect, Error, ErrorKind},
+    error::{DedupError, Effect, Error, ErrorKind},
     exactly_once::Ticket,
     sent_mark::{MarkingChannel, SentMark},
 };
@@ -53,12 +53,12 @@ pub(super) struct Attempts<'a, O> {
     rounds: u32,
     /// Whether the call has used its one immediate retry of an endpoint that reported an upstream
     /// failure.
-    has_returned: bool,
+    retried_same_endpoint: bool,
     /// Whether an attempt may have been applied.
-    tainted: bool,
+    maybe_applied: bool,
     /// The timeout of a retryable attempt. It doubles when exceeded, so that retries do not add
     /// load to a slow cluster and one of them eventually gets enough time.
-    patience: Duration,
+    attempt_timeout: Duration,
     /// The sequence number of an at-most-once write.
     ticket: Option<Ticket>,
 }
@@ -66,11 +66,11 @@ pub(super) struct Attempts<'a, O> {
 /// The action after a failed attempt.
 enum Next {
     /// Retry.
-    Again,
+    Retry,
     /// Retry with a sequence number from a new session.
-    Renew,
+    RetryInNewSession,
     /// Give up.
-    End(Error),
+    Fail(Error),
 }
 
 impl<'a, O: Operation> Attempts<'a, O> {
@@ -96,9 +96,9 @@ impl<'a, O: Operation> Attempts<'a, O> {
             only,
             tried: TriedEndpoints::default(),
             rounds: 0,
-            has_returned: false,
-            tainted: false,
-            patience: call.client.config().attempt_timeout,
+            retried_same_endpoint: false,
+            maybe_applied: false,
+            attempt_timeout: call.client.config().attempt_timeout,
             ticket: None,
         })
     }
@@ -126,19 +126,19 @@ impl<'a, O: Operation> Attempts<'a, O> {
             self.failed_at(index, sent_at, &error);
             tracing::debug!(endpoint = %pool.endpoint(index), %error, "attempt failed");
             match self.next(&error) {
-                Next::Again => {}
-                Next::Renew => self.ticket = None,
-                Next::End(error) => return Err(error),
+                Next::Retry => {}
+                Next::RetryInNewSession => self.ticket = None,
+                Next::Fail(error) => return Err(error),
             }
-            let goes_on = self.pause(&error).await;
-            let telling = match earlier.take() {
-                Some(earlier) if error.tells_less_than(&earlier) => earlier,
+            let has_time_left = self.pause(&error).await;
+            let best_error = match earlier.take() {
+                Some(earlier) if error.is_less_informative_than(&earlier) => earlier,
                 _ => error,
             };
-            if !goes_on {
-                return Err(self.in_doubt(telling));
+            if !has_time_left {
+                return Err(self.in_doubt(best_error));
             }
-            earlier = Some(telling);
+            earlier = Some(best_error);
         }
     }
 
@@ -147,13 +147,13 @@ impl<'a, O: Operation> Attempts<'a, O> {
         let (pool, took) = (self.call.client.pool(), sent_at.elapsed());
         // The endpoint is alive: it reported a failure after waiting for another coordinator, such
         // as a dead leader.
-        if !self.has_returned && took >= self.stagger() && error.reason().is_some() {
-            self.has_returned = true;
+        if !self.retried_same_endpoint && took >= self.stagger() && error.reason().is_some() {
+            self.retried_same_endpoint = true;
             self.tried.remove(index);
             return;
         }
-        if took >= self.patience {
-            self.patience = self.patience.saturating_mul(2);
+        if took >= self.attempt_timeout {
+            self.attempt_timeout = self.attempt_timeout.saturating_mul(2);
         }
         if error.is_retryable() || error.kind() == ErrorKind::OutcomeUnknown {
             pool.failed(index);
@@ -168,7 +168,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
 
     /// Returns whether the next attempt gets the whole remaining timeout. If abandoned, a write
     /// without a sequence number could not be retried, and a long-running call would start over.
-    fn has_all_the_time(&self) -> bool {
+    fn uses_full_timeout(&self) -> bool {
         O::IS_LONG || (self.effect == Effect::Write && self.ticket.is_none())
     }
 
@@ -179,11 +179,11 @@ impl<'a, O: Operation> Attempts<'a, O> {
             return Ok(index);
         }
         let (index, client) = (self.pick(), &self.call.client);
-        if !self.has_all_the_time() || client.pool().answered_lately(index) {
+        if !self.uses_full_timeout() || client.pool().responded_recently(index) {
             return Ok(index);
         }
         let read = self.read_as(client.watermark().revision());
-        answering::find(client, index, read, self.stagger(), self.deadline).boxed().await
+        probe::find(client, index, read, self.stagger(), self.deadline).boxed().await
     }
 
     /// Returns how long an endpoint may be unresponsive before others are probed.
@@ -201,33 +201,35 @@ impl<'a, O: Operation> Attempts<'a, O> {
     }
 
     fn next(&mut self, error: &Error) -> Next {
-        let trouble = self.ticket.as_ref().and_then(|_| error.call_trouble());
-        if let (Some(CallTrouble::SessionEnded), Some(ticket)) = (trouble, &self.ticket) {
+        let dedup_error = self.ticket.as_ref().and_then(|_| error.dedup_error());
+        if let (Some(DedupError::SessionEnded), Some(ticket)) = (dedup_error, &self.ticket) {
             ticket.session_ended();
         }
-        match (error.kind(), trouble) {
-            (ErrorKind::OutcomeUnknown, trouble) => {
-                self.tainted = true;
+        match (error.kind(), dedup_error) {
+            (ErrorKind::OutcomeUnknown, dedup_error) => {
+                self.maybe_applied = true;
                 let again = self.ticket.is_some() || O::SAFETY == Safety::Repeatable;
                 let elsewhere = error.reason() == Some(Reason::WrongCluster);
-                match trouble {
-                    None if again && !elsewhere => Next::Again,
-                    _ => Next::End(error.clone()),
+                match dedup_error {
+                    None if again && !elsewhere => Next::Retry,
+                    _ => Next::Fail(error.clone()),
                 }
             }
-            (ErrorKind::Unavailable, _) | (_, Some(CallTrouble::WindowFull)) => Next::Again,
+            (ErrorKind::Unavailable, _) | (_, Some(DedupError::WindowFull)) => Next::Retry,
             // This attempt was rejected outright, and no earlier one was applied.
-            (_, Some(CallTrouble::SessionEnded)) if !self.tainted => Next::Renew,
+            (_, Some(DedupError::SessionEnded)) if !self.maybe_applied => Next::RetryInNewSession,
             // The definitive outcome of this sequence number.
-            (_, None) if self.ticket.is_some() && error.is_of_apply() => Next::End(error.clone()),
-            _ => Next::End(self.in_doubt(error.clone())),
+            (_, None) if self.ticket.is_some() && error.is_state_machine_rejection() => {
+                Next::Fail(error.clone())
+            }
+            _ => Next::Fail(self.in_doubt(error.clone())),
         }
     }
 
     /// Marks the outcome as unknown if an earlier attempt may have been applied, regardless of the
     /// last error.
     fn in_doubt(&self, error: Error) -> Error {
-        if self.tainted { error.into_unknown() } else { error }
+        if self.maybe_applied { error.into_unknown() } else { error }
     }
 
     /// Backs off before the next attempt. There is no delay while untried endpoints remain, unless
@@ -257,9 +259,9 @@ impl<'a, O: Operation> Attempts<'a, O> {
         let floor = client.watermark().revision();
         let now = Instant::now();
         let left = self.deadline.saturating_duration_since(now);
-        let end = match self.has_all_the_time() {
+        let end = match self.uses_full_timeout() {
             true => self.deadline,
-            false => now + left.min(self.patience),
+            false => now + left.min(self.attempt_timeout),
         };
         let carried = Carried { read: self.read_as(floor), context: self.context() };
         let (request, timeout) =
@@ -268,7 +270,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         let (channel, pipeline) = client.pool().connection(index);
         let channel = MarkingChannel::new(channel, mark.clone()).with_pipeline(pipeline, timeout);
         let sent = pin!(O::send(channel, client.config().message_bytes_max, request));
-        let result = self.while_it_is_there(index, now, end, sent).await;
+        let result = self.await_response(index, now, end, sent).await;
         // A request that was never sent had no effect.
         let effect = if mark.is_set() { self.effect } else { Effect::None };
         let answer = match result {
@@ -281,14 +283,14 @@ impl<'a, O: Operation> Attempts<'a, O> {
 
     /// Waits for the response. Returns `None` at `end`, or once the endpoint is unresponsive while
     /// another one responds.
-    async fn while_it_is_there<T>(
+    async fn await_response<T>(
         &self,
         index: EndpointIndex,
         sent_at: Instant,
         end: Instant,
         mut answer: Pin<&mut (dyn Future<Output = T> + Send)>,
     ) -> Option<T> {
-        if self.only.is_some() || self.has_all_the_time() {
+        if self.only.is_some() || self.uses_full_timeout() {
             return timeout_at(end, answer).await.ok();
         }
         let stagger = self.stagger();
@@ -300,7 +302,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         tokio::select! {
             biased;
             answer = timeout_at(end, answer) => answer.ok(),
-            () = answering::gone(client, index, sent_at, read, stagger, end).boxed() => None,
+            () = probe::wait_until_unresponsive(client, index, sent_at, read, stagger, end).boxed() => None,
         }
     }
 
@@ -309,9 +311,9 @@ impl<'a, O: Operation> Attempts<'a, O> {
         if self.effect != Effect::Write {
             return None;
         }
-        let asked = self.call.client.config().audit(self.call.options.reason.as_deref());
-        let Some(ticket) = &self.ticket else { return asked };
-        let v1::WriteContext { label, reason, .. } = asked.unwrap_or_default();
+        let audit = self.call.client.config().audit(self.call.options.reason.as_deref());
+        let Some(ticket) = &self.ticket else { return audit };
+        let v1::WriteContext { label, reason, .. } = audit.unwrap_or_default();
         Some(v1::WriteContext { label, reason, ..ticket.context() })
     }
 

@@ -34,23 +34,23 @@ use crate::{
 /// The deduplication state of one client's writes.
 #[derive(Debug, Default)]
 pub(crate) struct Writes {
-    line: Mutex<Option<Arc<Line>>>,
+    dedup: Mutex<Option<Arc<DedupSession>>>,
     /// Held while opening a session.
     opening: tokio::sync::Mutex<()>,
 }
 
 /// A deduplication session with its window of sequence numbers.
 #[derive(Debug)]
-struct Line {
+struct DedupSession {
     lease: Arc<Lease>,
     serials: Mutex<Serials>,
-    room: Notify,
+    window_advanced: Notify,
 }
 
 /// A sequence number in use. Dropping the ticket marks it finished.
 #[derive(Debug)]
 pub(crate) struct Ticket {
-    line: Arc<Line>,
+    dedup: Arc<DedupSession>,
     serial: Serial,
 }
 
@@ -68,18 +68,18 @@ impl Writes {
         deadline: Instant,
     ) -> Result<Ticket, Error> {
         loop {
-            let line = match self.current() {
-                Some(line) => line,
+            let dedup = match self.current() {
+                Some(dedup) => dedup,
                 None => self.open(client, via, deadline).await?,
             };
-            if let Some(ticket) = Line::begin(&line, deadline).await? {
+            if let Some(ticket) = DedupSession::begin(&dedup, deadline).await? {
                 return Ok(ticket);
             }
         }
     }
 
-    fn current(&self) -> Option<Arc<Line>> {
-        self.line.lock().clone().filter(|line| line.lease.remaining().is_ok())
+    fn current(&self) -> Option<Arc<DedupSession>> {
+        self.dedup.lock().clone().filter(|dedup| dedup.lease.remaining().is_ok())
     }
 
     async fn open(
@@ -87,11 +87,11 @@ impl Writes {
         client: &Client,
         via: Option<&Endpoint>,
         deadline: Instant,
-    ) -> Result<Arc<Line>, Error> {
-        let late = |_| Error::no_time("timed out opening a session");
+    ) -> Result<Arc<DedupSession>, Error> {
+        let late = |_| Error::deadline_exceeded("timed out opening a session");
         let _opening = timeout_at(deadline, self.opening.lock()).await.map_err(late)?;
-        if let Some(line) = self.current() {
-            return Ok(line);
+        if let Some(dedup) = self.current() {
+            return Ok(dedup);
         }
         let config = client.config();
         let (label, clock) = (config.label.clone(), config.clock.clone());
@@ -105,48 +105,49 @@ impl Writes {
         // No local expiry is needed here: the cluster reports when the session has ended.
         let lease = Arc::new(Lease::new(opened.id, clock.now(), None, clock));
         client.keeper().keep(lease.clone(), opened.ttl);
-        let line = Line { lease, serials: Mutex::default(), room: Notify::new() };
-        let line = Arc::new(line);
-        *self.line.lock() = Some(line.clone());
-        Ok(line)
+        let dedup =
+            DedupSession { lease, serials: Mutex::default(), window_advanced: Notify::new() };
+        let dedup = Arc::new(dedup);
+        *self.dedup.lock() = Some(dedup.clone());
+        Ok(dedup)
     }
 
     /// Closes the session, if there is one.
     pub(crate) async fn close(&self, client: &Client) {
-        let Some(line) = self.line.lock().take() else { return };
-        line.lease.end(SessionLoss::Closed);
-        client.keeper().forget(line.lease.id());
-        if let Err(error) = close(client, line.lease.id()).await {
+        let Some(dedup) = self.dedup.lock().take() else { return };
+        dedup.lease.end(SessionLoss::Closed);
+        client.keeper().forget(dedup.lease.id());
+        if let Err(error) = close(client, dedup.lease.id()).await {
             tracing::debug!(%error, "cannot close the client's session");
         }
     }
 
     /// Closes the session in the background. Called when the client is dropped.
     pub(crate) fn leave(&self, link: &Arc<Link>) {
-        let Some(line) = self.line.lock().take() else { return };
-        if line.lease.remaining().is_ok() {
-            close_in_background(link, line.lease.id());
+        let Some(dedup) = self.dedup.lock().take() else { return };
+        if dedup.lease.remaining().is_ok() {
+            close_in_background(link, dedup.lease.id());
         }
     }
 }
 
-impl Line {
+impl DedupSession {
     /// Waits for a free sequence number. Returns `None` if the session has ended.
-    async fn begin(line: &Arc<Self>, deadline: Instant) -> Result<Option<Ticket>, Error> {
+    async fn begin(dedup: &Arc<Self>, deadline: Instant) -> Result<Option<Ticket>, Error> {
         loop {
-            let mut room = std::pin::pin!(line.room.notified());
-            room.as_mut().enable();
-            if line.lease.remaining().is_err() {
+            let mut window_advanced = std::pin::pin!(dedup.window_advanced.notified());
+            window_advanced.as_mut().enable();
+            if dedup.lease.remaining().is_err() {
                 return Ok(None);
             }
-            if let Some(serial) = line.serials.lock().begin() {
-                return Ok(Some(Ticket { line: line.clone(), serial }));
+            if let Some(serial) = dedup.serials.lock().begin() {
+                return Ok(Some(Ticket { dedup: dedup.clone(), serial }));
             }
-            let full = |_| Error::no_time("this client has too many writes in flight");
+            let full = |_| Error::deadline_exceeded("this client has too many writes in flight");
             tokio::select! {
                 biased;
-                room = timeout_at(deadline, room) => room.map_err(full)?,
-                _ = line.lease.lost() => {}
+                window_advanced = timeout_at(deadline, window_advanced) => window_advanced.map_err(full)?,
+                _ = dedup.lease.lost() => {}
             }
         }
     }
@@ -156,23 +157,23 @@ impl Ticket {
     /// Returns the deduplication context to send with an attempt.
     pub(crate) fn context(&self) -> v1::WriteContext {
         v1::WriteContext {
-            session: Some(self.line.lease.id().into()),
+            session: Some(self.dedup.lease.id().into()),
             serial: self.serial.0,
-            acknowledged: self.line.serials.lock().acknowledged().0,
+            acknowledged: self.dedup.serials.lock().acknowledged().0,
             ..v1::WriteContext::default()
         }
     }
 
     /// Records that the cluster reported the session as ended.
     pub(crate) fn session_ended(&self) {
-        self.line.lease.end(SessionLoss::Ended);
+        self.dedup.lease.end(SessionLoss::Ended);
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        if self.line.serials.lock().finish(self.serial) {
-            self.line.room.notify_waiters();
+        if self.dedup.serials.lock().finish(self.serial) {
+            self.dedup.window_advanced.notify_waiters();
         }
     }
 }

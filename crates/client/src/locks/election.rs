@@ -11,7 +11,7 @@ use quorate_proto::{
 
 use super::{
     KIND, LockError, LockLoss,
-    queue::{HeldPlace, Place, QueueListing, list, value},
+    queue::{HeldEntry, QueueEntry, QueueListing, list, value},
 };
 use crate::{
     client::Client,
@@ -22,7 +22,7 @@ use crate::{
 
 /// A held leadership. Dropping it resigns, as with a [`Lock`](super::Lock).
 #[derive(Debug)]
-pub struct Leadership(HeldPlace);
+pub struct Leadership(HeldEntry);
 
 /// The current leader of an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,9 +61,9 @@ impl Session {
         election: &str,
         value: impl Into<Bytes>,
     ) -> Result<Leadership, LockError> {
-        let place = Place::take(self, election, value.into()).await?;
-        let revision = place.turn().await?;
-        Ok(Leadership(place.hold(revision)))
+        let entry = QueueEntry::take(self, election, value.into()).await?;
+        let revision = entry.wait_for_head().await?;
+        Ok(Leadership(entry.hold(revision)))
     }
 }
 
@@ -118,18 +118,23 @@ impl Client {
     /// # Errors
     /// Fails if the cluster is unavailable.
     pub async fn leader(&self, election: &str) -> Result<Option<Leader>, Error> {
-        Ok(look(self, election).await?.1)
+        Ok(read_leader(self, election).await?.1)
     }
 
     /// Watches an election for leader changes.
     #[must_use]
     pub fn watch_leader(&self, election: &str) -> LeaderWatch {
-        LeaderWatch { client: self.clone(), election: election.into(), told: None, watch: None }
+        LeaderWatch {
+            client: self.clone(),
+            election: election.into(),
+            last_reported: None,
+            watch: None,
+        }
     }
 }
 
 /// Reads the current leader and the revision of the read.
-async fn look(client: &Client, election: &str) -> Result<(Revision, Option<Leader>), Error> {
+async fn read_leader(client: &Client, election: &str) -> Result<(Revision, Option<Leader>), Error> {
     let QueueListing { revision, restore, places } = list(client, election).await?;
     let leader = places.into_iter().next().map(|(key, record)| Leader {
         epoch: Epoch { restore, revision: record.created },
@@ -144,7 +149,7 @@ async fn look(client: &Client, election: &str) -> Result<(Revision, Option<Leade
 pub struct LeaderWatch {
     client: Client,
     election: Arc<str>,
-    told: Option<Option<Leader>>,
+    last_reported: Option<Option<Leader>>,
     watch: Option<Watch>,
 }
 
@@ -164,7 +169,7 @@ impl LeaderWatch {
                     Err(error) => return Err(error),
                 }
             }
-            let (revision, leader) = look(&self.client, &self.election).await?;
+            let (revision, leader) = read_leader(&self.client, &self.election).await?;
             if self.watch.is_none() {
                 let key_prefix = format!("{}/", self.election).into();
                 let filter = Filter { kinds: vec![KIND], key_prefix, ..Filter::default() };
@@ -172,8 +177,8 @@ impl LeaderWatch {
                 let options = WatchOptions { start, filter, ..WatchOptions::default() };
                 self.watch = Some(self.client.watch(options));
             }
-            if self.told.as_ref() != Some(&leader) {
-                self.told = Some(leader.clone());
+            if self.last_reported.as_ref() != Some(&leader) {
+                self.last_reported = Some(leader.clone());
                 return Ok(leader);
             }
         }

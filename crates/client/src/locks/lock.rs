@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::{
     LockError, LockLoss,
-    queue::{HeldPlace, Place},
+    queue::{HeldEntry, QueueEntry},
 };
 use crate::{error::Error, session::Session};
 
@@ -17,7 +17,7 @@ use crate::{error::Error, session::Session};
 ///
 /// See [`crate::locks`] for what a lock protects, and when fencing is needed.
 #[derive(Debug)]
-pub struct Lock(HeldPlace);
+pub struct Lock(HeldEntry);
 
 impl Session {
     /// Acquires a lock, waiting for earlier requesters to release it. `name` is a key prefix, such
@@ -45,9 +45,9 @@ impl Session {
     /// # Errors
     /// Fails if the session is lost while waiting, or a call fails.
     pub async fn lock(&self, name: &str) -> Result<Lock, LockError> {
-        let place = Place::take(self, name, Bytes::new()).await?;
-        let revision = place.turn().await?;
-        Ok(Lock(place.hold(revision)))
+        let entry = QueueEntry::take(self, name, Bytes::new()).await?;
+        let revision = entry.wait_for_head().await?;
+        Ok(Lock(entry.hold(revision)))
     }
 
     /// Acquires a lock, waiting at most `limit`.
@@ -55,8 +55,8 @@ impl Session {
     /// # Errors
     /// Fails with [`LockError::Timeout`] after `limit`, and otherwise like [`Session::lock`].
     pub async fn lock_within(&self, name: &str, limit: Duration) -> Result<Lock, LockError> {
-        let place = Place::take(self, name, Bytes::new()).await?;
-        within(place, limit).await.map(Lock)
+        let entry = QueueEntry::take(self, name, Bytes::new()).await?;
+        within(entry, limit).await.map(Lock)
     }
 
     /// Acquires a lock if it is free. Returns `None` if it is held.
@@ -64,11 +64,11 @@ impl Session {
     /// # Errors
     /// Fails like [`Session::lock`].
     pub async fn try_lock(&self, name: &str) -> Result<Option<Lock>, LockError> {
-        let place = Place::take(self, name, Bytes::new()).await?;
-        match place.look().await? {
-            (revision, None) => Ok(Some(Lock(place.hold(revision)))),
+        let entry = QueueEntry::take(self, name, Bytes::new()).await?;
+        match entry.predecessor().await? {
+            (revision, None) => Ok(Some(Lock(entry.hold(revision)))),
             (_, Some(_)) => {
-                place.leave().await?;
+                entry.leave().await?;
                 Ok(None)
             }
         }
@@ -76,11 +76,11 @@ impl Session {
 }
 
 /// Waits up to `limit` to reach the head of the queue, and leaves the queue on timeout.
-async fn within(place: Place, limit: Duration) -> Result<HeldPlace, LockError> {
-    match timeout(limit, place.turn()).await {
-        Ok(turn) => Ok(place.hold(turn?)),
+async fn within(entry: QueueEntry, limit: Duration) -> Result<HeldEntry, LockError> {
+    match timeout(limit, entry.wait_for_head()).await {
+        Ok(revision) => Ok(entry.hold(revision?)),
         Err(_) => {
-            place.leave().await?;
+            entry.leave().await?;
             Err(LockError::Timeout)
         }
     }

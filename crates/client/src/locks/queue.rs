@@ -36,7 +36,7 @@ const PAGE: u32 = 1_000;
 
 /// An entry in a wait queue. Dropping it leaves the queue.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct QueueEntry {
     session: Session,
     name: String,
     key: Key,
@@ -64,7 +64,7 @@ pub(super) async fn list(client: &Client, name: &str) -> Result<QueueListing, Er
         places.extend(records.filter(|(key, _)| is_place(key, &prefix)));
     }
     places.sort_by_key(|(_, record)| record.created);
-    let header = first.ok_or_else(|| Error::no_time("no response"))?;
+    let header = first.ok_or_else(|| Error::deadline_exceeded("no response"))?;
     Ok(QueueListing { revision: header.revision, restore: header.restore_epoch, places })
 }
 
@@ -85,7 +85,7 @@ pub(super) fn value(record: &Record) -> Bytes {
     }
 }
 
-impl Place {
+impl QueueEntry {
     /// Appends an entry to the queue.
     pub(super) async fn take(session: &Session, name: &str, value: Bytes) -> Result<Self, Error> {
         let key = Key::entry(format!("{name}/{}/{}", session.id(), session.next_place()));
@@ -93,10 +93,10 @@ impl Place {
         // Constructed before the call, so that `Drop` removes the entry if the call fails or is
         // cancelled.
         let (session, name) = (session.clone(), name.to_owned());
-        let mut place = Self { session, name, key, epoch, left: false };
-        let key = &place.key;
-        let transaction = place.client().transaction().when_absent(key);
-        let transaction = transaction.put_bound(key, value, &place.session).or_else().get(key);
+        let mut entry = Self { session, name, key, epoch, left: false };
+        let key = &entry.key;
+        let transaction = entry.client().transaction().when_absent(key);
+        let transaction = transaction.put_bound(key, value, &entry.session).or_else().get(key);
         let taken = transaction.commit().await?;
         let created = match taken.value.results.first() {
             Some(OperationReply::Get { records, .. }) => {
@@ -105,8 +105,8 @@ impl Place {
             _ => Some(taken.revision()),
         };
         let revision = created.unwrap_or(taken.revision());
-        place.epoch = Epoch { restore: taken.header.restore_epoch, revision };
-        Ok(place)
+        entry.epoch = Epoch { restore: taken.header.restore_epoch, revision };
+        Ok(entry)
     }
 
     fn client(&self) -> &Client {
@@ -114,9 +114,9 @@ impl Place {
     }
 
     /// Waits until this entry is at the head of the queue.
-    pub(super) async fn turn(&self) -> Result<Revision, LockError> {
+    pub(super) async fn wait_for_head(&self) -> Result<Revision, LockError> {
         loop {
-            match self.look().await? {
+            match self.predecessor().await? {
                 (revision, None) => return Ok(revision),
                 (revision, Some(before)) => {
                     tokio::select! {
@@ -130,7 +130,7 @@ impl Place {
     }
 
     /// Returns the revision of the read and this entry's predecessor, if any.
-    pub(super) async fn look(&self) -> Result<(Revision, Option<Key>), LockError> {
+    pub(super) async fn predecessor(&self) -> Result<(Revision, Option<Key>), LockError> {
         let QueueListing { revision, places, .. } = tokio::select! {
             biased;
             lost = self.session.lost() => return Err(lost.into()),
@@ -151,7 +151,7 @@ impl Place {
 
     /// Converts an entry that was at the head as of `revision` into a holder, and starts watching
     /// for its loss.
-    pub(super) fn hold(self, revision: Revision) -> HeldPlace {
+    pub(super) fn hold(self, revision: Revision) -> HeldEntry {
         let (state, gone) = watch::channel(None);
         let (client, key) = (self.client().clone(), self.key.clone());
         let session = self.session.clone();
@@ -162,11 +162,11 @@ impl Place {
                 () = removed(&client, &key, revision) => state.send_replace(Some(LockLoss::Removed)),
             }
         });
-        HeldPlace { place: self, gone, watching }
+        HeldEntry { entry: self, gone, watching }
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueEntry {
     fn drop(&mut self) {
         // Otherwise the entry is deleted when its session ends.
         if !self.left
@@ -222,27 +222,27 @@ const RETRY: Duration = Duration::from_millis(200);
 
 /// The entry at the head of a queue. Dropping it leaves the queue.
 #[derive(Debug)]
-pub(super) struct HeldPlace {
-    place: Place,
+pub(super) struct HeldEntry {
+    entry: QueueEntry,
     gone: watch::Receiver<Option<LockLoss>>,
     watching: JoinHandle<Option<LockLoss>>,
 }
 
-impl HeldPlace {
+impl HeldEntry {
     pub(super) fn session(&self) -> &Session {
-        &self.place.session
+        &self.entry.session
     }
 
     pub(super) fn key(&self) -> &Key {
-        &self.place.key
+        &self.entry.key
     }
 
     pub(super) fn epoch(&self) -> Epoch {
-        self.place.epoch
+        self.entry.epoch
     }
 
     pub(super) fn is_held(&self) -> bool {
-        self.gone.borrow().is_none() && self.place.session.is_valid()
+        self.gone.borrow().is_none() && self.entry.session.is_valid()
     }
 
     pub(super) async fn lost(&self) -> LockLoss {
@@ -250,13 +250,13 @@ impl HeldPlace {
         tokio::select! {
             biased;
             Ok(gone) = gone.wait_for(Option::is_some) => gone.unwrap_or(LockLoss::Removed),
-            lost = self.place.session.lost() => LockLoss::Session(lost),
+            lost = self.entry.session.lost() => LockLoss::Session(lost),
         }
     }
 
     pub(super) async fn release(self) -> Result<(), Error> {
         self.watching.abort();
-        let Self { place, .. } = self;
-        place.leave().await
+        let Self { entry, .. } = self;
+        entry.leave().await
     }
 }

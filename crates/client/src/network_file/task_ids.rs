@@ -31,8 +31,8 @@ impl<'d> TaskIds<'d> {
         let mut users: BTreeMap<String, usize> = BTreeMap::new();
         ids.values().for_each(|name| *users.entry(name.clone()).or_default() += 1);
         let name = |(id, name): (&'d str, String)| {
-            let unique =
-                Name::new(id).is_ok() || users.get(&name) == Some(&1) && name.len() <= ROOM;
+            let unique = Name::new(id).is_ok()
+                || users.get(&name) == Some(&1) && name.len() <= PREFIX_LEN_MAX;
             let name = if unique { name } else { hashed(id, &name) };
             (id, Name::new(&name).expect("only characters and the length of a name are left"))
         };
@@ -50,7 +50,7 @@ impl<'d> TaskIds<'d> {
 }
 
 /// The length left for a name after reserving the dash and the 8-digit hash.
-const ROOM: usize = Name::LEN_MAX - 9;
+const PREFIX_LEN_MAX: usize = Name::LEN_MAX - 9;
 
 fn readable(id: &str) -> String {
     if Name::new(id).is_ok() {
@@ -63,5 +63,5 @@ fn readable(id: &str) -> String {
 
 fn hashed(id: &str, name: &str) -> String {
     let hash = digest(&id) & u64::from(u32::MAX);
-    format!("{}-{hash:08x}", &name[..name.len().min(ROOM)])
+    format!("{}-{hash:08x}", &name[..name.len().min(PREFIX_LEN_MAX)])
 }

@@ -52,19 +52,20 @@ impl Holdings {
     }
 
     /// Applies a change stream event. Returns the resulting ownership events, in order.
-    pub(super) fn take_in(&mut self, event: WatchEvent) -> Vec<OwnershipEvent> {
-        let (mut mirror, mut told) = (std::mem::take(&mut self.mirror), Vec::new());
+    pub(super) fn apply(&mut self, event: WatchEvent) -> Vec<OwnershipEvent> {
+        let (mut mirror, mut events) = (std::mem::take(&mut self.mirror), Vec::new());
         let (worker, session) = (self.worker.clone(), self.lease.id());
         let is_own = |owner: &Owner| owner.worker == worker && owner.session == session;
         let owns = |record: &Record| matches!(record, Record::Partition(it) if it.owner.as_ref().is_some_and(is_own));
-        mirror.apply_filtered(event, owns, |key, _, current| self.record(key, current, &mut told));
+        mirror
+            .apply_filtered(event, owns, |key, _, current| self.record(key, current, &mut events));
         self.mirror = mirror;
-        told
+        events
     }
 
     /// Prepares for a new watch snapshot. Partitions stay owned until the snapshot shows otherwise,
     /// since no other worker is granted them while the session is alive.
-    pub(super) fn begin_again(&mut self) {
+    pub(super) fn reset_snapshot(&mut self) {
         self.mirror.reset_snapshot();
     }
 
@@ -98,15 +99,15 @@ impl Holdings {
     }
 
     /// Applies a partition's current record. `None` means that the worker does not own it.
-    fn record(&mut self, key: &Key, current: Option<&Record>, told: &mut Vec<OwnershipEvent>) {
+    fn record(&mut self, key: &Key, current: Option<&Record>, events: &mut Vec<OwnershipEvent>) {
         let Some(id) = key.as_partition() else { return };
         match current {
             Some(Record::Partition(partition)) => {
                 if let Some(epoch) = partition.epoch {
-                    self.owned(id, epoch, partition, told);
+                    self.owned(id, epoch, partition, events);
                 }
             }
-            _ => self.ended(&id, told),
+            _ => self.ended(&id, events),
         }
     }
 
@@ -115,7 +116,7 @@ impl Holdings {
         id: PartitionId,
         epoch: Epoch,
         record: &Arc<Partition>,
-        told: &mut Vec<OwnershipEvent>,
+        events: &mut Vec<OwnershipEvent>,
     ) {
         if let Some(known) = self.partitions.get(&id) {
             let stopped = known.phase.is_stopped();
@@ -123,7 +124,7 @@ impl Holdings {
                 return;
             }
             if stopped {
-                self.ended(&id, told);
+                self.ended(&id, events);
             }
         }
         let before = self.partitions.remove(&id);
@@ -149,7 +150,7 @@ impl Holdings {
         }
         if is_new {
             let partition = partition.clone();
-            told.push(match record.state {
+            events.push(match record.state {
                 PartitionState::Deleted => OwnershipEvent::Deleted(partition),
                 PartitionState::Releasing => OwnershipEvent::ReleaseRequested(partition),
                 _ if before.is_some() => OwnershipEvent::Changed(partition),
@@ -160,12 +161,14 @@ impl Holdings {
     }
 
     /// Records that the worker no longer owns a partition.
-    fn ended(&mut self, id: &PartitionId, told: &mut Vec<OwnershipEvent>) {
+    fn ended(&mut self, id: &PartitionId, events: &mut Vec<OwnershipEvent>) {
         let Some(Holding { partition, phase }) = self.partitions.remove(id) else { return };
         partition.revoke();
         match phase {
-            Phase::Running | Phase::ReleaseRequested => told.push(OwnershipEvent::Lost(partition)),
-            Phase::Releasing => told.push(OwnershipEvent::Released(partition)),
+            Phase::Running | Phase::ReleaseRequested => {
+                events.push(OwnershipEvent::Lost(partition))
+            }
+            Phase::Releasing => events.push(OwnershipEvent::Released(partition)),
             Phase::Released => {}
         }
     }

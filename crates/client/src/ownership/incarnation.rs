@@ -59,10 +59,10 @@ impl Incarnation {
                     self.events.extend(self.holdings.released(partition));
                 }
                 event = self.watch.next() => match event {
-                    Ok(event) => self.events.extend(self.holdings.take_in(event)),
+                    Ok(event) => self.events.extend(self.holdings.apply(event)),
                     Err(error) => {
                         self.watch = watch(&self.client, &self.worker);
-                        self.holdings.begin_again();
+                        self.holdings.reset_snapshot();
                         return Err(error);
                     }
                 },

@@ -125,7 +125,7 @@ impl Client {
         let (client, worker) = (self.clone(), worker.clone());
         let registration = Registration { client, worker, profile, options };
         let stage = Stage::Opening(registration.open(Duration::ZERO));
-        Ownership { registration, stage, patience: Duration::ZERO }
+        Ownership { registration, stage, name_wait_timeout: Duration::ZERO }
     }
 
     /// Releases a partition, retrying until the outcome is known. Succeeds if the ownership of
@@ -166,7 +166,7 @@ pub struct Ownership {
     registration: Registration,
     stage: Stage,
     /// How long to wait for the worker's own lost session to free its name.
-    patience: Duration,
+    name_wait_timeout: Duration,
 }
 
 /// The registration stage. Holds the calls in flight, so that [`Ownership::next`] is cancel safe.
@@ -207,13 +207,13 @@ impl Ownership {
                     let id = session.id();
                     let registered = self.registration.incarnation(session);
                     self.stage = Stage::Registered(Box::new(registered));
-                    self.patience = Duration::ZERO;
+                    self.name_wait_timeout = Duration::ZERO;
                     return Ok(OwnershipEvent::Registered(id));
                 }
                 Stage::Registered(registered) => {
                     let event = registered.next().await?;
                     if matches!(event, OwnershipEvent::SessionLost(_)) {
-                        self.patience = registered.session().ttl() * LOST_SESSION_TTLS;
+                        self.name_wait_timeout = registered.session().ttl() * LOST_SESSION_TTLS;
                         self.open(Duration::ZERO);
                     }
                     return Ok(event);
@@ -227,7 +227,7 @@ impl Ownership {
     }
 
     fn register(&mut self, session: Session, pause: Duration) {
-        let registering = self.registration.register(&session, pause, self.patience);
+        let registering = self.registration.register(&session, pause, self.name_wait_timeout);
         self.stage = Stage::Registering(session, registering);
     }
 

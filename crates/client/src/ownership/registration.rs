@@ -38,19 +38,19 @@ impl Registration {
         open.boxed()
     }
 
-    /// Registers the worker under `session`, after `pause`. Waits up to `patience` for another
+    /// Registers the worker under `session`, after `pause`. Waits up to `name_wait_timeout` for another
     /// session to free the name.
     pub(super) fn register(
         &self,
         session: &Session,
         pause: Duration,
-        patience: Duration,
+        name_wait_timeout: Duration,
     ) -> BoxFuture<'static, Result<(), Error>> {
         let Self { client, worker, profile, .. } = self.clone();
         let session = session.clone();
         let register = async move {
             sleep(pause).await;
-            let (give_up, mut told) = (Instant::now() + patience, false);
+            let (give_up, mut logged) = (Instant::now() + name_wait_timeout, false);
             loop {
                 let retry_at = Instant::now() + RETRY_AFTER;
                 // Idempotent for the same session.
@@ -60,7 +60,7 @@ impl Registration {
                 if !session.is_valid() {
                     return Err(error);
                 } else if is_taken && Instant::now() < give_up {
-                    if !std::mem::replace(&mut told, true) {
+                    if !std::mem::replace(&mut logged, true) {
                         tracing::info!(%worker, "waiting for the lost session to expire");
                     }
                     sleep(RETRY_AFTER).await;

@@ -123,18 +123,18 @@ struct Stream {
 }
 
 /// The task's next action.
-enum Turn {
-    Send { sessions: Vec<Arc<Lease>>, patience: Duration },
+enum Action {
+    Send { sessions: Vec<Arc<Lease>>, response_timeout: Duration },
     Wait(Instant),
-    Leave,
+    Exit,
 }
 
 impl Task {
     async fn run(mut self) {
         loop {
-            match self.turn() {
-                Turn::Leave => return,
-                Turn::Wait(until) => {
+            match self.next_action() {
+                Action::Exit => return,
+                Action::Wait(until) => {
                     let added = self.kept.clone();
                     tokio::select! {
                         biased;
@@ -142,12 +142,12 @@ impl Task {
                         () = sleep_until(until) => {}
                     }
                 }
-                Turn::Send { sessions, patience } => {
+                Action::Send { sessions, response_timeout } => {
                     // Taken before sending, so that the transit time counts against the lease.
                     let (t0, now) = (sessions[0].now(), Instant::now());
-                    match self.exchange(&sessions, patience).await {
+                    match self.exchange(&sessions, response_timeout).await {
                         Ok(ended) => self.answered(&sessions, &ended, t0, now),
-                        Err(error) => self.failed(&error, patience).await,
+                        Err(error) => self.failed(&error, response_timeout).await,
                     }
                 }
             }
@@ -156,16 +156,16 @@ impl Task {
 
     /// Chooses the next action. When a session is due, sessions that are at least halfway through
     /// their interval are renewed with it, so that they stay batched.
-    fn turn(&self) -> Turn {
+    fn next_action(&self) -> Action {
         let mut table = self.kept.table.lock();
         table.sessions.retain(|_, kept| kept.lease.remaining().is_ok());
         let Some(first) = table.sessions.values().map(|kept| kept.due).min() else {
             table.task = None;
-            return Turn::Leave;
+            return Action::Exit;
         };
         let now = Instant::now();
         if first > now {
-            return Turn::Wait(first);
+            return Action::Wait(first);
         }
         let due = table.sessions.values().filter(|kept| kept.due <= now + kept.interval / 2);
         let mut due: Vec<_> = due.collect();
@@ -173,19 +173,19 @@ impl Task {
         due.truncate(SESSIONS_MAX);
         let shortest = due.iter().map(|kept| kept.interval).min().unwrap_or_default();
         let sessions = due.into_iter().map(|kept| kept.lease.clone()).collect();
-        Turn::Send { sessions, patience: shortest * 2 / 3 }
+        Action::Send { sessions, response_timeout: shortest * 2 / 3 }
     }
 
     /// Sends one keep-alive request, and returns the sessions that the response reports as ended.
     async fn exchange(
         &mut self,
         sessions: &[Arc<Lease>],
-        patience: Duration,
+        response_timeout: Duration,
     ) -> Result<Vec<SessionId>, Error> {
         let sessions = sessions.iter().map(|lease| lease.id().into()).collect();
         let request = v1::KeepAliveRequest { sessions };
-        let answer = timeout(patience, self.answer(request)).await;
-        let answer = answer.map_err(|_| Error::timed_out(Effect::None, patience))??;
+        let answer = timeout(response_timeout, self.answer(request)).await;
+        let answer = answer.map_err(|_| Error::timed_out(Effect::None, response_timeout))??;
         let unreadable = |error: ConvertError| Error::unreadable(Effect::None, &error);
         let header = Header::of(answer.header).map_err(unreadable)?;
         let Header { cluster_id, restore_epoch, .. } = header;
@@ -218,7 +218,7 @@ impl Task {
             let opened = SessionServiceClient::new(channel).keep_alive(receiver).await;
             stream.answers = Some(opened.map_err(status)?.into_inner());
         }
-        let ended = || Error::no_time("the coordinator ended the stream");
+        let ended = || Error::deadline_exceeded("the coordinator ended the stream");
         let answers = stream.answers.as_mut().ok_or_else(ended)?;
         answers.message().await.map_err(status)?.ok_or_else(ended)
     }
@@ -251,7 +251,7 @@ impl Task {
     }
 
     /// Fails over to another coordinator, backing off only once all have been tried.
-    async fn failed(&mut self, error: &Error, patience: Duration) {
+    async fn failed(&mut self, error: &Error, response_timeout: Duration) {
         let is_denied =
             matches!(error.reason(), Some(Reason::PermissionDenied | Reason::Unauthenticated));
         if is_denied && self.rounds == 0 {
@@ -269,7 +269,7 @@ impl Task {
                 let sessions = std::mem::take(&mut self.kept.table.lock().sessions);
                 sessions.values().for_each(|kept| kept.lease.end(SessionLoss::Ended));
             }
-            let wait = delay(self.link.config.backoff, self.rounds).min(patience);
+            let wait = delay(self.link.config.backoff, self.rounds).min(response_timeout);
             self.rounds = self.rounds.saturating_add(1);
             tokio::time::sleep(wait).await;
         }

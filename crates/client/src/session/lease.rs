@@ -42,7 +42,7 @@ pub(crate) struct Lease {
     id: SessionId,
     /// The lease duration after each keep-alive. `None` means valid until the cluster reports
     /// otherwise.
-    holds: Option<Duration>,
+    validity: Option<Duration>,
     clock: Arc<dyn Clock>,
     state: watch::Sender<State>,
 }
@@ -56,7 +56,7 @@ enum State {
 
 /// Returns how long a session is valid after a keep-alive is sent: the TTL minus clock drift and
 /// `margin`.
-pub(crate) fn holds(ttl: Duration, margin: Duration) -> Duration {
+pub(crate) fn validity(ttl: Duration, margin: Duration) -> Duration {
     (ttl - ttl / RATE_ERROR).saturating_sub(margin)
 }
 
@@ -65,11 +65,11 @@ impl Lease {
     pub(crate) fn new(
         id: SessionId,
         t0: Duration,
-        holds: Option<Duration>,
+        validity: Option<Duration>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let until = holds.map_or(Duration::MAX, |holds| t0 + holds);
-        Self { id, holds, clock, state: watch::Sender::new(State::Valid(until)) }
+        let until = validity.map_or(Duration::MAX, |validity| t0 + validity);
+        Self { id, validity, clock, state: watch::Sender::new(State::Valid(until)) }
     }
 
     pub(crate) fn id(&self) -> SessionId {
@@ -102,9 +102,9 @@ impl Lease {
 
     /// Extends the lease after a keep-alive sent at `t0` was acknowledged.
     pub(crate) fn extend(&self, t0: Duration) {
-        let Some(holds) = self.holds else { return };
+        let Some(validity) = self.validity else { return };
         self.change(|state| match state {
-            State::Valid(until) => State::Valid(until.max(t0 + holds)),
+            State::Valid(until) => State::Valid(until.max(t0 + validity)),
             lost @ State::Lost(_) => lost,
         });
     }
@@ -190,13 +190,13 @@ pub(crate) mod tests {
 
     fn lease(clock: &Arc<HandClock>) -> Lease {
         let id = SessionId { restore: RestoreEpoch(1), revision: Revision(2) };
-        Lease::new(id, clock.now(), Some(holds(1000 * MS, 100 * MS)), clock.clone())
+        Lease::new(id, clock.now(), Some(validity(1000 * MS, 100 * MS)), clock.clone())
     }
 
     #[test]
     fn the_rate_of_clocks_and_the_margin_shorten_it() {
-        assert_eq!(holds(1000 * MS, 100 * MS), 890 * MS);
-        assert_eq!(holds(100 * MS, 200 * MS), Duration::ZERO, "a margin as long as the session");
+        assert_eq!(validity(1000 * MS, 100 * MS), 890 * MS);
+        assert_eq!(validity(100 * MS, 200 * MS), Duration::ZERO, "a margin as long as the session");
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub use self::{
 };
 pub(crate) use self::{
     keeper::Keeper,
-    lease::{Lease, holds},
+    lease::{Lease, validity},
     remote::{OpenSession, close, close_in_background},
 };
 use crate::{
@@ -114,8 +114,8 @@ impl Client {
         let t0 = operation.sent_at();
         let opened = Call::new(self, operation).await.map_err(Error::before_write)?.value;
         let margin = margin.unwrap_or_else(|| (opened.ttl / 10).max(MARGIN_MIN));
-        let holds = holds(opened.ttl, margin);
-        let lease = Arc::new(Lease::new(opened.id, t0.get(), Some(holds), clock));
+        let validity = validity(opened.ttl, margin);
+        let lease = Arc::new(Lease::new(opened.id, t0.get(), Some(validity), clock));
         self.keeper().keep(lease.clone(), opened.ttl);
         let (client, places) = (self.clone(), AtomicU64::new(0));
         Ok(Session(Arc::new(SessionState { client, lease, ttl: opened.ttl, places })))

@@ -1,6 +1,6 @@
 //! Tracks the position of a change stream across reconnects. No IO.
 //!
-//! Invariants: [`Cursor::take_in`] never delivers a revision's changes twice, and never mixes
+//! Invariants: [`Cursor::process`] never delivers a revision's changes twice, and never mixes
 //! records of two snapshots without a [`WatchEvent::Resync`] between them. A connection that starts
 //! at [`Cursor::start`] skips nothing.
 
@@ -25,8 +25,8 @@ pub(crate) struct Cursor {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// A snapshot is in progress. `told` is set once the caller has received records of it.
-    Snapshot { told: bool },
+    /// A snapshot is in progress. `delivered` is set once the caller has received records of it.
+    Snapshot { delivered: bool },
     /// Changes are being streamed.
     Following,
 }
@@ -42,7 +42,7 @@ pub(crate) struct Step {
 impl Cursor {
     pub(crate) fn new(start: Start) -> Self {
         let phase = match start {
-            Start::Snapshot => Phase::Snapshot { told: false },
+            Start::Snapshot => Phase::Snapshot { delivered: false },
             Start::Now | Start::From(_) | Start::Resume(_) => Phase::Following,
         };
         let token = match start {
@@ -64,14 +64,14 @@ impl Cursor {
 
     /// Records a lost connection, which invalidates a partly delivered snapshot.
     pub(crate) fn lost(&mut self) {
-        if self.phase == (Phase::Snapshot { told: true }) {
+        if self.phase == (Phase::Snapshot { delivered: true }) {
             self.stale = true;
-            self.phase = Phase::Snapshot { told: false };
+            self.phase = Phase::Snapshot { delivered: false };
         }
     }
 
     /// Processes one message. Fails if the coordinator violates the protocol.
-    pub(crate) fn take_in(
+    pub(crate) fn process(
         &mut self,
         identity: Identity,
         events: Vec<WatchEvent>,
@@ -82,7 +82,7 @@ impl Cursor {
             self.event(identity, event, &mut steps)?;
         }
         if let (Phase::Following, Some(revision)) = (self.phase, resume) {
-            self.stand_at(identity, revision);
+            self.advance_to(identity, revision);
             if let Some(last) = steps.last_mut() {
                 last.token = self.token;
             }
@@ -101,26 +101,26 @@ impl Cursor {
                 *self = Self::new(Start::Snapshot);
             }
             (WatchEvent::Snapshot { revision, .. }, Phase::Snapshot { .. }) => {
-                self.tell_stale(*revision, steps);
-                self.phase = Phase::Snapshot { told: true };
+                self.emit_resync(*revision, steps);
+                self.phase = Phase::Snapshot { delivered: true };
             }
             (WatchEvent::SnapshotEnd { revision }, Phase::Snapshot { .. }) => {
-                self.tell_stale(*revision, steps);
+                self.emit_resync(*revision, steps);
                 self.phase = Phase::Following;
-                self.stand_at(identity, *revision);
+                self.advance_to(identity, *revision);
             }
             (WatchEvent::Changes { revision, .. }, Phase::Following) => {
                 if self.has(*revision) {
                     tracing::warn!(%revision, "skipping a change that was already delivered");
                     return Ok(());
                 }
-                self.stand_at(identity, *revision);
+                self.advance_to(identity, *revision);
             }
             (WatchEvent::Progress { revision }, Phase::Following) => {
                 if self.token.is_some_and(|token| token.revision > *revision) {
                     return Ok(());
                 }
-                self.stand_at(identity, *revision);
+                self.advance_to(identity, *revision);
             }
             (WatchEvent::Progress { .. }, Phase::Snapshot { .. }) => return Ok(()),
             (WatchEvent::Snapshot { .. } | WatchEvent::SnapshotEnd { .. }, Phase::Following) => {
@@ -140,7 +140,7 @@ impl Cursor {
         Ok(())
     }
 
-    fn tell_stale(&mut self, revision: Revision, steps: &mut Vec<Step>) {
+    fn emit_resync(&mut self, revision: Revision, steps: &mut Vec<Step>) {
         if self.stale {
             self.stale = false;
             steps.push(Step { event: WatchEvent::Resync { revision }, token: None });
@@ -154,7 +154,7 @@ impl Cursor {
         before_start || self.token.is_some_and(|token| revision <= token.revision)
     }
 
-    fn stand_at(&mut self, identity: Identity, revision: Revision) {
+    fn advance_to(&mut self, identity: Identity, revision: Revision) {
         let Identity { cluster_id, restore_epoch } = identity;
         let revision = self.token.map_or(revision, |token| token.revision.max(revision));
         let token = ResumeToken { cluster_id, restore_epoch, revision };
@@ -207,7 +207,7 @@ mod tests {
             // A coordinator that repeats begins its message one revision early.
             let from = if connection.repeats { at.max(1) } else { at + 1 };
             let events = matching(from, at + span).map(changes).collect();
-            let taken = cursor.take_in(IDENTITY, events, Some(Revision(at + span))).unwrap();
+            let taken = cursor.process(IDENTITY, events, Some(Revision(at + span))).unwrap();
             steps.extend(taken);
             at += span;
         }
@@ -221,7 +221,7 @@ mod tests {
             connections in vec(connection(), 1..6),
         ) {
             let mut cursor = Cursor::new(Start::From(Revision(from)));
-            let (mut told, mut end) = (Vec::new(), from - 1);
+            let (mut delivered, mut end) = (Vec::new(), from - 1);
             for connection in connections {
                 let at = match cursor.start() {
                     Start::From(revision) => revision.get() - 1,
@@ -233,12 +233,12 @@ mod tests {
                 for step in steps {
                     let revision = step.event.revision();
                     prop_assert!(step.token.unwrap().revision >= revision);
-                    told.push(revision.get());
+                    delivered.push(revision.get());
                 }
                 end = reached;
                 cursor.lost();
             }
-            prop_assert_eq!(told, matching(from, end).collect::<Vec<_>>());
+            prop_assert_eq!(delivered, matching(from, end).collect::<Vec<_>>());
         }
 
         #[test]
@@ -249,7 +249,7 @@ mod tests {
             let mut cursor = Cursor::new(Start::Snapshot);
             let mut kept: Vec<Revision> = Vec::new();
             let mut take = |cursor: &mut Cursor, events: Vec<WatchEvent>| {
-                for step in cursor.take_in(IDENTITY, events, None).unwrap() {
+                for step in cursor.process(IDENTITY, events, None).unwrap() {
                     match step.event {
                         WatchEvent::Resync { .. } => kept.clear(),
                         WatchEvent::Snapshot { revision, .. } => kept.push(revision),
@@ -281,16 +281,16 @@ mod tests {
         let revision = Revision(3);
         let mut following = Cursor::new(Start::From(revision));
         let end = vec![WatchEvent::SnapshotEnd { revision }];
-        following.take_in(IDENTITY, end, None).unwrap_err();
+        following.process(IDENTITY, end, None).unwrap_err();
         let mut snapshot = Cursor::new(Start::Snapshot);
-        snapshot.take_in(IDENTITY, vec![changes(3)], None).unwrap_err();
+        snapshot.process(IDENTITY, vec![changes(3)], None).unwrap_err();
     }
 
     #[test]
     fn a_token_in_the_middle_of_a_snapshot_is_not_believed() {
         let mut cursor = Cursor::new(Start::Snapshot);
         let events = vec![WatchEvent::Snapshot { revision: Revision(3), records: vec![] }];
-        let steps = cursor.take_in(IDENTITY, events, Some(Revision(3))).unwrap();
+        let steps = cursor.process(IDENTITY, events, Some(Revision(3))).unwrap();
         assert_eq!((steps[0].token, cursor.token()), (None, None));
         assert_eq!(cursor.start(), Start::Snapshot);
     }

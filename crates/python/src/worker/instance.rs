@@ -14,7 +14,7 @@ use quorate_worker::Failure;
 use serde_json::Value;
 use tokio::{runtime::Handle, sync::oneshot};
 
-use super::{Maker, process::failure};
+use super::{HandlerFactory, process::failure};
 use crate::gate::{Gate, gate};
 
 /// The stack size of a Python thread on Linux.
@@ -28,7 +28,7 @@ thread_local! {
 /// The Python handler of one process instance. Dropping it waits for its cancelled coroutines.
 pub(super) struct Instance {
     gate: &'static Gate,
-    make: Arc<Maker>,
+    make: Arc<HandlerFactory>,
     config: String,
     /// Created for the first message, so that an error in creating it fails that message.
     handler: OnceLock<Py<PyAny>>,
@@ -74,7 +74,7 @@ pub(super) fn with_gil(calls: &mut dyn FnMut()) {
 
 impl Instance {
     /// Returns this thread's instance, creating it if necessary.
-    pub(super) fn current(make: &Arc<Maker>, config: &Value) -> Arc<Self> {
+    pub(super) fn current(make: &Arc<HandlerFactory>, config: &Value) -> Arc<Self> {
         CURRENT.with_borrow(Weak::upgrade).unwrap_or_else(|| {
             let (sender, receiver) = mpsc::channel();
             let instance = Arc::new(Self {

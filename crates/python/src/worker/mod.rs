@@ -31,7 +31,7 @@ use self::{
 };
 use crate::{
     client::{Client, seconds},
-    error::Trouble,
+    error::CallError,
     face::wait,
     gate::gate,
     runtime::{InRuntime, runtime},
@@ -39,7 +39,7 @@ use crate::{
 };
 
 /// A factory for a component's handler. It takes the process's configuration as JSON.
-type Maker = Py<PyAny>;
+type HandlerFactory = Py<PyAny>;
 
 /// The native part of a worker, created by `quorate/worker.py`.
 #[pyclass(frozen, module = "quorate")]
@@ -87,7 +87,7 @@ impl Worker {
     fn add_process(
         &self,
         component: &str,
-        make: Maker,
+        make: HandlerFactory,
         is_async: bool,
         keeps_state: bool,
         concurrency: NonZeroUsize,
@@ -111,7 +111,7 @@ impl Worker {
     fn add_batches(
         &self,
         component: &str,
-        make: Maker,
+        make: HandlerFactory,
         is_async: bool,
         most: usize,
         wait: f64,
@@ -125,7 +125,7 @@ impl Worker {
     }
 
     /// Adds a source. `open` receives the configuration and the saved offset.
-    fn add_source(&self, component: String, open: Maker) {
+    fn add_source(&self, component: String, open: HandlerFactory) {
         let open = Arc::new(open);
         let open = move |config: &Value, position: Option<&[u8]>| {
             PythonSource::open(&open, config, position)
@@ -149,7 +149,7 @@ impl Worker {
             .ok_or_else(|| PyRuntimeError::new_err("a worker runs once: make another one"))?;
         let (name, options) = (self.name.clone(), self.options.clone());
         let worker = quorate_worker::Worker::new(client, name, options, components);
-        let (events, mut heard) = mpsc::unbounded_channel();
+        let (events, mut receiver) = mpsc::unbounded_channel();
         let stop = self.stop.clone();
         // Run the worker on another thread, because `tell` may itself block.
         let running = runtime()?.spawn(async move {
@@ -157,14 +157,14 @@ impl Worker {
         });
         let running = InRuntime::new(AbortOnDropHandle::new(running));
         let next =
-            |mut heard: mpsc::UnboundedReceiver<_>| async { Some((heard.recv().await?, heard)) };
-        while let Some((event, rest)) = wait(py, next(heard))? {
-            heard = rest;
-            tell.call1(py, told(event))?;
+            |mut receiver: mpsc::UnboundedReceiver<_>| async { Some((receiver.recv().await?, receiver)) };
+        while let Some((event, rest)) = wait(py, next(receiver))? {
+            receiver = rest;
+            tell.call1(py, describe_event(event))?;
         }
         let ended = wait(py, running.into_inner())?;
         let ended = ended.map_err(|error| PyRuntimeError::new_err(error.to_string()))?;
-        ended.map_err(|error| Trouble::from(error).into_exception(py))
+        ended.map_err(|error| CallError::from(error).into_exception(py))
     }
 
     /// Stops the worker. Its partitions move to other workers.
@@ -192,7 +192,7 @@ impl Worker {
 }
 
 /// Converts an event into its name and subject for Python.
-fn told(event: WorkerEvent) -> (&'static str, String) {
+fn describe_event(event: WorkerEvent) -> (&'static str, String) {
     match event {
         WorkerEvent::Registered { address } => ("registered", address),
         WorkerEvent::SessionLost => ("session_lost", String::new()),

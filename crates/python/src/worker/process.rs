@@ -6,7 +6,7 @@ use pyo3::{exceptions::PyValueError, intern, prelude::*, sync::PyOnceLock, types
 use quorate_worker::{BatchOptions, BatchProcess, Failure, Message, Output, Process};
 use serde_json::Value;
 
-use super::{BATCH_WAIT_MAX, Maker, instance::Instance};
+use super::{BATCH_WAIT_MAX, HandlerFactory, instance::Instance};
 
 /// A process with a Python handler. It handles either single messages, optionally with state, or
 /// batches.
@@ -16,7 +16,7 @@ pub(super) struct PythonProcess<const KEEPS_STATE: bool> {
 }
 
 impl<const KEEPS_STATE: bool> PythonProcess<KEEPS_STATE> {
-    pub(super) fn new(make: &Arc<Maker>, config: &Value, is_async: bool) -> Self {
+    pub(super) fn new(make: &Arc<HandlerFactory>, config: &Value, is_async: bool) -> Self {
         Self { instance: Instance::current(make, config), is_async }
     }
 

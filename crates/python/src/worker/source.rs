@@ -11,7 +11,7 @@ use quorate_worker::{Failure, Record, Source};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use super::{Maker, process::failure};
+use super::{HandlerFactory, process::failure};
 use crate::{
     gate::gate,
     text::{Data, Text},
@@ -26,7 +26,7 @@ pub(super) struct PythonSource(mpsc::Receiver<Result<Record, Failure>>);
 impl PythonSource {
     /// Starts a thread that iterates over what `open` returns for the offset `position`.
     pub(super) fn open(
-        open: &Arc<Maker>,
+        open: &Arc<HandlerFactory>,
         config: &Value,
         position: Option<&[u8]>,
     ) -> Result<Self, Failure> {
@@ -57,7 +57,7 @@ impl Source for PythonSource {
 /// Forwards items until the iterator is exhausted or the receiver is dropped.
 fn iterate(
     py: Python<'_>,
-    open: &Maker,
+    open: &HandlerFactory,
     config: &str,
     position: Option<&[u8]>,
     records: &mpsc::Sender<Result<Record, Failure>>,

@@ -25,9 +25,9 @@ pub enum ShardEvent {
 }
 
 /// One ownership period of a shard: its number and epoch.
-type Tenure = (u32, Epoch);
+type OwnershipId = (u32, Epoch);
 
-fn tenure(shard: &Shard) -> Tenure {
+fn ownership_id(shard: &Shard) -> OwnershipId {
     (shard.number(), shard.epoch())
 }
 
@@ -40,9 +40,9 @@ pub(super) struct Events {
 
 #[derive(Debug, Default)]
 struct Queue {
-    unread: BTreeMap<Tenure, ShardEvent>,
+    unread: BTreeMap<OwnershipId, ShardEvent>,
     /// The current ownership periods whose `Gained` the host has read.
-    announced: BTreeSet<Tenure>,
+    announced: BTreeSet<OwnershipId>,
     is_finished: bool,
 }
 
@@ -51,9 +51,9 @@ impl Events {
         loop {
             {
                 let mut queue = self.queue.lock();
-                if let Some((tenure, event)) = queue.unread.pop_first() {
+                if let Some((ownership_id, event)) = queue.unread.pop_first() {
                     if matches!(event, ShardEvent::Gained(_)) {
-                        queue.announced.insert(tenure);
+                        queue.announced.insert(ownership_id);
                     }
                     return Some(event);
                 }
@@ -67,7 +67,7 @@ impl Events {
 
     pub(super) fn gained(&self, shard: &Shard) {
         self.change(|queue| {
-            drop(queue.unread.insert(tenure(shard), ShardEvent::Gained(shard.clone())))
+            drop(queue.unread.insert(ownership_id(shard), ShardEvent::Gained(shard.clone())))
         });
     }
 
@@ -79,7 +79,7 @@ impl Events {
     pub(super) fn ended(&self, shard: &Shard, last: Option<ShardEvent>) {
         self.change(|queue| {
             queue.replace(shard, last);
-            queue.announced.remove(&tenure(shard));
+            queue.announced.remove(&ownership_id(shard));
         });
     }
 
@@ -103,9 +103,10 @@ impl Queue {
     /// Replaces the unread event of an ownership period. If the host never read its `Gained`, it
     /// gets nothing.
     fn replace(&mut self, shard: &Shard, event: Option<ShardEvent>) {
-        let tenure = tenure(shard);
-        self.unread.remove(&tenure);
-        self.unread
-            .extend(event.filter(|_| self.announced.contains(&tenure)).map(|it| (tenure, it)));
+        let ownership_id = ownership_id(shard);
+        self.unread.remove(&ownership_id);
+        self.unread.extend(
+            event.filter(|_| self.announced.contains(&ownership_id)).map(|it| (ownership_id, it)),
+        );
     }
 }

@@ -74,7 +74,9 @@ impl ShardSet {
         let (address, mut log) = (address.to_string(), LogLimit::default());
         loop {
             match self.serve(&address).await {
-                Err(error) if self.client.waits_out(&error, &mut log) => sleep(RETRY_AFTER).await,
+                Err(error) if self.client.should_retry_startup(&error, &mut log) => {
+                    sleep(RETRY_AFTER).await
+                }
                 served => return served,
             }
         }

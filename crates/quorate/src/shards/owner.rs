@@ -117,7 +117,7 @@ struct Holder<'a> {
     ownership: Ownership,
     /// Cancelling a token starts the handoff of that ownership.
     handoffs: BTreeMap<(PartitionId, Epoch), CancellationToken>,
-    tenures: FuturesUnordered<BoxFuture<'a, Tenure<'a>>>,
+    ownerships: FuturesUnordered<BoxFuture<'a, ShardOwnership<'a>>>,
     reporter: Option<AbortOnDropHandle<()>>,
 }
 
@@ -131,7 +131,7 @@ impl<'a> Holder<'a> {
             clients,
             ownership,
             handoffs: BTreeMap::new(),
-            tenures: FuturesUnordered::new(),
+            ownerships: FuturesUnordered::new(),
             reporter: None,
         }
     }
@@ -139,8 +139,8 @@ impl<'a> Holder<'a> {
     async fn register(&mut self) -> Result<(), Error> {
         let Owner { client, definition, profile: WorkerProfile { address, .. }, .. } = self.owner;
         let (set, mut log) = (&definition.name, LogLimit::default());
-        let patience = client.session_ttl * PREVIOUS_RUN_TTLS;
-        let mut give_up_at = Instant::now() + patience;
+        let address_wait_timeout = client.session_ttl * PREVIOUS_RUN_TTLS;
+        let mut give_up_at = Instant::now() + address_wait_timeout;
         loop {
             match self.ownership.next().await {
                 Ok(event) => {
@@ -150,7 +150,7 @@ impl<'a> Holder<'a> {
                 // The outage that ended this session has also extended the previous run's.
                 Err(error) if error.reason() == Some(Reason::SessionExpired) => {
                     tracing::warn!(%set, %error, "the session ended before it was registered; opening another");
-                    give_up_at = Instant::now() + patience;
+                    give_up_at = Instant::now() + address_wait_timeout;
                 }
                 Err(error) if error.reason() != Some(Reason::AlreadyExists) => {
                     return Err(error.into());
@@ -181,7 +181,7 @@ impl<'a> Holder<'a> {
             }
         });
         let (mut is_drained, mut retry_at, mut log) = (false, None, LogLimit::default());
-        while !(is_drained && self.tenures.is_empty()) {
+        while !(is_drained && self.ownerships.is_empty()) {
             let ownership = &mut self.ownership;
             let next = async move {
                 if let Some(at) = retry_at {
@@ -191,9 +191,9 @@ impl<'a> Holder<'a> {
             };
             tokio::select! {
                 biased;
-                Some(tenure) = self.tenures.next() => {
-                    self.handoffs.remove(&key(&tenure.partition));
-                    self.ownership.release(&tenure.partition);
+                Some(owned) = self.ownerships.next() => {
+                    self.handoffs.remove(&key(&owned.partition));
+                    self.ownership.release(&owned.partition);
                 }
                 () = &mut drain, if !is_drained => {
                     is_drained = true;
@@ -228,8 +228,10 @@ impl<'a> Holder<'a> {
                     self.ownership.release(&partition);
                 } else {
                     let handoff = vacant.insert(CancellationToken::new()).clone();
-                    self.tenures.push(
-                        Tenure::begin(owner, &self.clients.fenced, partition).run(handoff).boxed(),
+                    self.ownerships.push(
+                        ShardOwnership::begin(owner, &self.clients.fenced, partition)
+                            .run(handoff)
+                            .boxed(),
                     );
                 }
             }
@@ -243,16 +245,16 @@ impl<'a> Holder<'a> {
                 tracing::warn!(set = %owner.definition.name, ?loss, "the session and its shards are lost; registering again");
                 self.reporter = None;
             }
-            // Each `Tenure` detects the end of its own epoch.
+            // Each `ShardOwnership` detects the end of its own epoch.
             _ => {}
         }
     }
 
     /// Gives up all shards immediately, and removes the worker.
     async fn leave(self) {
-        let Self { owner, ownership, mut tenures, .. } = self;
-        let ended = async { while tenures.next().await.is_some() {} };
-        // The first poll of `ownership.leave()` ends every epoch, which ends each `Tenure`.
+        let Self { owner, ownership, mut ownerships, .. } = self;
+        let ended = async { while ownerships.next().await.is_some() {} };
+        // The first poll of `ownership.leave()` ends every epoch, which ends each `ShardOwnership`.
         let (left, ()) = futures::join!(timeout(LEAVE_MAX, ownership.leave()), ended);
         let left =
             left.map_or(Err("no quorum".to_owned()), |it| it.map_err(|error| error.to_string()));
@@ -268,14 +270,14 @@ fn key(partition: &OwnedPartition) -> (PartitionId, Epoch) {
 
 /// The ownership of one partition's shards in one epoch. Dropping it notifies the routers and the
 /// host that it has ended.
-struct Tenure<'a> {
+struct ShardOwnership<'a> {
     owner: &'a Owner,
     partition: OwnedPartition,
     shards: Vec<Shard>,
     is_handed_off: bool,
 }
 
-impl<'a> Tenure<'a> {
+impl<'a> ShardOwnership<'a> {
     fn begin(owner: &'a Owner, client: &quorate_client::Client, partition: OwnedPartition) -> Self {
         let shard = |number| {
             Shard::new(number, partition.clone(), client.clone(), owner.table.has_load.clone())
@@ -321,7 +323,7 @@ impl<'a> Tenure<'a> {
     }
 }
 
-impl Drop for Tenure<'_> {
+impl Drop for ShardOwnership<'_> {
     fn drop(&mut self) {
         for shard in &self.shards {
             self.owner.table.withdraw(shard);

@@ -20,8 +20,8 @@ enum Step {
     TakeAway,
     TakeRelease,
     /// What the worker hears.
-    HearChange,
-    HearAnswer,
+    ReceiveChange,
+    ReceiveResponse,
     Resync,
     /// What the worker does.
     Stop,
@@ -36,8 +36,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Delete),
         1 => Just(Step::TakeAway),
         4 => Just(Step::TakeRelease),
-        8 => Just(Step::HearChange),
-        4 => Just(Step::HearAnswer),
+        8 => Just(Step::ReceiveChange),
+        4 => Just(Step::ReceiveResponse),
         1 => Just(Step::Resync),
         4 => Just(Step::Stop),
     ]
@@ -173,12 +173,12 @@ impl Model {
             }
             Step::TakeAway if self.is_owned() => self.relinquish(),
             Step::TakeRelease => self.take_release(),
-            Step::HearChange => {
+            Step::ReceiveChange => {
                 let Some(current) = self.changes.pop_front() else { return };
                 let (key, current) = (key(), current.map(versioned));
                 let change = WatchedChange { key, current, created: false, previous: None };
                 let (revision, origin) = (Revision(self.revision), Default::default());
-                self.hear(WatchEvent::Changes {
+                self.receive(WatchEvent::Changes {
                     revision,
                     changes: vec![change],
                     origin,
@@ -186,19 +186,19 @@ impl Model {
                     previous_left_out: false,
                 });
             }
-            Step::HearAnswer => {
+            Step::ReceiveResponse => {
                 let Some(released) = self.answers.pop_front() else { return };
-                let told = self.holdings.released(released);
-                told.into_iter().for_each(|event| self.obey(event));
+                let events = self.holdings.released(released);
+                events.into_iter().for_each(|event| self.obey(event));
             }
             Step::Resync => {
                 self.changes.clear();
                 let revision = Revision(self.revision);
-                self.hear(WatchEvent::Resync { revision });
+                self.receive(WatchEvent::Resync { revision });
                 let records = self.record.clone().filter(|_| self.is_owned());
                 let records = records.map(|record| (key(), versioned(record))).into_iter();
-                self.hear(WatchEvent::Snapshot { revision, records: records.collect() });
-                self.hear(WatchEvent::SnapshotEnd { revision });
+                self.receive(WatchEvent::Snapshot { revision, records: records.collect() });
+                self.receive(WatchEvent::SnapshotEnd { revision });
             }
             Step::Stop => {
                 let Some(partition) = self.running.take() else { return };
@@ -212,8 +212,8 @@ impl Model {
         }
     }
 
-    fn hear(&mut self, event: WatchEvent) {
-        for event in self.holdings.take_in(event) {
+    fn receive(&mut self, event: WatchEvent) {
+        for event in self.holdings.apply(event) {
             self.obey(event);
         }
     }
@@ -269,7 +269,7 @@ impl Model {
     /// Hears everything that there is to hear, and looks whether worker and cluster agree.
     fn settle(&mut self) {
         while !(self.changes.is_empty() && self.releases.is_empty() && self.answers.is_empty()) {
-            for step in [Step::TakeRelease, Step::HearAnswer, Step::HearChange] {
+            for step in [Step::TakeRelease, Step::ReceiveResponse, Step::ReceiveChange] {
                 self.step(step);
                 self.check();
             }
@@ -302,12 +302,13 @@ proptest! {
 #[test]
 fn what_was_released_does_not_begin_again_when_the_stream_is_behind() {
     let mut model = Model::new();
-    for step in [Step::Grant, Step::HearChange, Step::AskBack, Step::HearChange, Step::KeepAfterAll]
+    for step in
+        [Step::Grant, Step::ReceiveChange, Step::AskBack, Step::ReceiveChange, Step::KeepAfterAll]
     {
         model.step(step);
     }
     // It has stopped, and hears only later that it could have kept it.
-    for step in [Step::Stop, Step::TakeRelease, Step::HearAnswer, Step::HearChange] {
+    for step in [Step::Stop, Step::TakeRelease, Step::ReceiveResponse, Step::ReceiveChange] {
         model.step(step);
         model.check();
     }

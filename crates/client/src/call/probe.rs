@@ -5,7 +5,7 @@
 //!        ^ again after a pause, if it failed
 //! ```
 //!
-//! A call that is waiting on a possibly dead endpoint also probes ([`gone`]).
+//! A call that is waiting on a possibly dead endpoint also probes ([`wait_until_unresponsive`]).
 //!
 //! The probe is an empty read at the call's consistency level. For a write, a response shows that
 //! the coordinator has a leader and a quorum. Probes have no side effects, so any number may be
@@ -39,8 +39,8 @@ pub(super) async fn find(
     deadline: Instant,
 ) -> Result<EndpointIndex, Error> {
     let (pool, started) = (client.pool(), Instant::now());
-    let ask = |index, pause| ask(client, index, pause, read, deadline);
-    let mut asked = FuturesUnordered::from_iter([ask(first, Duration::ZERO)]);
+    let probe = |index, pause| probe(client, index, pause, read, deadline);
+    let mut probes = FuturesUnordered::from_iter([probe(first, Duration::ZERO)]);
     let mut tried = TriedEndpoints::default();
     tried.add(first);
     let mut failure = None;
@@ -48,7 +48,7 @@ pub(super) async fn find(
         let more = tried.len() < pool.len();
         tokio::select! {
             biased;
-            Some((index, answer)) = asked.next() => match answer {
+            Some((index, answer)) = probes.next() => match answer {
                 Ok(()) => {
                     pool.succeeded(index);
                     return Ok(index);
@@ -57,7 +57,7 @@ pub(super) async fn find(
                     let pause = pool.failed(index).max(error.retry_after().unwrap_or_default());
                     tracing::debug!(%error, "endpoint is unreachable");
                     failure = Some(error);
-                    asked.push(ask(index, pause));
+                    probes.push(probe(index, pause));
                 }
             },
             () = sleep(stagger), if more => {}
@@ -67,14 +67,14 @@ pub(super) async fn find(
             }
         }
         if let Some(next) = pool.pick(&mut tried) {
-            asked.push(ask(next, Duration::ZERO));
+            probes.push(probe(next, Duration::ZERO));
         }
     }
 }
 
 /// Waits until the endpoint that was sent a call at `sent_at` is unresponsive while another one
 /// responds.
-pub(super) async fn gone(
+pub(super) async fn wait_until_unresponsive(
     client: &Client,
     index: EndpointIndex,
     sent_at: Instant,
@@ -85,7 +85,7 @@ pub(super) async fn gone(
     let pool = client.pool();
     loop {
         // One waiting call probes on behalf of all calls to this endpoint.
-        let asking = pool.asking(index).await;
+        let probe_lock = pool.probe_lock(index).await;
         if pool.failed_since(index, sent_at) {
             return;
         }
@@ -99,13 +99,13 @@ pub(super) async fn gone(
                 Err(_) => return std::future::pending().await,
             }
         }
-        drop(asking);
+        drop(probe_lock);
         sleep(stagger).await;
     }
 }
 
 /// Probes an endpoint after `pause`. A non-retryable error counts as a response.
-async fn ask(
+async fn probe(
     client: &Client,
     index: EndpointIndex,
     pause: Duration,
