@@ -3,7 +3,7 @@
 //! ```text
 //!            +--------------------- another endpoint, or a pause ---------------------+
 //!            v                                                                        |
-//!   pick -> send -> answered -> same cluster? not older than seen? -> Ok              |
+//!   pick -> send -> response -> same cluster? not older than seen? -> Ok              |
 //!                \-> failed: a read, or certainly not applied, or has a serial? --yes--+
 //!                                                                     \-no--> Err
 //! ```

@@ -1,8 +1,8 @@
 //! Request pipelining: multiplexes small store calls over one stream.
 //!
 //! ```text
-//! callers --> queue --> what waits goes in one message --> coordinator
-//! callers <-- by id <------- what is done comes in one message <--+
+//! callers --> queue --> queued calls, batched in one message --> coordinator
+//! callers <-- by id <-- responses, batched in one message <----------+
 //! ```
 //!
 //! Each connection has one such stream, opened on first use. Unary RPCs are used instead for

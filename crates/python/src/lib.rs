@@ -1,8 +1,8 @@
 //! The native half of the Python package `quorate`: bindings for the Rust client and worker.
 //!
 //! ```text
-//!   quorate/*.py  -->  _native classes  -->  Face  --> asyncio: Answer, Mailbox
-//!   (what users see)   (thin)                     \--> the calling thread waits
+//!   quorate/*.py  -->  _native classes  -->  CallAdapter  --> asyncio: Answer, Mailbox
+//!   (public API)       (thin)                            \--> the calling thread blocks
 //! ```
 //!
 //! Every call is a future of the Rust client. A [`face::CallAdapter`] (the call adapter) exposes it to

@@ -1,7 +1,7 @@
 //! A job that runs on one copy of a service at a time.
 //!
 //! ```text
-//! open a session -> campaign -> run the job on the host -> cancel it -> close the session -> again
+//! open a session -> campaign -> run the job on the host -> cancel it -> close the session -> repeat
 //! ```
 //!
 //! Invariant: [`SingletonContext::is_held`] is false before another copy can lead.

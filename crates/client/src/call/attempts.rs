@@ -2,10 +2,10 @@
 //!
 //! ```text
 //!   failed attempt            without serial     with serial
-//!   certainly not applied     again              again
-//!   unknown                   Err: unknown       again, same serial
-//!   session ended             -                  never unknown before: a new session, else Err
-//!   a rejection               Err                Err: the first outcome of the serial
+//!   certainly not applied     retry              retry
+//!   outcome unknown           Err: unknown       retry with the same serial
+//!   session ended             -                  new session if no outcome was unknown, else Err
+//!   rejected                  Err                Err: the first outcome of the serial
 //! ```
 //!
 //! Rarely used futures are boxed to keep the future of every call small.

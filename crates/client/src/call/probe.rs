@@ -1,8 +1,8 @@
 //! Finds a responsive coordinator with staggered (hedged) probes.
 //!
 //! ```text
-//!   ask the first -- 250 ms, or it fails --> ask the second too -- ... --> who answers first
-//!        ^ again after a pause, if it failed
+//!   probe the first -- 250 ms, or it fails --> probe the second too -- ... --> first response wins
+//!        ^ retried after a pause, if it failed
 //! ```
 //!
 //! A call that is waiting on a possibly dead endpoint also probes ([`wait_until_unresponsive`]).

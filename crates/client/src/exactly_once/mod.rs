@@ -1,9 +1,9 @@
 //! At-most-once writes: the client's deduplication session and its sequence numbers (serials).
 //!
 //! ```text
-//!   write -> begin: the session (opened by the first) -> a serial -> attempts, all with it
+//!   write -> begin: the session (opened on first use) -> a serial -> attempts, all with that serial
 //!                                                          |
-//!            acknowledged moves past it <- finished <- the call ends, however it ends
+//!          acknowledged advances past it <- finished <- the call ends, with any outcome
 //! ```
 //!
 //! Invariants: a sequence number belongs to one call and is marked finished when that call ends, so

@@ -1,7 +1,7 @@
 //! Tracks a session's in-flight sequence numbers and its acknowledgement watermark. No IO.
 //!
 //! ```text
-//!   1 ... acknowledged | finished or in use | not given yet
+//!   1 ... acknowledged | finished or in use | not yet issued
 //!         all finished +------ at most WINDOW ------+
 //! ```
 //!

@@ -1,7 +1,7 @@
 //! The wait queue behind locks and elections.
 //!
 //! ```text
-//!   NAME/SESSION/NUMBER   created 7   has the turn
+//!   NAME/SESSION/NUMBER   created 7   head of the queue: the holder
 //!   NAME/SESSION/NUMBER   created 9   waits until the one created at 7 is deleted
 //!   NAME/SESSION/NUMBER   created 12  waits until the one created at 9 is deleted
 //! ```

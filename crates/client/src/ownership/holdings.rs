@@ -1,9 +1,9 @@
 //! Tracks the partitions that a worker owns, from their records. Pure: no IO, no tasks.
 //!
 //! ```text
-//!             assigned                asked for it, deleted            the caller has stopped it
-//!   nothing ------------> running <------------------------> asked for ------> releasing -> released
-//!      ^                     |          kept after all           |                 |            |
+//!             assigned              release requested, deleted          the caller has stopped it
+//!   nothing ------------> running <------------------------> requested ------> releasing -> released
+//!      ^                     |        request withdrawn          |                 |            |
 //!      +---------------------+--------- ownership has ended -----+-----------------+------------+
 //! ```
 //!

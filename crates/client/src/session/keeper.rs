@@ -1,8 +1,8 @@
 //! Sends keep-alives for all sessions of a client over one stream.
 //!
 //! ```text
-//!   due sessions -> t0 -> send -> answer in time: count from t0; the next in a third of the TTL
-//!                           \-> broken, silent: another coordinator, at once while one is untried
+//!   due sessions -> t0 -> send -> timely response: extend from t0; renew after a third of the TTL
+//!                           \-> error, timeout: another coordinator, immediately if one is untried
 //! ```
 //!
 //! Invariants: only one request is in flight at a time, so each response matches it. A session that

@@ -1,7 +1,7 @@
 //! The client-side lease of a session: how long its holder may consider it valid.
 //!
 //! ```text
-//!   t0           sent, the cluster counts anew                     the cluster may end it
+//!   t0           received: the TTL restarts                     the cluster may expire it
 //!   |-------------|-----------------------------------------|--------------|
 //!   |<---------- D(1 - rho) - m: valid ------------->|      m, clock rates
 //! ```

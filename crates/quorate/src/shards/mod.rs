@@ -4,7 +4,7 @@
 //! balancing, epochs, `quorate partition explain` and the web UI therefore apply unchanged.
 //!
 //! ```text
-//! cluster --owner: this copy's grants--> table <--map: everybody else's-- cluster
+//! cluster --owner: this copy's grants--> table <--map: remote owners----- cluster
 //!              |                           |
 //!            events                      router
 //! ```

@@ -1,7 +1,7 @@
 //! The background task that owns this copy's shards.
 //!
 //! ```text
-//! granted -> routed here -> asked for -> requests finish -> Leaving is dropped -> released
+//! granted -> routed here -> release requested -> requests finish -> Leaving is dropped -> released
 //!                 \______________ session lost, host blocked, handoff timeout ______-> Lost
 //! ```
 //!
