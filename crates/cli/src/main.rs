@@ -10,6 +10,7 @@
 
 mod args;
 mod bench;
+mod build_profile;
 mod commands;
 mod compat;
 mod context;

@@ -3,10 +3,13 @@
 use anyhow::Result;
 
 use super::Context;
-use crate::{args::BenchCommand, bench, failure::Failure};
+use crate::{args::BenchCommand, bench, build_profile, failure::Failure, output};
 
 /// Runs a `bench` subcommand.
 pub(super) async fn run(context: &Context, command: BenchCommand) -> Result<()> {
+    if let Some(warning) = build_profile::unoptimised_warning() {
+        output::note(&format!("warning: {warning}"));
+    }
     let finished = match &command {
         BenchCommand::Failover(args) => {
             let (report, first_error) = bench::failover(context, args).await?;

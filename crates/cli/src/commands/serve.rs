@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::config::load;
 use crate::{
     args::{LogFormat, Serve},
-    descriptors,
+    build_profile, descriptors,
     failure::{Exit, Failure},
     logging,
     signals::{StopSignal, end_within},
@@ -36,6 +36,10 @@ pub(super) async fn run(args: Serve) -> Result<()> {
         config::LogFormat::Json => LogFormat::Json,
     });
     logging::install(args.logging.log.as_ref().unwrap_or(&config.log.filter), format)?;
+    // Only `dev` passes `--stop-with-stdin`, and its cluster is not for production.
+    if let Some(warning) = build_profile::unoptimised_warning().filter(|_| !args.stop_with_stdin) {
+        tracing::warn!("{warning}");
+    }
     descriptors::raise_limit();
     use_small_pages();
 

@@ -18,6 +18,9 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// An endpoint at which nobody listens: the port of the TCP port service multiplexer.
 pub(crate) const NOWHERE: &str = "127.0.0.1:1";
 
+/// Part of the warning that `bench` and `serve` give in a debug build.
+pub(crate) const NOT_OPTIMISED: &str = "this binary is not optimised";
+
 /// A network file: two processes, one sending to the other.
 pub(crate) const NETWORK: &str = "\
 [[processes]]
@@ -68,8 +71,9 @@ impl Ran {
     #[track_caller]
     pub(crate) fn fails(&self, code: i32, says: &[&str]) {
         assert_eq!(self.code, Some(code), "{self:?}");
-        // A slow command shows its progress first.
-        let first = self.stderr.lines().find(|line| !line.starts_with("keys moved: "));
+        // Progress, and the warning of a debug build, come before the error.
+        let mut lines = self.stderr.lines().filter(|line| !line.contains(NOT_OPTIMISED));
+        let first = lines.find(|line| !line.starts_with("keys moved: "));
         assert!(first.is_some_and(|line| line.starts_with("error: ")), "{self:?}");
         says.iter().for_each(|text| assert!(self.stderr.contains(text), "no {text:?}: {self:?}"));
     }
@@ -120,12 +124,8 @@ impl Running {
     }
 
     fn start_on(command: &mut Command, stdin: Stdio) -> Self {
-        let mut child = command
-            .stdin(stdin)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::inherit())
-            .spawn()
-            .expect("the command starts");
+        let mut child =
+            command.stdin(stdin).stdout(Stdio::piped()).spawn().expect("the command starts");
         let stdout = BufReader::new(child.stdout.take().expect("piped"));
         let (sender, lines) = channel();
         thread::spawn(move || {

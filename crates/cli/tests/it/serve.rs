@@ -1,8 +1,8 @@
-//! `serve`: bad configurations, and a graceful end.
+//! `serve`: bad configurations, a graceful end, and the warning of a debug build.
 
 use std::{fs, path::Path};
 
-use crate::harness::{NOWHERE, Ran, Running, command, run};
+use crate::harness::{Cluster, NOT_OPTIMISED, NOWHERE, Ran, Running, command, run};
 
 fn config(dir: &Path, text: &str) -> String {
     let file = dir.join("node.toml");
@@ -80,4 +80,33 @@ fn one_file_serves_every_member() {
         let said = String::from_utf8(checked.unwrap().stdout).unwrap();
         assert!(said.contains(&format!("valid, for member {id} ")), "{said}");
     }
+}
+
+#[test]
+fn serve_and_bench_warn_once_in_a_debug_build() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = config(dir.path(), CONFIG);
+    // Both fail after the warning: the data directory is a file, and there is no cluster.
+    let serve = ["serve", "--config", &file, "--data-dir", &file];
+    let bench = ["--output", "json", "bench", "put", "--timeout", "300ms"];
+    for (args, code, level) in [(&serve[..], 1, " WARN "), (&bench[..], 4, "warning: ")] {
+        let ran = run(NOWHERE, args, b"");
+        assert_eq!(ran.text(code), "");
+        let warnings: Vec<_> = ran.stderr.lines().filter(|it| it.contains(NOT_OPTIMISED)).collect();
+        assert_eq!(warnings.len(), usize::from(cfg!(debug_assertions)), "{ran:?}");
+        for line in warnings {
+            assert!(line.contains(level) && line.contains("`cargo build --release`"), "{line}");
+        }
+    }
+}
+
+#[test]
+fn the_coordinators_of_dev_do_not_warn_about_a_debug_build() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let mut dev = command();
+    dev.stderr(log.reopen().unwrap());
+    let mut cluster = Cluster::start_from(dev, &["--base-port", "0", "--processes"]);
+    assert!(cluster.running.stop().success());
+    let log = fs::read_to_string(log.path()).unwrap();
+    assert!(!log.contains(NOT_OPTIMISED), "{log}");
 }
