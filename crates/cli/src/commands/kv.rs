@@ -16,7 +16,7 @@ use serde::{Serialize, Serializer, ser::SerializeMap};
 
 use super::{
     Context,
-    bulk::{Bulk, partly_done},
+    bulk::{Bulk, bounds, partly_done, prefix_end},
     follow, txn,
 };
 use crate::{
@@ -141,26 +141,24 @@ async fn keys(context: &Context, args: &KvList) -> Result<Vec<EntryRow>> {
             client.keys(range).without_count().limit(limit.page).consistency(args.consistency);
         let page = call.await.map_err(|error| context.explain(&error))?.value;
         let left = limit.left(rows.len());
-        let matching = page.keys.iter().filter(|(key, _)| key.bytes.starts_with(prefix));
-        rows.extend(matching.take(left).map(|(key, revisions)| EntryRow {
+        rows.extend(page.keys.iter().take(left).map(|(key, revisions)| EntryRow {
             key: key.bytes.clone(),
             value: None,
             created: revisions.created.get(),
             modified: revisions.modified.get(),
             version: revisions.version,
         }));
-        let last = page.keys.last().filter(|(key, _)| key.bytes.starts_with(prefix));
-        match last.filter(|_| page.more && limit.left(rows.len()) > 0) {
-            Some((last, _)) => range = after(last),
+        match page.keys.last().filter(|_| page.more && limit.left(rows.len()) > 0) {
+            Some((last, _)) => range = after(last, prefix),
             None => return Ok(rows),
         }
     }
 }
 
-/// Returns the unbounded range after `last`. The caller must stop at the end of its prefix.
-fn after(last: &Key) -> KeyRange {
-    let start = [&last.bytes[..], &[0]].concat().into();
-    KeyRange::Bounds { kind: last.kind, start, end: Bytes::new() }
+/// Returns the keys of `prefix` after `last`. The range must end with the prefix, because the
+/// account may have no permission to read beyond it.
+fn after(last: &Key, prefix: &[u8]) -> KeyRange {
+    bounds([&last.bytes[..], &[0]].concat().into(), prefix_end(prefix))
 }
 
 /// The total row limit and the page size of a listing.

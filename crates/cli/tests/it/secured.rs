@@ -101,6 +101,28 @@ fn a_worker_with_a_token_has_the_names_that_its_role_allows() {
     secured.stop();
 }
 
+#[test]
+fn an_account_that_may_read_only_a_prefix_lists_more_than_one_page_of_it() {
+    let secured = Secured::start_with(&[]);
+    let keys: Vec<_> = (0..1_001).map(|number| format!("mine/{number:04}")).collect();
+    let puts: Vec<_> = keys.iter().map(|key| format!("then put {key} v")).collect();
+    let mut txn = vec!["kv", "txn", "then put other v"];
+    txn.extend(puts.iter().map(String::as_str));
+    secured.run(&txn).text(0);
+    let token = secured.cluster.dir().join("token").display().to_string();
+    secured.run(&["role", "set", "reader", "--allow", "read keys:mine/*"]).text(0);
+    secured.run(&["account", "set", "reader", "--role", "reader"]).text(0);
+    secured.run(&["account", "token", "reader", "--file", &token]).text(0);
+
+    for flags in [&["--keys-only"][..], &[]] {
+        let list = [&["--output", "json", "kv", "list", "mine/"], flags].concat();
+        let rows = secured.run_as(&["--token-file", &token], &list).json();
+        let listed: Vec<_> = rows.iter().map(|row| row["key"].as_str().unwrap()).collect();
+        assert_eq!(listed, keys, "{flags:?}");
+    }
+    secured.stop();
+}
+
 const PIPELINE: &str = r#"
 policy = { partitions = 1, dead_letter_overflow = "block" }
 processes = [
