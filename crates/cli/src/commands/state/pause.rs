@@ -36,9 +36,10 @@ pub(in crate::commands) async fn pause(context: &Context, name: &Name) -> Result
                 "network {name} is paused but not drained: no progress for {seconds} s while waiting for {what}"
             );
             let mut failure = Failure::new(Exit::Unknown, message);
-            // A worker older than 0.3 reports no count of messages in flight.
+            // The text has no count for a worker older than 0.3, but neither for a current worker
+            // with a single message in flight.
             if what.ends_with("finish the messages in flight") {
-                failure = failure.hint("workers older than 0.3 ignore a pause");
+                failure = failure.hint("if that worker is older than 0.3, it ignores the pause");
             }
             Err(failure.hint(format!("`quorate network resume {name}` ends it")).into())
         }
