@@ -4,7 +4,7 @@
 //! ending the program keeps it from running concurrently with the partition's next owner.
 
 use std::{
-    fmt,
+    fmt, mem,
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, Ordering},
@@ -32,8 +32,15 @@ pub(crate) struct Watched {
     may_act: Box<dyn Fn() -> bool + Send + Sync>,
     /// Incremented before and after each poll, so it is odd during one.
     turns: AtomicU64,
-    /// The poll that was seen running without a lease, and since when.
-    late: Mutex<Option<(u64, Instant)>>,
+    late: Mutex<Option<LatePoll>>,
+}
+
+/// A poll that was seen running without a lease.
+struct LatePoll {
+    /// The instance's poll counter during this poll.
+    number: u64,
+    since: Instant,
+    is_reported: bool,
 }
 
 impl fmt::Debug for Watched {
@@ -68,18 +75,20 @@ impl Watched {
         Turn(self)
     }
 
-    /// Returns whether one poll has continued for too long without a lease.
-    fn is_stuck(&self) -> bool {
+    /// Returns true, once per poll, when that poll has continued for too long without a lease.
+    fn detect_stuck(&self) -> bool {
         let turn = self.turns.load(Ordering::Acquire);
         let mut late = self.late.lock();
         if turn.is_multiple_of(2) || (self.may_act)() {
             *late = None;
             return false;
         }
-        match *late {
-            Some((seen, since)) if seen == turn => since.elapsed() >= STOP_WAIT,
+        match &mut *late {
+            Some(late) if late.number == turn => {
+                late.since.elapsed() >= STOP_WAIT && !mem::replace(&mut late.is_reported, true)
+            }
             _ => {
-                *late = Some((turn, Instant::now()));
+                *late = Some(LatePoll { number: turn, since: Instant::now(), is_reported: false });
                 false
             }
         }
@@ -87,21 +96,19 @@ impl Watched {
 }
 
 impl Watchdog {
-    /// Starts the watchdog thread. It calls `end` for the first stuck instance, and then exits.
-    pub(crate) fn start(end: impl FnOnce(&ProcessName) + Send + 'static) -> std::io::Result<Self> {
+    /// Starts the watchdog thread. It calls `on_stuck` once each time an instance gets stuck.
+    pub(crate) fn start(on_stuck: impl Fn(&ProcessName) + Send + 'static) -> std::io::Result<Self> {
         let all: Arc<Mutex<Vec<Weak<Watched>>>> = Arc::default();
         let watched = Arc::downgrade(&all);
         thread::Builder::new().name("watchdog".into()).spawn(move || {
             while let Some(all) = watched.upgrade() {
-                let mut stuck = None;
+                let mut stuck = Vec::new();
                 all.lock().retain(|one| {
                     let one = one.upgrade();
-                    stuck = stuck.take().or_else(|| one.clone().filter(|one| one.is_stuck()));
+                    stuck.extend(one.clone().filter(|one| one.detect_stuck()));
                     one.is_some()
                 });
-                if let Some(stuck) = stuck {
-                    return end(&stuck.name);
-                }
+                stuck.into_iter().for_each(|one| on_stuck(&one.name));
                 drop(all);
                 thread::sleep(LOOK_EVERY);
             }
@@ -109,7 +116,7 @@ impl Watchdog {
         Ok(Self(all))
     }
 
-    /// Starts a watchdog that logs a stuck instance and, if `aborts`, aborts the program.
+    /// Starts a watchdog that logs each stuck instance and, if `aborts`, aborts the program.
     pub(crate) fn of_program(aborts: bool) -> std::io::Result<Self> {
         Self::start(move |ProcessName { network, process }| {
             tracing::error!(%network, %process, "a process may not act any more and does not stop");
@@ -141,12 +148,25 @@ mod tests {
 
     use super::*;
 
+    fn name(process: &str) -> ProcessName {
+        ProcessName { network: Name::new("net").unwrap(), process: Name::new(process).unwrap() }
+    }
+
     #[test]
-    fn only_who_goes_on_without_leave_ends_the_program() {
-        let name = |text: &str| ProcessName {
-            network: Name::new("net").unwrap(),
-            process: Name::new(text).unwrap(),
-        };
+    fn every_stuck_instance_is_reported_once() {
+        let (sender, reports) = mpsc::channel();
+        let watchdog = Watchdog::start(move |name| sender.send(name.clone()).unwrap()).unwrap();
+        let instances = ["first", "second"].map(|it| watchdog.watch(name(it), || false));
+        let mut running = Vec::new();
+        for instance in &instances {
+            running.push(instance.begin());
+            assert_eq!(reports.recv_timeout(Duration::from_secs(60)).unwrap(), instance.name);
+        }
+        assert!(reports.recv_timeout(LOOK_EVERY * 3).is_err(), "both are still stuck");
+    }
+
+    #[test]
+    fn only_a_poll_that_outlasts_its_lease_is_reported() {
         let (tell, told) = mpsc::channel();
         let watchdog = Watchdog::start(move |name| tell.send(name.clone()).unwrap()).unwrap();
         let allowed = Arc::new(AtomicBool::new(true));
