@@ -104,8 +104,11 @@ pub trait Process: Send + 'static {
 /// }
 /// ```
 pub trait BatchProcess: Send + 'static {
-    /// Handles a batch. The outputs descend from all its messages; the handler can neither respond
-    /// nor save state. A batch that fails permanently is bisected to isolate the failing message.
+    /// Handles a batch. The outputs descend from all its messages. A batch that fails permanently
+    /// is bisected to isolate the failing message.
+    ///
+    /// Only [`Output::send`] takes effect. A batch has no single key or caller, so calls that save
+    /// or forget state, set or cancel a timer, or respond to a request are silently ignored.
     ///
     /// # Errors
     /// As [`Process::handle`].
