@@ -1,7 +1,7 @@
 //! Quorate's workers: they run the processes of networks, and carry the messages between them.
 //!
 //! ```text
-//!   Worker: what it owns, as the cluster says --> processes, sources --> Flow --> links to other workers
+//!   Worker: its assigned partitions --> processes, sources --> Flow --> links to other workers
 //! ```
 //!
 //! Every message submitted to a network is either fully processed or reported as failed, with a

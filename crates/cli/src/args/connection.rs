@@ -49,7 +49,7 @@ pub(crate) struct ConnectionList {
 /// What a connection is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum State {
-    // Described in the examples of `list`: clap would show doc comments in a longer form of its help.
+    // Described in the examples of `list`. Doc comments would switch clap to its long help format.
     Pending,
     Connecting,
     Up,

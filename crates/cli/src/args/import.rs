@@ -72,7 +72,7 @@ fn url(text: &str) -> Result<Url, String> {
     Ok(Url { address, is_https: text.trim().starts_with("https://") })
 }
 
-/// etcdctl takes `name:password` here.
+/// Parses a user name. Rejects etcdctl's `name:password` form.
 fn user(text: &str) -> Result<String, String> {
     if text.contains(':') {
         return Err("give only the name, and the password in --password-file".to_owned());

@@ -1,4 +1,4 @@
-//! Arguments of the commands that hand messages into networks.
+//! Arguments of the commands that submit messages to networks.
 
 use std::path::PathBuf;
 

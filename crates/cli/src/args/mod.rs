@@ -1,6 +1,6 @@
 //! The command line as types: every command, flag and help text.
 //!
-//! Owns names, defaults, parsing and examples. Must not know how anything is carried out.
+//! Owns names, defaults, parsing and examples. Must not know how commands are executed.
 
 mod access;
 mod bench;
@@ -65,7 +65,7 @@ pub(crate) use self::{
 };
 use crate::output::Format;
 
-/// Where clients find a local cluster, as `quorate dev` starts it.
+/// The client addresses of the local cluster that `quorate dev` starts by default.
 const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
 
 const ABOUT: &str = "Runs and operates a Quorate cluster.
@@ -102,12 +102,12 @@ A profile holds the endpoints and your credentials: a file that QUORATE_PROFILE 
 Exit codes: 0 success, 1 rejected, 2 wrong usage, 3 not found, 4 unavailable (nothing was
 changed), 5 outcome unknown (the change may have been made), 6 lock lost.";
 
-/// The command line of this process. Ends it when that makes no sense.
+/// Parses this process's command line. Exits on a usage error, or after printing help.
 pub(crate) fn parse() -> Cli {
     let matches = Cli::command().get_matches();
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let is_option = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-    // A certificate that is typed counts more than a token of the environment.
+    // A certificate on the command line overrides a token from the environment.
     if is_option("cert") && !is_option("token_file") {
         cli.global.secured.token_file = None;
     }
@@ -136,7 +136,7 @@ pub(crate) struct Cli {
 }
 
 impl Global {
-    /// Whether nobody said where the coordinators are.
+    /// Returns whether the endpoints are the default ones.
     pub(crate) fn has_default_endpoints(&self) -> bool {
         self.endpoints.join(",") == DEFAULT_ENDPOINTS
     }
@@ -305,7 +305,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Whether it asks coordinators that run, which a profile may name.
+    /// Returns whether the command contacts running coordinators, so that a profile applies.
     pub(crate) fn asks_coordinators(&self) -> bool {
         !matches!(
             self,

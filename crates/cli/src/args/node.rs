@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 /// How logs look: lines for people, or one JSON object per line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
-    // Without doc comments, which clap would show in the help as a list.
+    // The variants have no doc comments, because clap would list them in the help.
     Text,
     Json,
 }

@@ -108,7 +108,7 @@ pub(crate) struct AllocationRequest {
     pub(crate) partition: Option<PartitionId>,
 }
 
-/// Reads a tenant: its name, and what is said of it.
+/// Parses a tenant: its name, followed by optional `key=value` settings.
 fn tenant(text: &str) -> Result<(Name, Tenant), String> {
     const RULE: &str = "expected 'NAME weight=N guarantee=RESOURCES limit=RESOURCES priority=N', \
                         of which only NAME is required";

@@ -39,7 +39,7 @@ pub(crate) struct QuotaScope {
 }
 
 impl QuotaScope {
-    /// Empty for the whole store.
+    /// Returns the key prefix, which is empty for the whole store.
     pub(crate) fn into_prefix(self) -> String {
         self.network.map(|name| format!("networks/{name}/")).or(self.prefix).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Arguments for secured connections, and of `certificate`.
+//! Arguments for TLS and authentication, and of `certificate`.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ pub(crate) struct Secured {
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_CERT", hide_env_values = true)]
     pub(crate) cert: Option<PathBuf>,
     /// Private key of the client certificate
-    // Many commands have an argument that is called `key`.
+    // Not named `key`, which is the id of an argument of many commands.
     #[arg(
         long = "key",
         global = true,
@@ -36,7 +36,7 @@ pub(crate) struct Secured {
 }
 
 impl Secured {
-    /// Whether anything says who is asking.
+    /// Returns whether any credentials are given.
     pub(crate) fn shows_anything(&self) -> bool {
         [&self.cert, &self.key_file, &self.token_file].into_iter().any(Option::is_some)
     }

@@ -40,7 +40,7 @@ pub(crate) enum SettingsCommand {
 /// Whether something is on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Switch {
-    // Without doc comments, which clap would show in the help as a list.
+    // The variants have no doc comments, because clap would list them in the help.
     On,
     Off,
 }

@@ -1,11 +1,11 @@
-//! Arguments of the commands that change what processes have stored.
+//! Arguments of the commands that change the saved state of processes.
 
 use clap::Args;
 use quorate_core::Name;
 
 use super::values;
 
-/// Deletes what processes have stored.
+/// Deletes the saved state of processes.
 #[derive(Debug, Args)]
 #[command(after_help = RESET_EXAMPLES)]
 pub(crate) struct NetworkReset {

@@ -1,6 +1,6 @@
-//! How single values are read from the command line.
+//! Parsers for the values of command-line arguments.
 //!
-//! Pure functions; each error names the rule that was broken, clap adds the argument.
+//! They are pure. Each error states the violated rule; clap adds the argument's name.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,7 +10,7 @@ use quorate_core::{
     SessionId, amount, duration,
 };
 
-/// Reads `linearizable`, `local` or `at-least=REV`.
+/// Parses `linearizable`, `local` or `at-least=REV`.
 pub(super) fn consistency(text: &str) -> Result<Consistency, String> {
     match text.split_once('=') {
         None if text == "linearizable" => Ok(Consistency::Linearizable),
@@ -23,7 +23,7 @@ pub(super) fn consistency(text: &str) -> Result<Consistency, String> {
     }
 }
 
-/// Reads a duration that is not 0: `500ms`, `5s`, `1m`; a number alone is seconds.
+/// Parses a non-zero duration: `500ms`, `5s`, `1m`. A bare number means seconds.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     match wait(text)? {
         Duration::ZERO => Err("must be more than 0".to_owned()),
@@ -31,7 +31,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Reads a duration, or `0` for not at all.
+/// Parses a duration, or `0` for no wait.
 pub(super) fn wait(text: &str) -> Result<Duration, String> {
     match duration::millis(text, 1_000) {
         Some(millis) if millis <= DURATION_MS_MAX => Ok(Duration::from_millis(millis)),
@@ -40,10 +40,10 @@ pub(super) fn wait(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// The longest duration that makes sense on a command line: a day.
+/// The maximum duration that an argument accepts: one day.
 const DURATION_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 
-/// Reads `host:port`; a scheme in front and spaces around are forgiven.
+/// Parses `host:port`. A leading scheme and surrounding spaces are accepted.
 pub(crate) fn endpoint(text: &str) -> Result<String, String> {
     const RULE: &str = "expected HOST:PORT, such as 127.0.0.1:7101";
     let text = text.trim();
@@ -59,34 +59,34 @@ pub(crate) fn endpoint(text: &str) -> Result<String, String> {
     }
 }
 
-/// Reads a name of a network.
+/// Parses a network name.
 pub(super) fn name(text: &str) -> Result<Name, String> {
     Name::new(text).map_err(|error| error.to_string())
 }
 
-/// Reads a partition's id, such as `net/0`.
+/// Parses a partition's id, such as `net/0`.
 pub(super) fn partition(text: &str) -> Result<PartitionId, String> {
     PartitionId::parse(text).ok_or_else(|| "expected NETWORK/NUMBER, such as net/0".to_owned())
 }
 
-/// Reads a connection's id, such as `net/0->net/1`.
+/// Parses a connection's id, such as `net/0->net/1`.
 pub(super) fn connection(text: &str) -> Result<ConnectionId, String> {
     let rule = || "expected FROM->TO in quotes, such as 'net/0->net/1'".to_owned();
     ConnectionId::parse(text).ok_or_else(rule)
 }
 
-/// Reads a session's id, such as `0.7`.
+/// Parses a session's id, such as `0.7`.
 pub(super) fn session(text: &str) -> Result<SessionId, String> {
     SessionId::parse(text)
         .ok_or_else(|| "expected two numbers separated by a dot, such as 0.7".to_owned())
 }
 
-/// Reads an epoch, such as `0.7`.
+/// Parses an epoch, such as `0.7`.
 pub(super) fn epoch(text: &str) -> Result<Epoch, String> {
     session(text).map(|SessionId { restore, revision }| Epoch { restore, revision })
 }
 
-/// Reads amounts of resources: `cpu=4,memory=8GiB`. Nothing: nothing of anything.
+/// Parses resource amounts: `cpu=4,memory=8GiB`. An empty string means no resources.
 pub(super) fn resources(text: &str) -> Result<Resources, String> {
     let mut resources = BTreeMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -102,7 +102,7 @@ pub(super) fn resources(text: &str) -> Result<Resources, String> {
     Ok(resources.into())
 }
 
-/// Reads a label: `zone=a`.
+/// Parses a label: `zone=a`.
 pub(super) fn label(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
@@ -110,7 +110,7 @@ pub(super) fn label(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Reads a kind of records.
+/// Parses a record kind.
 pub(super) fn kind(text: &str) -> Result<Kind, String> {
     Kind::from_text(text).ok_or_else(|| {
         let kinds: Vec<_> = Kind::ALL.iter().map(|kind| kind.as_str()).collect();
@@ -118,14 +118,14 @@ pub(super) fn kind(text: &str) -> Result<Kind, String> {
     })
 }
 
-/// Reads a revision.
+/// Parses a revision.
 pub(super) fn revision(text: &str) -> Result<Revision, String> {
     text.parse()
         .map(Revision)
         .map_err(|error| format!("a revision must be a whole number: {error}"))
 }
 
-/// Reads a cluster's id as it is shown: 16 hex digits.
+/// Parses a cluster id as it is printed: 16 hex digits.
 pub(super) fn cluster_id(text: &str) -> Result<ClusterId, String> {
     match u64::from_str_radix(text, 16).map(ClusterId) {
         Ok(id) if id.get() > 0 && id.to_string() == text => Ok(id),
@@ -133,7 +133,7 @@ pub(super) fn cluster_id(text: &str) -> Result<ClusterId, String> {
     }
 }
 
-/// Reads a restore epoch.
+/// Parses a restore epoch.
 pub(super) fn restore_epoch(text: &str) -> Result<RestoreEpoch, String> {
     text.parse()
         .map(RestoreEpoch)

@@ -136,7 +136,7 @@ pub(crate) struct WorkerRegister {
     pub(crate) wait: Option<Duration>,
 }
 
-/// The limits with their defaults, and examples.
+/// Builds the help of `worker run`: the limits with their defaults, and examples.
 fn run_help() -> String {
     let row = |(name, default, what): &(&str, &str, &str)| {
         format!("  {name:<20} {}\n  {:<20} [default: {default}]\n", what.trim(), "")

@@ -1,7 +1,7 @@
 //! `dev`: three coordinators on this machine with one command.
 //!
 //! ```text
-//! layout (directory, ports, files) -> coordinators (here or as processes) -> ready -> follow -> stop
+//! layout (directory, ports, files) -> coordinators (in-process or children) -> ready -> follow -> stop
 //! ```
 //!
 //! Owns the cluster's lifecycle: everything started here is stopped here, and a temporary directory

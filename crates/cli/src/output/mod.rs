@@ -1,10 +1,10 @@
 //! Everything that goes to standard output or standard error, except logs.
 //!
-//! Tables for people, or one JSON object a line for programs. What is written at once is written
-//! whole, under the lock of standard output. The submodules are pure: they make text from values
-//! and know neither clients nor commands.
+//! Results are human-readable tables or JSON lines. Each write holds the lock of standard output,
+//! so concurrent writes do not interleave. The submodules are pure: they format values, and must
+//! not know clients or commands.
 //!
-//! Invariant: text for people passes through [`escape`]. JSON, files and raw values are byte-exact.
+//! Invariant: human-readable text passes through [`escape`]. JSON, files and raw values are byte-exact.
 
 pub(crate) mod access;
 pub(crate) mod alerts;
@@ -37,34 +37,34 @@ use serde::Serialize;
 
 pub(crate) use self::table::Table;
 
-// Comments on the values, since clap would show doc comments as a list in every command's help.
+// The variants have plain comments, because clap would list doc comments in every command's help.
 /// How results look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    // Aligned columns for people.
+    // Human-readable aligned columns.
     Table,
-    // One JSON object per line for programs.
+    // One JSON object per line.
     Json,
     // A network file, for `network get`.
     Toml,
 }
 
-/// The one writer to standard output.
+/// The only writer to standard output.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Output {
-    /// How results look.
+    /// The format selected by `--output`.
     pub(crate) format: Format,
     /// Whether tables may be wider than [`table::WIDTH`].
     pub(crate) wide: bool,
 }
 
 impl Output {
-    /// Whether programs read the output.
+    /// Returns whether results are written as JSON.
     pub(crate) fn is_json(self) -> bool {
         self.format == Format::Json
     }
 
-    /// Writes rows: a table, or a JSON object a line.
+    /// Writes rows as a table, or as one JSON object per line.
     pub(crate) fn rows<R: Row>(self, rows: &[R]) -> anyhow::Result<()> {
         match self.format {
             Format::Table | Format::Toml => self.text(&self.table(rows).to_string()),
@@ -72,19 +72,19 @@ impl Output {
         }
     }
 
-    /// The table of rows, as wide as it may be.
+    /// Builds the table for `rows`. Unless `wide` is set, optional columns are dropped to fit.
     pub(crate) fn table<R: Row>(self, rows: &[R]) -> Table {
         let mut table = Table::new(R::COLUMNS);
         rows.iter().for_each(|row| table.push(row.cells()));
         if self.wide { table.wide() } else { table.without_spare(R::SPARE) }
     }
 
-    /// Writes one result: a line for people, or a JSON object.
+    /// Writes one result: `line`, with line breaks escaped, or `row` as JSON.
     pub(crate) fn one<R: Serialize>(self, line: &str, row: &R) -> anyhow::Result<()> {
         self.lines(&escape::line(line), row)
     }
 
-    /// Writes one result: several lines for people, or a JSON object.
+    /// Writes one result: the multi-line text `lines`, or `row` as JSON.
     pub(crate) fn lines<R: Serialize>(self, lines: &str, row: &R) -> anyhow::Result<()> {
         match self.format {
             Format::Table | Format::Toml => self.text(&format!("{lines}\n")),
@@ -92,12 +92,12 @@ impl Output {
         }
     }
 
-    /// Writes text for people.
+    /// Writes human-readable text, with control characters escaped.
     pub(crate) fn text(self, text: &str) -> anyhow::Result<()> {
         self.bytes(escape::lines(text).as_bytes())
     }
 
-    /// Replaces what the terminal shows.
+    /// Redraws the terminal with `text`.
     pub(crate) fn screen(self, text: &str) -> anyhow::Result<()> {
         const HOME: &str = "\x1b[H";
         const END_LINE: &str = "\x1b[K\n";
@@ -116,8 +116,8 @@ impl Output {
         }
     }
 
-    /// Writes bytes as they are.
-    #[expect(clippy::unused_self, reason = "an Output in hand is the leave to write")]
+    /// Writes bytes without escaping, and flushes.
+    #[expect(clippy::unused_self, reason = "only a holder of an Output may write")]
     pub(crate) fn bytes(self, bytes: &[u8]) -> anyhow::Result<()> {
         let mut out = io::stdout().lock();
         out.write_all(bytes)?;
@@ -126,39 +126,39 @@ impl Output {
     }
 }
 
-/// Writes a warning, an error or progress to standard error. Further lines are indented, so that one note cannot
-/// look like several.
+/// Writes a warning, an error or progress to standard error. Continuation lines are indented, so
+/// that one note cannot look like several.
 pub(crate) fn note(text: &str) {
     let text = escape::lines(text.trim_end()).replace('\n', "\n  ");
-    // Nobody may be reading, and that must not fail the command.
+    // A closed standard error must not fail the command.
     let _ = io::stderr().lock().write_all(format!("{text}\n").as_bytes());
 }
 
-/// Something that is shown as a row of a table, or as a JSON object.
+/// A result that is printed as a table row or as a JSON object.
 pub(crate) trait Row: Serialize {
     /// The columns of the table.
     const COLUMNS: &'static [Column];
-    /// The columns that a table leaves out when it is too wide, in this order.
+    /// The optional columns, in the order in which they are dropped if the table is too wide.
     const SPARE: &'static [&'static str] = &[];
 
-    /// A cell for each column.
+    /// Returns one cell per column.
     fn cells(&self) -> Vec<String>;
 }
 
 /// A column of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Column {
-    /// Aligned to the left.
+    /// Left-aligned.
     Left(&'static str),
-    /// Aligned to the right: numbers.
+    /// Right-aligned, for numbers.
     Right(&'static str),
-    /// Text, which is folded when the table is too wide.
+    /// Text that is wrapped if the table is too wide.
     Text(&'static str),
-    /// Sentences. As the last column they go below their row when there is too little room beside it.
+    /// Sentences. As the last column, they move below their row if too little width remains.
     Prose(&'static str),
 }
 
-/// One JSON object a line.
+/// Serializes each row as one line of JSON.
 fn json_lines<R: Serialize>(rows: &[R]) -> serde_json::Result<String> {
     let mut text = String::new();
     for row in rows {

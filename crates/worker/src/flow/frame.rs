@@ -2,12 +2,12 @@
 //!
 //! ```text
 //!  sender                                    receiver
-//!    Open (who, both epochs, from which number) -->
-//!    <-- Accept (who, what it has received)
+//!    Open (edge, both epochs, first sequence number) -->
+//!    <-- Accept (edge, highest number received)
 //!    Batch (messages) -->
-//!    <-- Progress (what is finished, failures, answers)
-//!    <-- Close (the receiver begins anew, or moves)
-//!    Closed (all progress was heard), Open -->
+//!    <-- Progress (acknowledgements, failures, responses)
+//!    <-- Close (the receiver restarts or moves)
+//!    Closed (all progress was received), Open -->
 //! ```
 //!
 //! An open that cannot be accepted yet stays pending at the receiver, which may learn of its own

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!        first            sent            admitted          end
-//!          | unfinished     | may be sent    | waits for room |
+//!          | unacknowledged | may be sent    | backpressured  |
 //!  numbers |--------------->|--------------->|--------------->|
 //! ```
 //!

@@ -3,9 +3,9 @@
 //! ```text
 //!   start              until - grace                 until
 //!   |------------------------|------------------------|---------
-//!   |  runs                  |  asked to end: TERM    |  KILL
+//!   |  runs                  |  terminating: TERM     |  KILL
 //!            extended: later |                        |
-//!            nobody extends it any more: at once ->|  | (grace from then, at most)
+//!            the owner is gone: TERM immediately ->|  | (KILL within the grace period)
 //! ```
 //!
 //! Invariants: the deadline grows only by an extension; each signal is due once; SIGKILL is final.

@@ -3,7 +3,7 @@
 //! ```text
 //!   owner (lease) -- until T, signals --> guard (deadline) -- TERM, KILL --> command
 //!                <-- started, ended ----   own group                          own group
-//!                    end of the owner  -> TERM at once, KILL within the grace
+//!                    the owner exits   -> TERM immediately, KILL within the grace period
 //! ```
 //!
 //! The owner holds the lease and sets the command's deadline, on the boot clock. The guard is a

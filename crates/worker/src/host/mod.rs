@@ -1,9 +1,9 @@
 //! A worker: registers, runs the processes of the partitions that it owns, and carries their messages.
 //!
 //! ```text
-//!   ownership (what is mine) --+
+//!   ownership (this worker) ---+
 //!                              +--> Incarnation: start, wire, move, stop --> Flow, tasks, links
-//!   directory (who has what) --+
+//!   directory (all workers) ---+
 //! ```
 //!
 //! An [`Incarnation`] is the worker under one session. When the session is lost, all its processes

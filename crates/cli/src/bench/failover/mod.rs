@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! plan (pure) -> sessions, workers, networks -> all owned -> some abandon their sessions
-//!                                                   -> all of them down -> nothing without an owner
-//! one stream of workers and partitions -> ledger (pure): checks every revision, gives the requests for release
+//!                                                   -> all of them down -> all owned again
+//! one stream of workers and partitions -> ledger (pure): checks every revision, returns release requests
 //! ```
 //!
 //! The workers are simulated by sessions that share a few connections. They run nothing, so they

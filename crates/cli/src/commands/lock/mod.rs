@@ -1,10 +1,10 @@
 //! `lock`: runs a command while a lock is held.
 //!
 //! ```text
-//!   session -> lock -> guard -> command in a process group of its own -> its end -> release, close
-//!                        | keep-alives unanswered: SIGTERM, SIGKILL when the lock's time is over
+//!   session -> lock -> guard -> command in its own process group -> exit -> release, close
+//!                        | keep-alives unacknowledged: SIGTERM, then SIGKILL when the lease expires
 //!                        | session ended, lock broken: SIGKILL
-//!                        | SIGINT, SIGTERM: passed on; the second: SIGKILL
+//!                        | SIGINT, SIGTERM: forwarded; a second signal: SIGKILL
 //! ```
 //!
 //! Invariants: no process of the command's group runs once the lock may have passed to another

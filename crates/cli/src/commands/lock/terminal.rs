@@ -2,9 +2,9 @@
 //! Ctrl-Z go to that group.
 //!
 //! ```text
-//!   command reads -> is stopped by the terminal -> gets it, goes on
-//!   Ctrl-Z        -> is stopped                 -> this job gets it back, and stops, too
-//!   fg            -> this job goes on           -> the command gets it, goes on
+//!   command reads -> is stopped by the terminal -> gets the terminal, resumes
+//!   Ctrl-Z        -> is stopped                 -> this job takes the terminal back, and stops too
+//!   fg            -> this job resumes           -> the command gets the terminal, resumes
 //! ```
 //!
 //! The command runs in its own process group, and is moved to the foreground when it first uses the

@@ -1,7 +1,7 @@
 //! Discovers and probes all coordinators of a cluster, starting from the known endpoints.
 //!
 //! ```text
-//! endpoints --status--> the one that is furthest --members--> members that are not among the endpoints --status--> rows
+//! endpoints --status--> the most up-to-date one --members--> the remaining members --status--> rows
 //! ```
 //!
 //! Members that this machine cannot reach are shown as that coordinator reports them. No quorum is
