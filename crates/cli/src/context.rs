@@ -106,7 +106,7 @@ fn security(secured: &Secured) -> Result<Security> {
         _ => return Err(Failure::usage("--cert and --key must be given together").into()),
     };
     let Some(ca) = ca else {
-        if !secured.shows_anything() {
+        if !secured.has_credentials() {
             return Ok(Security::default());
         }
         let message = "--cert, --key and --token-file require --ca: the CA certificate that \

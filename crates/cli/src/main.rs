@@ -37,7 +37,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::args::Cli;
 
 /// How long the runtime's remaining tasks may delay the exit.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// With thousands of small messages a second, glibc's allocator takes about 17% of the time, and
 /// returns memory to the system only to request it again.
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
 fn run(cli: Cli) -> Result<ExitCode> {
     let runtime = runtime().context("cannot start the runtime")?;
     let result = runtime.block_on(commands::run(cli));
-    runtime.shutdown_timeout(LEAVE_TIMEOUT);
+    runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     result
 }
 

@@ -31,7 +31,7 @@ impl Probe {
     }
 
     /// Probes all endpoints concurrently. Returns one row per endpoint, in their order.
-    pub(crate) async fn ask_all(&self, timeout: Duration) -> Vec<StatusRow> {
+    pub(crate) async fn probe_all(&self, timeout: Duration) -> Vec<StatusRow> {
         let asked = self.0.endpoints().iter().map(|endpoint| async move {
             let quotas = self.0.list_quotas().via(endpoint).local().timeout(timeout).into_future();
             match tokio::join!(self.status(endpoint, timeout), quotas) {
@@ -76,7 +76,7 @@ impl Probe {
     }
 
     /// Fills in the rows of unreachable members that the coordinator at an endpoint can reach.
-    pub(crate) async fn ask_through(
+    pub(crate) async fn probe_via(
         &self,
         endpoint: &str,
         rows: &mut [StatusRow],

@@ -80,12 +80,12 @@ fn apply(global: &mut Global, path: &Path, text: &str) -> Result<(), Failure> {
             parsed.collect::<Result<_, _>>().map_err(|why| wrong(format!("endpoints: {why}")))?;
     }
     let secured = &mut global.secured;
-    let beside = |file: Option<PathBuf>| Some(path.parent()?.join(file?));
-    let is_open = secured.ca.is_none() && !secured.shows_anything();
-    secured.ca = secured.ca.take().or_else(|| beside(profile.ca));
-    if is_open {
-        (secured.cert, secured.key_file) = (beside(profile.cert), beside(profile.key));
-        secured.token_file = beside(profile.token_file);
+    let resolve = |file: Option<PathBuf>| Some(path.parent()?.join(file?));
+    let uses_profile_credentials = secured.ca.is_none() && !secured.has_credentials();
+    secured.ca = secured.ca.take().or_else(|| resolve(profile.ca));
+    if uses_profile_credentials {
+        (secured.cert, secured.key_file) = (resolve(profile.cert), resolve(profile.key));
+        secured.token_file = resolve(profile.token_file);
     }
     Ok(())
 }

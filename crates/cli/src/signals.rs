@@ -27,7 +27,7 @@ const GRACE: Duration = Duration::from_secs(1);
 /// Fails if `work` fails, or if the signal handlers cannot be installed.
 pub(crate) async fn until_stopped(work: impl Future<Output = Result<()>>) -> Result<()> {
     let mut stop = StopSignal::install().context("cannot handle signals")?;
-    end_when_stopped().context("cannot handle signals")?;
+    exit_after_stop_signal().context("cannot handle signals")?;
     tokio::select! {
         biased;
         _ = stop.requested() => Ok(()),
@@ -46,7 +46,7 @@ pub(crate) fn ignore_hangup() -> io::Result<()> {
 
 /// Exits the process `GRACE` after a stop signal. Uses its own thread, because work that is blocked
 /// on a full pipe cannot notice the signal.
-fn end_when_stopped() -> io::Result<()> {
+fn exit_after_stop_signal() -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let mut stop = {
         let _entered = runtime.enter();
@@ -65,7 +65,7 @@ fn end_when_stopped() -> io::Result<()> {
 ///
 /// # Errors
 /// Fails if the thread cannot be started.
-pub(crate) fn end_within(limit: Duration, code: i32) -> io::Result<()> {
+pub(crate) fn exit_after(limit: Duration, code: i32) -> io::Result<()> {
     let end = move || {
         thread::sleep(limit);
         tracing::error!(seconds = limit.as_secs(), "graceful shutdown timed out; exiting");

@@ -60,7 +60,7 @@ struct Limits {
     quota_us: Option<u64>,
     memory_bytes: Option<u64>,
     /// Whether the group has been created.
-    is_made: bool,
+    is_created: bool,
 }
 
 impl Limits {
@@ -71,7 +71,7 @@ impl Limits {
         };
         let quota_us = amount(Resources::CPU_MILLIS)
             .map(|millis| millis.saturating_mul(PERIOD_US / 1_000).max(QUOTA_US_MIN));
-        Self { quota_us, memory_bytes: amount(Resources::MEMORY_BYTES), is_made: false }
+        Self { quota_us, memory_bytes: amount(Resources::MEMORY_BYTES), is_created: false }
     }
 }
 
@@ -108,10 +108,10 @@ impl ControlGroups {
     pub(crate) fn limit(&self, name: &ProcessName, needs: &Resources, instances: u32) {
         let mut all = self.limits.lock();
         let known = all.entry(name.clone()).or_default();
-        let limits = Limits { is_made: known.is_made, ..Limits::of(needs, instances) };
+        let limits = Limits { is_created: known.is_created, ..Limits::of(needs, instances) };
         let is_other = std::mem::replace(known, limits) != limits;
         if is_other
-            && limits.is_made
+            && limits.is_created
             && let Err(error) = self.write(name, limits)
         {
             tracing::warn!(%error, process = %name.process, "cannot update the limits of a control group");
@@ -122,10 +122,10 @@ impl ControlGroups {
     pub(crate) fn of(&self, name: &ProcessName) -> io::Result<Vec<PathBuf>> {
         let mut all = self.limits.lock();
         let limits = all.entry(name.clone()).or_default();
-        if !limits.is_made {
+        if !limits.is_created {
             self.paths(name).try_for_each(|(_, path)| fs::create_dir_all(path))?;
             self.write(name, *limits)?;
-            limits.is_made = true;
+            limits.is_created = true;
         }
         Ok(self.paths(name).map(|(_, path)| path).collect())
     }
@@ -133,7 +133,7 @@ impl ControlGroups {
     /// Removes the groups of a stopped process.
     pub(crate) fn remove(&self, name: &ProcessName) {
         let known = self.limits.lock().remove(name);
-        if known.is_some_and(|limits| limits.is_made) {
+        if known.is_some_and(|limits| limits.is_created) {
             remove(self.paths(name).map(|(_, path)| path));
         }
     }

@@ -98,9 +98,13 @@ impl SharedFlow {
         .await
     }
 
-    /// Waits for events about submitted messages or, if `wants_room`, for capacity to submit
+    /// Waits for events about submitted messages or, if `wants_capacity`, for capacity to submit
     /// another. Returns `None` once the process has stopped.
-    pub(crate) async fn root(&self, process: ProcessId, wants_room: bool) -> Option<RootNews> {
+    pub(crate) async fn root(
+        &self,
+        process: ProcessId,
+        wants_capacity: bool,
+    ) -> Option<RootUpdate> {
         poll_fn(|context| {
             self.with(|flow| {
                 if !flow.runs(process, 0) {
@@ -108,11 +112,11 @@ impl SharedFlow {
                 }
                 let events: Vec<_> = flow.root_events(process).into();
                 let has_room = flow.has_room(process);
-                if events.is_empty() && !(wants_room && has_room) {
+                if events.is_empty() && !(wants_capacity && has_room) {
                     flow.park_root(process, context.waker());
                     return Poll::Pending;
                 }
-                Poll::Ready(Some(RootNews { events, has_room }))
+                Poll::Ready(Some(RootUpdate { events, has_room }))
             })
         })
         .await
@@ -135,7 +139,7 @@ impl SharedFlow {
 
 /// An update for a submitter of messages, such as a source or caller.
 #[derive(Debug)]
-pub(crate) struct RootNews {
+pub(crate) struct RootUpdate {
     /// Responses and results of submitted messages, by sequence number.
     pub(crate) events: Vec<(u64, RootEvent)>,
     /// Whether another message may be submitted.

@@ -204,7 +204,7 @@ impl Global {
     }
 
     /// Time limit for coordinators to start and catch up.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn startup_timeout(&self) -> Duration {
         self.timeout.unwrap_or(Duration::from_secs(600))
     }
 }
@@ -306,7 +306,7 @@ pub(crate) enum Command {
 
 impl Command {
     /// Returns whether the command contacts running coordinators, so that a profile applies.
-    pub(crate) fn asks_coordinators(&self) -> bool {
+    pub(crate) fn contacts_coordinators(&self) -> bool {
         !matches!(
             self,
             Self::Dev(_)
@@ -349,9 +349,9 @@ mod tests {
                 let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
                 assert!(help.contains("Example"), "{path} has no examples");
                 let name = path.trim_start_matches(" quorate ");
-                let is_told =
+                let is_documented =
                     include_str!("../../../../docs/commands.md").contains(&format!("`{name}`"));
-                assert!(is_told, "docs/commands.md does not name `{name}`");
+                assert!(is_documented, "docs/commands.md does not name `{name}`");
             }
             for argument in command.get_arguments().filter(|a| !a.is_hide_set()) {
                 assert!(argument.get_help().is_some(), "{path}: {} has no help", argument.get_id());

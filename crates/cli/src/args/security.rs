@@ -37,7 +37,7 @@ pub(crate) struct Secured {
 
 impl Secured {
     /// Returns whether any credentials are given.
-    pub(crate) fn shows_anything(&self) -> bool {
+    pub(crate) fn has_credentials(&self) -> bool {
         [&self.cert, &self.key_file, &self.token_file].into_iter().any(Option::is_some)
     }
 }

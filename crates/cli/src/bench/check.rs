@@ -6,7 +6,7 @@
 use quorate_core::Revision;
 
 /// Counts the revisions that are 0 or duplicate another. Sorts `revisions` in place.
-pub(crate) fn repeated(revisions: &mut [Revision]) -> u64 {
+pub(crate) fn count_duplicates(revisions: &mut [Revision]) -> u64 {
     revisions.sort_unstable();
     let zeros = revisions.iter().take_while(|revision| revision.get() == 0).count();
     let repeats = revisions[zeros..].windows(2).filter(|pair| pair[0] == pair[1]).count();
@@ -16,7 +16,7 @@ pub(crate) fn repeated(revisions: &mut [Revision]) -> u64 {
 /// The history that one watcher received, as a fingerprint of the ordered (revision, sequence)
 /// pairs, so that a million deliveries to a thousand watchers need not be stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Story {
+pub(crate) struct DeliveryHistory {
     /// The number of deliveries.
     pub(crate) count: u64,
     /// Deliveries whose revision did not increase, or whose value differed from the one written.
@@ -25,9 +25,9 @@ pub(crate) struct Story {
     fingerprint: u64,
 }
 
-impl Story {
+impl DeliveryHistory {
     /// Records a delivery. `sequence` is `None` if the value is not one that was written.
-    pub(crate) fn tell(&mut self, revision: Revision, sequence: Option<u64>) {
+    pub(crate) fn record(&mut self, revision: Revision, sequence: Option<u64>) {
         if revision <= self.last || sequence.is_none() {
             self.wrong += 1;
         }
@@ -43,16 +43,18 @@ impl Story {
     /// Builds the expected history from the `(revision, sequence)` pairs of acknowledged writes.
     pub(crate) fn of(mut writes: Vec<(Revision, u64)>) -> Self {
         writes.sort_unstable();
-        let mut story = Self::default();
-        writes.into_iter().for_each(|(revision, sequence)| story.tell(revision, Some(sequence)));
-        story
+        let mut history = Self::default();
+        writes
+            .into_iter()
+            .for_each(|(revision, sequence)| history.record(revision, Some(sequence)));
+        history
     }
 
-    /// Counts how `told` deviates from this history: missing, extra and invalid deliveries, or 1 if
-    /// only the fingerprints differ.
-    pub(crate) fn violations(&self, told: &Self) -> u64 {
-        let counted = self.count.abs_diff(told.count) + told.wrong;
-        if counted == 0 && self.fingerprint != told.fingerprint { 1 } else { counted }
+    /// Counts how `received` deviates from this history: missing, extra and invalid deliveries, or
+    /// 1 if only the fingerprints differ.
+    pub(crate) fn violations(&self, received: &Self) -> u64 {
+        let counted = self.count.abs_diff(received.count) + received.wrong;
+        if counted == 0 && self.fingerprint != received.fingerprint { 1 } else { counted }
     }
 }
 
@@ -64,29 +66,29 @@ mod tests {
         numbers.iter().copied().map(Revision).collect()
     }
 
-    fn told(deliveries: &[(u64, Option<u64>)]) -> Story {
-        let mut story = Story::default();
-        deliveries.iter().for_each(|&(revision, seq)| story.tell(Revision(revision), seq));
-        story
+    fn received(deliveries: &[(u64, Option<u64>)]) -> DeliveryHistory {
+        let mut history = DeliveryHistory::default();
+        deliveries.iter().for_each(|&(revision, seq)| history.record(Revision(revision), seq));
+        history
     }
 
     #[test]
     fn repeated_revisions_are_counted() {
-        assert_eq!(repeated(&mut revisions(&[])), 0);
-        assert_eq!(repeated(&mut revisions(&[3, 1, 2])), 0);
-        assert_eq!(repeated(&mut revisions(&[3, 1, 3, 2, 3])), 2);
-        assert_eq!(repeated(&mut revisions(&[0, 1, 0])), 2);
+        assert_eq!(count_duplicates(&mut revisions(&[])), 0);
+        assert_eq!(count_duplicates(&mut revisions(&[3, 1, 2])), 0);
+        assert_eq!(count_duplicates(&mut revisions(&[3, 1, 3, 2, 3])), 2);
+        assert_eq!(count_duplicates(&mut revisions(&[0, 1, 0])), 2);
     }
 
     #[test]
     fn a_true_story_has_no_violations() {
-        let truth = Story::of(vec![(Revision(5), 0), (Revision(2), 1), (Revision(9), 2)]);
-        assert_eq!(truth.violations(&told(&[(2, Some(1)), (5, Some(0)), (9, Some(2))])), 0);
+        let truth = DeliveryHistory::of(vec![(Revision(5), 0), (Revision(2), 1), (Revision(9), 2)]);
+        assert_eq!(truth.violations(&received(&[(2, Some(1)), (5, Some(0)), (9, Some(2))])), 0);
     }
 
     #[test]
     fn every_lie_is_noticed() {
-        let truth = Story::of(vec![(Revision(2), 1), (Revision(5), 0), (Revision(9), 2)]);
+        let truth = DeliveryHistory::of(vec![(Revision(2), 1), (Revision(5), 0), (Revision(9), 2)]);
         let lies: [&[(u64, Option<u64>)]; 6] = [
             &[(2, Some(1)), (5, Some(0))], // a gap at the end
             &[(2, Some(1)), (9, Some(2))], // a gap in the middle
@@ -96,7 +98,7 @@ mod tests {
             &[(2, Some(1)), (5, None), (9, Some(2))], // a damaged value
         ];
         for lie in lies {
-            assert!(truth.violations(&told(lie)) > 0, "{lie:?}");
+            assert!(truth.violations(&received(lie)) > 0, "{lie:?}");
         }
     }
 }

@@ -23,7 +23,7 @@ pub(super) const LATENCY_US_MAX: u64 = 600_000_000;
 const WARMUP_MAX: u64 = 2_000;
 
 /// The workload of one client.
-pub(super) trait Work: Send + 'static {
+pub(super) trait Workload: Send + 'static {
     /// Sends request number `sequence` and checks its response. Warm-up requests are numbered from
     /// the total upwards.
     fn request(&mut self, sequence: u64) -> impl Future<Output = Result<(), String>> + Send;
@@ -31,7 +31,7 @@ pub(super) trait Work: Send + 'static {
 
 /// The results of a load run.
 #[derive(Debug)]
-pub(super) struct Driven<W> {
+pub(super) struct LoadResult<W> {
     /// Each client's workload, with the data that it collected.
     pub(super) works: Vec<W>,
     /// Latencies of the requests that succeeded, microseconds.
@@ -57,7 +57,7 @@ struct Shared {
 }
 
 /// The results of one client.
-struct Tally<W> {
+struct ClientResult<W> {
     work: W,
     latencies: Histogram<u64>,
     errors: u64,
@@ -70,11 +70,11 @@ struct Tally<W> {
 ///
 /// # Errors
 /// Fails if a client's task panicked.
-pub(super) async fn drive<W: Work>(
+pub(super) async fn drive<W: Workload>(
     what: &str,
     load: &BenchLoad,
     works: Vec<W>,
-) -> Result<Driven<W>> {
+) -> Result<LoadResult<W>> {
     let shared = Arc::new(Shared {
         total: load.total,
         warmup: load.warmup.unwrap_or_else(|| (load.total / 10).min(WARMUP_MAX)),
@@ -87,12 +87,14 @@ pub(super) async fn drive<W: Work>(
     for work in works {
         clients.spawn(client(work, shared.clone()));
     }
-    let all = clients_end(clients);
+    let all = join_clients(clients);
     let tallies = progress::while_running(what, &shared.done, load.total, all).await?;
     merge(tallies)
 }
 
-async fn clients_end<W: Work>(mut clients: JoinSet<Tally<W>>) -> Result<Vec<Tally<W>>> {
+async fn join_clients<W: Workload>(
+    mut clients: JoinSet<ClientResult<W>>,
+) -> Result<Vec<ClientResult<W>>> {
     let mut tallies = Vec::with_capacity(clients.len());
     while let Some(ended) = clients.join_next().await {
         tallies.push(ended.context("a client of the measurement failed")?);
@@ -100,7 +102,7 @@ async fn clients_end<W: Work>(mut clients: JoinSet<Tally<W>>) -> Result<Vec<Tall
     Ok(tallies)
 }
 
-async fn client<W: Work>(mut work: W, shared: Arc<Shared>) -> Tally<W> {
+async fn client<W: Workload>(mut work: W, shared: Arc<Shared>) -> ClientResult<W> {
     let (mut errors, mut first_error) = (0, None);
     while let Some(number) = take(&shared.next_warmup, shared.warmup) {
         if let Err(error) = work.request(shared.total + number).await {
@@ -122,17 +124,17 @@ async fn client<W: Work>(mut work: W, shared: Arc<Shared>) -> Tally<W> {
         }
         shared.done.fetch_add(1, Ordering::Relaxed);
     }
-    Tally { work, latencies, errors, first_error, started, ended: Instant::now() }
+    ClientResult { work, latencies, errors, first_error, started, ended: Instant::now() }
 }
 
 fn take(next: &AtomicU64, end: u64) -> Option<u64> {
     Some(next.fetch_add(1, Ordering::Relaxed)).filter(|number| *number < end)
 }
 
-fn merge<W>(tallies: Vec<Tally<W>>) -> Result<Driven<W>> {
+fn merge<W>(tallies: Vec<ClientResult<W>>) -> Result<LoadResult<W>> {
     let started = tallies.iter().map(|tally| tally.started).min().context("no clients")?;
     let ended = tallies.iter().map(|tally| tally.ended).max().context("no clients")?;
-    let mut driven = Driven {
+    let mut driven = LoadResult {
         works: Vec::with_capacity(tallies.len()),
         latencies: histogram(),
         errors: 0,
@@ -168,7 +170,7 @@ mod tests {
         fail_at: u64,
     }
 
-    impl Work for Counting {
+    impl Workload for Counting {
         async fn request(&mut self, sequence: u64) -> Result<(), String> {
             tokio::task::yield_now().await;
             self.seen.push(sequence);

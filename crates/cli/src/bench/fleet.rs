@@ -14,9 +14,9 @@ use crate::{args::BenchLoad, context::Context};
 /// The maximum number of connections when `--connections` is not given.
 const CONNECTIONS_DEFAULT: u32 = 16;
 /// The number of keys per delete request.
-const DELETED_AT_ONCE: usize = 500;
+const DELETE_BATCH_KEYS: usize = 500;
 /// The number of concurrent writes when preloading the keys of a read benchmark.
-const PREPARED_AT_ONCE: usize = 64;
+const PRELOAD_CONCURRENCY: usize = 64;
 
 /// The connection pool and key set of a benchmark.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl Fleet {
             self.client(index).put(key.clone(), payload.value(index as u64)).into_future()
         };
         stream::iter(self.keys.iter().enumerate().map(put))
-            .buffer_unordered(PREPARED_AT_ONCE)
+            .buffer_unordered(PRELOAD_CONCURRENCY)
             .try_for_each(|_| async { Ok(()) })
             .await
             .map_err(|error| context.explain(&error))
@@ -83,7 +83,7 @@ impl Fleet {
 
     /// Deletes every key.
     pub(super) async fn remove(&self, context: &Context) -> Result<()> {
-        for keys in self.keys.chunks(DELETED_AT_ONCE) {
+        for keys in self.keys.chunks(DELETE_BATCH_KEYS) {
             let last = &keys[keys.len() - 1].bytes;
             let range = KeyRange::Bounds {
                 kind: Kind::Entry,

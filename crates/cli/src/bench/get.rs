@@ -9,7 +9,7 @@ use quorate_core::{Record, Revision};
 
 use super::{
     Finished,
-    drive::{Work, drive},
+    drive::{Workload, drive},
     fleet::Fleet,
     payload::Payload,
     put::{report, spread},
@@ -48,7 +48,7 @@ struct Reader {
     last: Revision,
 }
 
-impl Work for Reader {
+impl Workload for Reader {
     async fn request(&mut self, sequence: u64) -> Result<(), String> {
         let index = spread(sequence, self.fleet.keys.len());
         let key = &self.fleet.keys[index];

@@ -34,7 +34,7 @@ use crate::{
 };
 
 /// How long the benchmark waits without an arrival before it fails.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The tolerated timer delay, in microseconds.
 const TIMER_US: u64 = 2_000;
 /// The label that pins the sources and the sink to different workers.
@@ -83,7 +83,7 @@ pub(crate) async fn messages(context: &Context, args: &BenchMessages) -> Result<
     applied.map_err(|error| context.explain(&error))?;
     let mut first_error = None;
     let mut before = 0;
-    while timeout(PATIENCE, arrivals.done.notified()).await.is_err() {
+    while timeout(STALL_TIMEOUT, arrivals.done.notified()).await.is_err() {
         let count = arrivals.count.load(Ordering::Relaxed);
         if count == before {
             first_error = Some(format!("nothing arrives after {count} messages"));
@@ -215,7 +215,7 @@ struct Flood {
 impl Flood {
     /// Waits until the next message is due and returns its send time in microseconds. A late
     /// message gets its scheduled time, which avoids coordinated omission.
-    async fn leaves_us(&self) -> u64 {
+    async fn send_time_us(&self) -> u64 {
         let Some(rate) = self.args.rate else { return self.arrivals.now_us() };
         // The schedule starts when the first message is sent.
         let begins_us = match self.arrivals.first_us.load(Ordering::Relaxed) {
@@ -234,11 +234,11 @@ impl Source for Flood {
         if self.next >= self.args.total {
             return Ok(None);
         }
-        let leaves_us = self.leaves_us().await;
+        let send_time_us = self.send_time_us().await;
         let first = &self.arrivals.first_us;
         // Only the first message sets the start time.
-        let _ = first.compare_exchange(0, leaves_us + 1, Ordering::Relaxed, Ordering::Relaxed);
-        let key = [leaves_us.to_le_bytes(), self.next.to_le_bytes()].concat();
+        let _ = first.compare_exchange(0, send_time_us + 1, Ordering::Relaxed, Ordering::Relaxed);
+        let key = [send_time_us.to_le_bytes(), self.next.to_le_bytes()].concat();
         self.next += u64::from(self.args.clients);
         let position = self.next.to_le_bytes().to_vec();
         Ok(Some(Record::new(self.data.clone()).key(key).position(position)))

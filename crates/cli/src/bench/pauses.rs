@@ -43,7 +43,7 @@ const KILLS: u32 = 3;
 /// The workers' session TTL.
 const TTL: Duration = Duration::from_secs(2);
 /// How long the benchmark waits without an arrival before it fails.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Tracks the sent and received messages, and the longest gap between arrivals.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ pub(crate) async fn pauses(
 /// Waits until the sink's partition has an owner, and returns both.
 async fn receiver(client: &Client, network: &Name) -> Result<(PartitionId, Name)> {
     let began = Instant::now();
-    while began.elapsed() < PATIENCE {
+    while began.elapsed() < STALL_TIMEOUT {
         let partitions = client.list_partitions(Some(network)).await?.value;
         let found = partitions.into_iter().find(|(_, partition)| {
             partition.value.processes.iter().any(|process| process.id.as_str() == "sink")
@@ -190,7 +190,11 @@ impl Meter {
     async fn wait_for_more(&self) -> Result<()> {
         let (wanted, began) = (self.count() + BETWEEN, Instant::now());
         while self.count() < wanted {
-            ensure!(began.elapsed() < PATIENCE, "nothing arrives after {} messages", self.count());
+            ensure!(
+                began.elapsed() < STALL_TIMEOUT,
+                "nothing arrives after {} messages",
+                self.count()
+            );
             sleep(EVERY).await;
         }
         Ok(())
@@ -201,7 +205,7 @@ impl Meter {
         self.is_over.store(true, Ordering::SeqCst);
         let began = Instant::now();
         let left = || self.sent.load(Ordering::SeqCst) - self.count();
-        while left() > 0 && began.elapsed() < PATIENCE {
+        while left() > 0 && began.elapsed() < STALL_TIMEOUT {
             sleep(EVERY).await;
         }
         left()

@@ -9,7 +9,7 @@ use quorate_core::Revision;
 
 use super::{
     Finished, check,
-    drive::{Driven, Work, drive},
+    drive::{LoadResult, Workload, drive},
     fleet::Fleet,
     payload::Payload,
 };
@@ -28,20 +28,20 @@ pub(crate) async fn put(context: &Context, args: &BenchPut) -> Result<Finished> 
     let fleet = Arc::new(Fleet::connect(context, load).await?);
     let payload = Payload::new(args.value_size);
     let works = (0..load.clients as usize).map(|index| Writer::new(&fleet, &payload, index));
-    let mut driven = drive("put", load, works.collect()).await?;
+    let mut result = drive("put", load, works.collect()).await?;
 
     let mut revisions: Vec<_> =
-        driven.works.iter().flat_map(|writer| writer.written.iter().map(|w| w.0)).collect();
-    let repeated = check::repeated(&mut revisions);
-    if repeated > 0 {
-        driven.errors += repeated;
-        driven.first_error.get_or_insert(format!("{repeated} revisions were given twice"));
+        result.works.iter().flat_map(|writer| writer.written.iter().map(|w| w.0)).collect();
+    let duplicates = check::count_duplicates(&mut revisions);
+    if duplicates > 0 {
+        result.errors += duplicates;
+        result.first_error.get_or_insert(format!("{duplicates} revisions were given twice"));
     }
     if !load.keep {
         fleet.remove(context).await?;
     }
-    let report = report("put", load, args.value_size, fleet.connections(), &driven);
-    Ok(Finished { report, first_error: driven.first_error })
+    let report = report("put", load, args.value_size, fleet.connections(), &result);
+    Ok(Finished { report, first_error: result.first_error })
 }
 
 /// A client that writes.
@@ -66,7 +66,7 @@ impl Writer {
     }
 }
 
-impl Work for Writer {
+impl Workload for Writer {
     async fn request(&mut self, sequence: u64) -> Result<(), String> {
         let key = &self.fleet.keys[spread(sequence, self.fleet.keys.len())];
         let put = self.client.put(key, self.payload.value(sequence));
@@ -95,25 +95,25 @@ pub(super) fn report<W>(
     load: &BenchLoad,
     value_size: u32,
     connections: usize,
-    driven: &Driven<W>,
+    result: &LoadResult<W>,
 ) -> BenchReport {
-    let seconds = driven.elapsed.as_secs_f64();
+    let seconds = result.elapsed.as_secs_f64();
     BenchReport {
         op,
         clients: load.clients,
         total: load.total,
-        errors: driven.errors,
-        ops_per_second: rate(driven.latencies.len(), seconds),
-        p50_us: driven.latencies.value_at_quantile(0.5),
-        p99_us: driven.latencies.value_at_quantile(0.99),
+        errors: result.errors,
+        ops_per_second: rate(result.latencies.len(), seconds),
+        p50_us: result.latencies.value_at_quantile(0.5),
+        p99_us: result.latencies.value_at_quantile(0.99),
         deliveries_per_second: None,
         more: BenchMore {
             connections,
             watchers: None,
             value_size,
             seconds,
-            p999_us: driven.latencies.value_at_quantile(0.999),
-            max_us: driven.latencies.max(),
+            p999_us: result.latencies.value_at_quantile(0.999),
+            max_us: result.latencies.max(),
         },
     }
 }

@@ -25,8 +25,8 @@ use tokio::{
 
 use super::{
     Finished,
-    check::Story,
-    drive::{Work, drive, histogram, micros},
+    check::DeliveryHistory,
+    drive::{Workload, drive, histogram, micros},
     fleet::Fleet,
     payload::Payload,
     put::{Writer, rate, report},
@@ -49,7 +49,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const SHARDS: usize = 16;
 
 /// The state shared by watchers and writers.
-struct Board {
+struct Shared {
     payload: Payload,
     total: u64,
     epoch: Instant,
@@ -63,7 +63,7 @@ struct Board {
 
 /// The results of one watcher.
 struct Watched {
-    story: Story,
+    history: DeliveryHistory,
     last_delivery: Instant,
     error: Option<String>,
 }
@@ -75,58 +75,59 @@ struct Watched {
 pub(crate) async fn watch(context: &Context, args: &BenchWatch) -> Result<Finished> {
     let load = &args.load;
     let fleet = Arc::new(Fleet::connect(context, load).await?);
-    let board = Arc::new(Board::new(Payload::new(args.value_size), load.total));
+    let shared = Arc::new(Shared::new(Payload::new(args.value_size), load.total));
     let first = fleet.revision(context).await?.next();
     let mut watchers = JoinSet::new();
     for index in 0..args.watchers as usize {
-        watchers.spawn(watcher(fleet.clone(), board.clone(), index, first));
+        watchers.spawn(watcher(fleet.clone(), shared.clone(), index, first));
     }
-    board.wait_until_all_follow(args.watchers as usize).await?;
+    shared.wait_for_watchers(args.watchers as usize).await?;
 
     let works = (0..load.clients as usize).map(|index| TimedWriter {
-        writer: Writer::new(&fleet, &board.payload, index),
-        board: board.clone(),
+        writer: Writer::new(&fleet, &shared.payload, index),
+        shared: shared.clone(),
     });
     let mut driven = drive("watch: writes", load, works.collect()).await?;
-    let last = fleet.client(0).put(&fleet.keys[0], board.payload.value(LAST));
+    let last = fleet.client(0).put(&fleet.keys[0], shared.payload.value(LAST));
     last.await.map_err(|error| context.explain(&error))?;
     let deliveries = load.total.saturating_mul(u64::from(args.watchers));
-    let ended = watchers_end(watchers, &board);
+    let ended = watchers_end(watchers, &shared);
     let watched =
-        progress::while_running("watch: deliveries", &board.delivered, deliveries, ended).await?;
+        progress::while_running("watch: deliveries", &shared.delivered, deliveries, ended).await?;
 
     let writers = driven.works.iter().flat_map(|work| work.writer.written.iter().copied());
-    let truth = Story::of(writers.filter(|(_, sequence)| *sequence < load.total).collect());
+    let truth =
+        DeliveryHistory::of(writers.filter(|(_, sequence)| *sequence < load.total).collect());
     let mut until = driven.started;
     for watched in &watched {
-        driven.errors += truth.violations(&watched.story);
+        driven.errors += truth.violations(&watched.history);
         until = until.max(watched.last_delivery);
-        let violations = truth.violations(&watched.story);
-        let told = (violations > 0).then(|| format!("a watcher saw {violations} violations"));
-        driven.first_error = driven.first_error.or(watched.error.clone()).or(told);
+        let violations = truth.violations(&watched.history);
+        let violation = (violations > 0).then(|| format!("a watcher saw {violations} violations"));
+        driven.first_error = driven.first_error.or(watched.error.clone()).or(violation);
     }
     if !load.keep {
         fleet.remove(context).await?;
     }
-    driven.latencies = board.latencies()?;
+    driven.latencies = shared.latencies()?;
     let mut report = report("watch", load, args.value_size, fleet.connections(), &driven);
     report.ops_per_second = rate(truth.count, driven.elapsed.as_secs_f64());
     let seconds = until.duration_since(driven.started).as_secs_f64();
-    let counted = watched.iter().map(|watched| watched.story.count).sum();
+    let counted = watched.iter().map(|watched| watched.history.count).sum();
     report.deliveries_per_second = Some(rate(counted, seconds));
     report.more.watchers = Some(args.watchers);
     Ok(Finished { report, first_error: driven.first_error })
 }
 
 /// Waits for all watchers to finish. Fails if deliveries stall for `STALL_TIMEOUT`.
-async fn watchers_end(mut watchers: JoinSet<Watched>, board: &Board) -> Result<Vec<Watched>> {
+async fn watchers_end(mut watchers: JoinSet<Watched>, shared: &Shared) -> Result<Vec<Watched>> {
     let mut watched = Vec::with_capacity(watchers.len());
     loop {
-        let before = board.delivered.load(Ordering::Relaxed);
+        let before = shared.delivered.load(Ordering::Relaxed);
         match timeout(STALL_TIMEOUT, watchers.join_next()).await {
             Ok(Some(ended)) => watched.push(ended.context("a watcher failed")?),
             Ok(None) => return Ok(watched),
-            Err(_) if board.delivered.load(Ordering::Relaxed) > before => {}
+            Err(_) if shared.delivered.load(Ordering::Relaxed) > before => {}
             Err(_) => {
                 let message =
                     format!("{} watchers got nothing for {STALL_TIMEOUT:?}", watchers.len());
@@ -139,35 +140,36 @@ async fn watchers_end(mut watchers: JoinSet<Watched>, board: &Board) -> Result<V
 /// A writer that records the send time of each write.
 struct TimedWriter {
     writer: Writer,
-    board: Arc<Board>,
+    shared: Arc<Shared>,
 }
 
-impl Work for TimedWriter {
+impl Workload for TimedWriter {
     async fn request(&mut self, sequence: u64) -> Result<(), String> {
-        if let Some(sent) = self.board.slot(sequence) {
-            sent.store(micros(self.board.epoch.elapsed()), Ordering::Relaxed);
+        if let Some(sent) = self.shared.slot(sequence) {
+            sent.store(micros(self.shared.epoch.elapsed()), Ordering::Relaxed);
         }
         self.writer.request(sequence).await
     }
 }
 
 /// Runs one watcher until it receives the sentinel write.
-async fn watcher(fleet: Arc<Fleet>, board: Arc<Board>, index: usize, first: Revision) -> Watched {
+async fn watcher(fleet: Arc<Fleet>, shared: Arc<Shared>, index: usize, first: Revision) -> Watched {
     let filter = Filter { key_prefix: fleet.prefix.clone(), ..Filter::default() };
     let options = WatchOptions { start: Start::From(first), filter, ..WatchOptions::default() };
     let mut watch = fleet.client(index).watch(options);
-    let mut watched = Watched { story: Story::default(), last_delivery: board.epoch, error: None };
+    let mut watched =
+        Watched { history: DeliveryHistory::default(), last_delivery: shared.epoch, error: None };
     let mut follows = false;
     loop {
         let event = watch.next().await;
         if !follows {
             follows = true;
-            board.following.fetch_add(1, Ordering::Relaxed);
-            board.follows.notify_one();
+            shared.following.fetch_add(1, Ordering::Relaxed);
+            shared.follows.notify_one();
         }
         match event {
             Ok(WatchEvent::Changes { revision, changes, .. }) => {
-                if board.take(index, revision, &changes, &mut watched) {
+                if shared.record(index, revision, &changes, &mut watched) {
                     return watched;
                 }
             }
@@ -181,7 +183,7 @@ async fn watcher(fleet: Arc<Fleet>, board: Arc<Board>, index: usize, first: Revi
     }
 }
 
-impl Board {
+impl Shared {
     fn new(payload: Payload, total: u64) -> Self {
         Self {
             payload,
@@ -195,7 +197,7 @@ impl Board {
         }
     }
 
-    async fn wait_until_all_follow(&self, watchers: usize) -> Result<()> {
+    async fn wait_for_watchers(&self, watchers: usize) -> Result<()> {
         let all = async {
             while self.following.load(Ordering::Relaxed) < watchers {
                 self.follows.notified().await;
@@ -213,7 +215,7 @@ impl Board {
     }
 
     /// Records the changes of one revision. Returns `true` on the sentinel write.
-    fn take(
+    fn record(
         &self,
         index: usize,
         revision: Revision,
@@ -228,7 +230,7 @@ impl Board {
             match sequence {
                 Some(LAST) => return true,
                 Some(warmup) if warmup >= self.total => continue,
-                _ => watched.story.tell(revision, sequence),
+                _ => watched.history.record(revision, sequence),
             }
             watched.last_delivery = Instant::now();
             self.delivered.fetch_add(1, Ordering::Relaxed);

@@ -35,15 +35,15 @@ pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> 
                 return Err(Failure::rejected(message).hint(hint).into());
             }
             fs::create_dir_all(&place.dir)?;
-            let made = Authority::new(&name, DAY * days).map_err(wrong)?.issued();
+            let made = Authority::new(&name, DAY * days).map_err(usage_error)?.issued();
             pair.write(&made)?;
-            tell(context, "authority", &name, &pair, &made)
+            report(context, "authority", &name, &pair, &made)
         }
         CertificateCommand::Member(args) => serving(context, "member", args),
         CertificateCommand::Worker(args) => serving(context, "worker", args),
         CertificateCommand::Client { name, place, days } => {
             let (what, purpose, addresses) = ("client", Purpose::Client, Vec::new());
-            let made = Made { what, purpose, name, addresses, days };
+            let made = CertificateRequest { what, purpose, name, addresses, days };
             made.write(context, &place.dir)?;
             let file = profile::write(&place.dir, &made.name, &context.global.endpoints)?;
             let file = file.display().to_string();
@@ -61,12 +61,13 @@ pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> 
 
 fn serving(context: &Context, what: &'static str, args: ServingCertificate) -> Result<()> {
     let ServingCertificate { name, address, place, days } = args;
-    let made = Made { what, purpose: Purpose::Member, name, addresses: address, days };
+    let made =
+        CertificateRequest { what, purpose: Purpose::Member, name, addresses: address, days };
     made.write(context, &place.dir)
 }
 
 /// The parameters of a certificate to issue.
-struct Made {
+struct CertificateRequest {
     /// The kind of holder, for display.
     what: &'static str,
     purpose: Purpose,
@@ -75,7 +76,7 @@ struct Made {
     days: u32,
 }
 
-impl Made {
+impl CertificateRequest {
     fn write(&self, context: &Context, dir: &Path) -> Result<()> {
         let Self { what, purpose, name, addresses, days } = self;
         let pair = holder_pair(dir, name)?;
@@ -85,16 +86,16 @@ impl Made {
             return Err(Failure::rejected(message).hint(hint).into());
         }
         let authority = authority(dir)?;
-        let made = authority.sign(*purpose, name, addresses, DAY * *days).map_err(wrong)?;
+        let made = authority.sign(*purpose, name, addresses, DAY * *days).map_err(usage_error)?;
         verify(&authority, name, &made)?;
         pair.write(&made)?;
-        tell(context, what, name, &pair, &made)
+        report(context, what, name, &pair, &made)
     }
 }
 
 fn holder_pair(dir: &Path, name: &str) -> Result<Pair, Failure> {
     if name == CA || name.contains(['/', '\\']) || name.starts_with('.') {
-        return Err(wrong(format!("{name:?} is not a valid file name for a certificate")));
+        return Err(usage_error(format!("{name:?} is not a valid file name for a certificate")));
     }
     Ok(Pair::of(dir, name))
 }
@@ -109,7 +110,8 @@ fn authority(dir: &Path) -> Result<Authority> {
     };
     let issued = Issued { certificate: read(&pair.certificate)?, key: read(&pair.key)? };
     let (certificate, key) = (pair.certificate.display(), pair.key.display());
-    Ok(Authority::of(issued).map_err(|why| wrong(format!("{certificate} and {key}: {why}")))?)
+    Ok(Authority::of(issued)
+        .map_err(|why| usage_error(format!("{certificate} and {key}: {why}")))?)
 }
 
 /// Lists the names of all non-CA certificates in a directory.
@@ -143,7 +145,7 @@ fn renew(context: &Context, dir: &Path, names: &[String], days: u32) -> Result<(
     let authority = authority(dir)?;
     for (name, (pair, old)) in names.iter().zip(old) {
         let made = internal::renew(&authority, &old, DAY * days).map_err(|why| {
-            wrong(format!("nothing was renewed: {}: {why}", pair.certificate.display()))
+            usage_error(format!("nothing was renewed: {}: {why}", pair.certificate.display()))
         })?;
         verify(&authority, name, &made)?;
         renewed.push((name, pair, made));
@@ -152,7 +154,7 @@ fn renew(context: &Context, dir: &Path, names: &[String], days: u32) -> Result<(
         pair.write(&made)?;
         let is_server =
             Certificate::read_pem(made.certificate.as_bytes()).is_some_and(|it| it.is_server);
-        tell(context, if is_server { "member" } else { "client" }, name, &pair, &made)?;
+        report(context, if is_server { "member" } else { "client" }, name, &pair, &made)?;
     }
     Ok(())
 }
@@ -160,7 +162,7 @@ fn renew(context: &Context, dir: &Path, names: &[String], days: u32) -> Result<(
 /// Checks a new certificate as a coordinator with this CA file would.
 fn verify(authority: &Authority, name: &str, made: &Issued) -> Result<(), Failure> {
     let chain = internal::verify(authority, made.certificate.as_bytes())
-        .map_err(|why| wrong(format!("nothing was written: for {name}, {why}")))?;
+        .map_err(|why| usage_error(format!("nothing was written: for {name}, {why}")))?;
     let until = chain.iter().map(|it| it.valid_until).min();
     if let Some(until) = until.filter(|until| *until < chain[0].valid_until) {
         note(&format!(
@@ -171,7 +173,7 @@ fn verify(authority: &Authority, name: &str, made: &Issued) -> Result<(), Failur
     Ok(())
 }
 
-fn tell(context: &Context, what: &str, name: &str, pair: &Pair, made: &Issued) -> Result<()> {
+fn report(context: &Context, what: &str, name: &str, pair: &Pair, made: &Issued) -> Result<()> {
     let read = Certificate::read_pem(made.certificate.as_bytes());
     let left = read.and_then(|it| it.valid_until.duration_since(SystemTime::now()).ok());
     let days = (left.unwrap_or_default().as_secs() + 3_600) / DAY.as_secs();
@@ -183,6 +185,6 @@ fn tell(context: &Context, what: &str, name: &str, pair: &Pair, made: &Issued) -
     context.output.one(&line, &row)
 }
 
-fn wrong(error: impl ToString) -> Failure {
+fn usage_error(error: impl ToString) -> Failure {
     Failure::usage(error.to_string())
 }

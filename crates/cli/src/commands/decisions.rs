@@ -28,7 +28,7 @@ pub(super) struct Decision {
 }
 
 /// Returns the most recent decisions about the partitions that match `filter`, oldest first.
-pub(super) async fn lately(
+pub(super) async fn recent(
     context: &Context,
     client: &Client,
     filter: Filter,

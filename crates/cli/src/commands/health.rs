@@ -23,7 +23,7 @@ use crate::probe::Probe;
 const UNHEARD: &str = "member_unheard";
 /// How long the leader may take to detect that a member is unreachable.
 const NOTICED_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prints the alerts, most severe first. Exits with 1 if any is critical.
 pub(super) async fn run(context: &Context) -> Result<ExitCode> {
@@ -37,9 +37,10 @@ pub(super) async fn run(context: &Context) -> Result<ExitCode> {
             .iter()
             .any(|(alert, _)| alert.check.as_str() == UNHEARD && alert.subject == id.to_string())
     };
-    let silent = silent(&survey).into_iter().filter(|member| !known(member.id.get())).collect();
+    let silent =
+        unresponsive(&survey).into_iter().filter(|member| !known(member.id.get())).collect();
     let stopped = stopped(context, &survey, silent).await;
-    found.extend(stopped.iter().map(|member| unheard(member, &survey)));
+    found.extend(stopped.iter().map(|member| unreachable_alert(member, &survey)));
     let is_known = found.iter().any(|(id, _)| id.check.as_str() == Redundancy::CHECK);
     let weakness = survey.redundancy().and_then(|it| it.warning()).filter(|_| !is_known);
     found.extend(weakness.map(|text| alert(Redundancy::CHECK, "cluster", Severity::Warning, text)));
@@ -56,7 +57,7 @@ pub(super) async fn run(context: &Context) -> Result<ExitCode> {
 }
 
 /// Returns the members that should be running, but do not respond or have no leader.
-fn silent(survey: &Survey) -> Vec<Member> {
+fn unresponsive(survey: &Survey) -> Vec<Member> {
     let should_run = |member: &&Member| match member.state {
         MemberState::Learner => !survey.stopped.contains(&member.id),
         state => state == MemberState::Voter,
@@ -84,22 +85,22 @@ async fn stopped(context: &Context, survey: &Survey, mut silent: Vec<Member>) ->
             if lost {
                 stopped.push(member.clone());
             }
-            !lost && !contact.is_some_and(|contact| was_heard(contact, began.elapsed()))
+            !lost && !contact.is_some_and(|contact| has_responded(contact, began.elapsed()))
         });
         if !silent.is_empty() {
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
     stopped
 }
 
 /// Returns whether the leader has heard from a member since this command found it unreachable.
-fn was_heard(contact: &MemberContact, since: Duration) -> bool {
+fn has_responded(contact: &MemberContact, since: Duration) -> bool {
     contact.silent.is_some_and(|silent| silent < since)
 }
 
 /// Builds the alert that the leader would raise if the member stayed unreachable.
-fn unheard(member: &Member, survey: &Survey) -> (AlertId, Alert) {
+fn unreachable_alert(member: &Member, survey: &Survey) -> (AlertId, Alert) {
     let (severity, what) = match member.state {
         MemberState::Voter => (Severity::Critical, "voter"),
         _ => (Severity::Warning, "learner"),

@@ -60,7 +60,7 @@ use crate::{
 /// # Errors
 /// Fails with a [`Failure`], which carries an exit code, or with any local error.
 pub(crate) async fn run(mut cli: Cli) -> Result<ExitCode> {
-    if cli.command.asks_coordinators() {
+    if cli.command.contacts_coordinators() {
         profile::fill(&mut cli.global)?;
     }
     let context = Context::new(cli.global)?;

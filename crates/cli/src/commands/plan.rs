@@ -68,7 +68,7 @@ pub(super) async fn explain_network(context: &Context, name: &Name) -> Result<()
     let partitions = call.await.map_err(|error| context.explain(&error))?.value;
     let (places, loads) = (places(&partitions), loads(&partitions));
     let filter = Filter { network: Some(name.clone()), ..Filter::default() };
-    let decisions = decisions::lately(context, &client, filter).await?;
+    let decisions = decisions::recent(context, &client, filter).await?;
     if context.output.is_json() {
         let mut value = json!(row);
         let explained = crate::output::plan::network_explained_json(&network.spec, &places, &loads);
@@ -124,7 +124,7 @@ pub(super) async fn explain_partition(
         return context.output.text(&format!("Partition {id} is on worker {only}.\n"));
     }
     let filter = Filter { partition: Some(id.clone()), ..Filter::default() };
-    let decisions = decisions::lately(context, &client, filter).await?;
+    let decisions = decisions::recent(context, &client, filter).await?;
     if context.output.is_json() {
         let mut value = explanation_json(&explained);
         network::merge(&mut value, json!({ "decisions": decisions }));

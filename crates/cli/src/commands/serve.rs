@@ -12,12 +12,12 @@ use crate::{
     build_profile, descriptors,
     failure::{Exit, Failure},
     logging,
-    signals::{StopSignal, end_within},
+    signals::{StopSignal, exit_after},
 };
 
 /// The shutdown timeout. A failed disk can block the store forever, and acknowledged writes are
 /// already durable.
-const END_MAX: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The command that brings back a member that may no longer participate, as errors spell it.
 const REJOIN: &str = "quorate member rejoin --config FILE";
@@ -62,13 +62,13 @@ pub(super) async fn run(args: Serve) -> Result<()> {
     };
     let failed = tokio::select! {
         fatal = node.failed() => Some(fatal),
-        never = renew_on_hangup(&node), if is_secured => never?,
+        never = reload_on_hangup(&node), if is_secured => never?,
         why = stop.requested() => {
             tracing::info!(why, "shutdown requested");
             None
         }
     };
-    end_within(END_MAX, if failed.is_some() { Exit::Rejected as i32 } else { 0 })?;
+    exit_after(SHUTDOWN_TIMEOUT, if failed.is_some() { Exit::Rejected as i32 } else { 0 })?;
     node.shutdown().await;
     match failed {
         None => Ok(()),
@@ -82,7 +82,7 @@ pub(super) async fn run(args: Serve) -> Result<()> {
 }
 
 /// Reloads the certificates on every SIGHUP.
-async fn renew_on_hangup(node: &Node) -> Result<Option<Fatal>> {
+async fn reload_on_hangup(node: &Node) -> Result<Option<Fatal>> {
     let mut hangup = signal(SignalKind::hangup())?;
     while hangup.recv().await.is_some() {
         node.read_certificates_again().await;

@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The file name that stands for standard input or output.
-const STANDARD: &str = "-";
+const STDIO_NAME: &str = "-";
 /// The bytes written between two fsyncs of a backup. One large fsync at the end would stall a
 /// coordinator on the same disk.
 const UNSYNCED_BYTES_MAX: usize = 2 << 20;
@@ -116,7 +116,7 @@ async fn save(context: &Context, args: SnapshotSave) -> Result<()> {
 }
 
 fn is_stdout(file: &Path) -> bool {
-    [STANDARD, "/dev/stdout", "/dev/fd/1"].map(Path::new).contains(&file)
+    [STDIO_NAME, "/dev/stdout", "/dev/fd/1"].map(Path::new).contains(&file)
 }
 
 /// Returns whether `file` is a stream, such as a pipe or device, which is written to and must not
@@ -167,7 +167,7 @@ pub(super) async fn create_atomically<T>(
     force: bool,
     write: impl AsyncFnOnce(&Path, File) -> Result<T>,
 ) -> Result<T> {
-    let part = beside(file);
+    let part = part_path(file);
     // A leftover would keep its mode. If it cannot be removed, creating the file reports that.
     let _ = fs::remove_file(&part);
     let created = File::options().write(true).create_new(true).mode(0o600).open(&part);
@@ -175,7 +175,7 @@ pub(super) async fn create_atomically<T>(
     let finished = write(&part, created).await.and_then(|written| {
         refuse_existing(file, force)?;
         fs::rename(&part, file).with_context(|| format!("cannot create {}", file.display()))?;
-        sync_folder(file)?;
+        sync_parent_dir(file)?;
         Ok(written)
     });
     finished.inspect_err(|_| {
@@ -198,7 +198,7 @@ pub(super) fn refuse_existing(file: &Path, force: bool) -> Result<()> {
 }
 
 /// Returns the temporary name of a file while it is incomplete.
-fn beside(file: &Path) -> PathBuf {
+fn part_path(file: &Path) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(".part");
     name.into()
@@ -233,7 +233,7 @@ pub(super) async fn read_back(part: &Path) -> Result<Backup> {
 }
 
 /// Fsyncs the parent directory, to make the file's new name durable.
-fn sync_folder(file: &Path) -> Result<()> {
+fn sync_parent_dir(file: &Path) -> Result<()> {
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
     let folder = folder.unwrap_or(Path::new("."));
     let synced = File::open(folder).and_then(|folder| folder.sync_all());
@@ -242,7 +242,7 @@ fn sync_folder(file: &Path) -> Result<()> {
 
 /// Reads and checks a backup from a file, a pipe or standard input.
 fn read(file: &Path) -> Result<Backup, RestoreFailure> {
-    if file != Path::new(STANDARD) {
+    if file != Path::new(STDIO_NAME) {
         return read_backup(file);
     }
     let read = if io::stdin().is_terminal() {

@@ -114,9 +114,12 @@ mod tests {
 
     #[test]
     fn two_names_for_the_same_thing_are_told_apart() {
-        let said = warned(&["cpu_millis"], &[&["cpu"]]).remove(0);
-        assert!(said.ends_with(". cpu, which is declared, is another resource"), "{said}");
-        let said = warned(&["memory"], &[&["memory_bytes"]]).remove(0);
-        assert!(said.ends_with(". memory_bytes, which is declared, is another resource"), "{said}");
+        let warning = warned(&["cpu_millis"], &[&["cpu"]]).remove(0);
+        assert!(warning.ends_with(". cpu, which is declared, is another resource"), "{warning}");
+        let warning = warned(&["memory"], &[&["memory_bytes"]]).remove(0);
+        assert!(
+            warning.ends_with(". memory_bytes, which is declared, is another resource"),
+            "{warning}"
+        );
     }
 }

@@ -15,7 +15,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) enum Coordinators {
     /// In this process.
-    Here(Tasks),
+    InProcess(Tasks),
     /// As child processes.
     Processes(Processes),
 }
@@ -44,13 +44,13 @@ impl Coordinators {
             stops.push(stop);
             tasks.spawn(run(member.id(), member.server(), stopped));
         }
-        Ok(Self::Here(Tasks { tasks, stops }))
+        Ok(Self::InProcess(Tasks { tasks, stops }))
     }
 
     /// Returns the coordinators' process ids. Empty if they run in this process.
     pub(super) fn pids(&self) -> &[(MemberId, u32)] {
         match self {
-            Self::Here(_) => &[],
+            Self::InProcess(_) => &[],
             Self::Processes(processes) => &processes.pids,
         }
     }
@@ -59,7 +59,7 @@ impl Coordinators {
     /// process exited. Killing only some of the children is allowed.
     pub(super) async fn failed(&mut self) -> Failure {
         match self {
-            Self::Here(Tasks { tasks, .. }) => match tasks.join_next().await {
+            Self::InProcess(Tasks { tasks, .. }) => match tasks.join_next().await {
                 Some(Ok(Err(failure))) => failure,
                 Some(Err(error)) => Failure::rejected(format!("a coordinator failed: {error}")),
                 Some(Ok(Ok(()))) | None => std::future::pending().await,
@@ -79,7 +79,7 @@ impl Coordinators {
     /// Stops all coordinators and waits for them.
     pub(super) async fn stop(self) {
         match self {
-            Self::Here(Tasks { mut tasks, stops }) => {
+            Self::InProcess(Tasks { mut tasks, stops }) => {
                 drop(stops);
                 while let Some(ended) = tasks.join_next().await {
                     if let Ok(Err(error)) = ended {

@@ -14,7 +14,7 @@ use quorate_core::MemberId;
 use quorate_node::config::{Config, Listen, ReservedPort, Security, ServerConfig};
 use tempfile::TempDir;
 
-use super::secured::Secured;
+use super::secured::Certificates;
 use crate::failure::Failure;
 
 /// How many coordinators a local cluster has.
@@ -32,7 +32,7 @@ pub(super) struct Layout {
     /// Removes a temporary directory when dropped.
     temporary: Option<TempDir>,
     /// Its certificates, if it has TLS.
-    pub(super) secured: Option<Secured>,
+    pub(super) secured: Option<Certificates>,
     /// The client profile for commands, if the cluster has TLS.
     pub(super) profile: Option<PathBuf>,
     /// The automatically chosen ports, reserved so that no other process takes them while a
@@ -83,7 +83,7 @@ impl Layout {
                 (temporary.path().to_owned(), Some(temporary))
             }
         };
-        let (mut reserved, secured) = (Vec::new(), Secured::of(&dir));
+        let (mut reserved, secured) = (Vec::new(), Certificates::of(&dir));
         if file(&dir, 1).exists() {
             check_same_ports(&dir, base_port)?;
         } else {
@@ -128,7 +128,7 @@ impl Layout {
     /// # Errors
     /// Fails if the certificates are no longer valid.
     pub(super) fn security(&self) -> Result<quorate_client::security::Security> {
-        self.secured.as_ref().map_or_else(|| Ok(Default::default()), Secured::client)
+        self.secured.as_ref().map_or_else(|| Ok(Default::default()), Certificates::client)
     }
 
     /// Returns whether the data is deleted when the cluster stops.
@@ -174,7 +174,7 @@ impl Member {
         // The directory may have been moved since the file was written.
         config.node.data_dir = dir.join(format!("node{id}"));
         if server.security.files().is_some() {
-            server.security = Secured::of(dir).server(id, MEMBERS);
+            server.security = Certificates::of(dir).server(id, MEMBERS);
         }
         Ok(Self { config, server, file })
     }

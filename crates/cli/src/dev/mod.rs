@@ -40,9 +40,9 @@ use crate::{
 };
 
 /// The interval between status polls of the coordinators.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout of a status poll.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the counts of the sample network are shown.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the cluster may take to become ready.
@@ -120,12 +120,12 @@ async fn follow(
     let mut counts = time::interval(COUNT_INTERVAL);
     counts.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut counted = None;
-    let mut looks = time::interval(LOOK_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut polls = time::interval(POLL_INTERVAL);
+    polls.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::select! {
-            _ = looks.tick() => {
-                let now = probe.ask_all(LOOK_TIMEOUT).await;
+            _ = polls.tick() => {
+                let now = probe.probe_all(POLL_TIMEOUT).await;
                 for event in events::between(&rows, &now) {
                     context.output.one(&event.line(), &event)?;
                 }
@@ -151,11 +151,11 @@ async fn follow(
 async fn ready(probe: &Probe, client: &Client) -> Result<Vec<StatusRow>> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
-        let rows = probe.ask_all(LOOK_TIMEOUT).await;
+        let rows = probe.probe_all(POLL_TIMEOUT).await;
         let answering = rows.iter().all(|row| row.error.is_none());
         if answering
             && leader(&rows).is_some()
-            && client.members().timeout(LOOK_TIMEOUT).await.is_ok()
+            && client.members().timeout(POLL_TIMEOUT).await.is_ok()
         {
             return Ok(rows);
         }
@@ -166,6 +166,6 @@ async fn ready(probe: &Probe, client: &Client) -> Result<Vec<StatusRow>> {
                 .hint("--log info shows what the coordinators are doing")
                 .into());
         }
-        time::sleep(LOOK_INTERVAL).await;
+        time::sleep(POLL_INTERVAL).await;
     }
 }

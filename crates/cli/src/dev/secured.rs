@@ -26,15 +26,15 @@ const WORKER: &str = "worker";
 const PERIOD: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// The retry interval while the cluster's feature level is too low for accounts.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The certificate directory of a local cluster.
 #[derive(Debug, Clone)]
-pub(super) struct Secured {
+pub(super) struct Certificates {
     dir: PathBuf,
 }
 
-impl Secured {
+impl Certificates {
     /// Locates the certificates within the cluster's directory `dir`.
     pub(super) fn of(dir: &Path) -> Self {
         Self { dir: dir.join("certificates") }
@@ -114,20 +114,20 @@ impl Secured {
 ///
 /// # Errors
 /// Fails if the cluster is unreachable or rejects the change.
-pub(super) async fn admit_workers(client: &Client, patience: Duration) -> Result<(), Error> {
+pub(super) async fn admit_workers(client: &Client, timeout: Duration) -> Result<(), Error> {
     let name = |text: &str| Name::new(text).expect("the constant is a valid name");
     let account = AccountName::new(WORKER).expect("the constant is a valid name");
     let areas = [Area::Networks, Area::Workers, Area::Pools];
     let permission = |area| Permission { right: Right::Write, area, names: String::new() };
     let role = Role { permissions: areas.map(permission).into() };
-    let until = Instant::now() + patience;
-    while let Err(error) = client.put_role(&name(WORKER), role.clone()).timeout(patience).await {
+    let until = Instant::now() + timeout;
+    while let Err(error) = client.put_role(&name(WORKER), role.clone()).timeout(timeout).await {
         if error.reason() != Some(Reason::LevelTooLow) || Instant::now() >= until {
             return Err(error);
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
-    client.put_account(&account, [name(WORKER)]).timeout(patience).await.map(drop)
+    client.put_account(&account, [name(WORKER)]).timeout(timeout).await.map(drop)
 }
 
 fn member(id: u16) -> String {

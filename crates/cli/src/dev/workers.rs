@@ -14,14 +14,14 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{layout::Layout, sample, secured::Secured};
+use super::{layout::Layout, sample, secured::Certificates};
 use crate::output::text;
 
 /// How long a worker may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long workers may take to register and, below, the polling interval.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The workers' session TTL, after which a dead worker's partitions fail over.
 const TTL: &str = "5s";
 
@@ -87,7 +87,7 @@ fn spawn(name: &str, layout: &Layout) -> io::Result<Child> {
     Command::new(std::env::current_exe()?)
         .args(["worker", "run", "--sample", "--stop-with-stdin", "--listen", "127.0.0.1:0"])
         .args(["--name", name, "--ttl", TTL, "--endpoints", &layout.endpoints().join(",")])
-        .args(layout.secured.iter().flat_map(Secured::worker_arguments))
+        .args(layout.secured.iter().flat_map(Certificates::worker_arguments))
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         // Only the parent should receive Ctrl-C, so that it can stop workers before coordinators.
@@ -96,27 +96,27 @@ fn spawn(name: &str, layout: &Layout) -> io::Result<Child> {
         .spawn()
 }
 
-/// Applies the sample network, unless the cluster already has networks. `patience` is the timeout
-/// of each call: a new cluster on a busy machine may lose its leader.
+/// Applies the sample network, unless the cluster already has networks. `timeout` applies
+/// to each call: a new cluster on a busy machine may lose its leader.
 ///
 /// # Errors
 /// Fails if the cluster is unreachable.
-pub(super) async fn apply_sample(client: &Client, workers: u16, patience: Duration) -> Result<()> {
+pub(super) async fn apply_sample(client: &Client, workers: u16, timeout: Duration) -> Result<()> {
     // Wait until all workers have registered, so that each gets a share.
     let until = Instant::now() + REGISTER_TIMEOUT;
-    while client.list_workers().timeout(patience).await?.value.len() < usize::from(workers)
+    while client.list_workers().timeout(timeout).await?.value.len() < usize::from(workers)
         && Instant::now() < until
     {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
-    if !client.list_networks().timeout(patience).await?.value.is_empty() {
+    if !client.list_networks().timeout(timeout).await?.value.is_empty() {
         return Ok(());
     }
     let file = Path::new("visits.toml");
     let definition =
         network_file::parse_definition(sample::SPEC, network_file::Format::Toml, file)?;
     let apply = client.apply_definition(&Name::new(sample::NETWORK)?, definition);
-    apply.timeout(patience).or_in_steps().await?;
+    apply.timeout(timeout).or_in_steps().await?;
     Ok(())
 }
 

@@ -76,7 +76,7 @@ impl Output {
     pub(crate) fn table<R: Row>(self, rows: &[R]) -> Table {
         let mut table = Table::new(R::COLUMNS);
         rows.iter().for_each(|row| table.push(row.cells()));
-        if self.wide { table.wide() } else { table.without_spare(R::SPARE) }
+        if self.wide { table.wide() } else { table.drop_optional(R::SPARE) }
     }
 
     /// Writes one result: `line`, with line breaks escaped, or `row` as JSON.

@@ -12,7 +12,7 @@ pub(crate) const WIDTH: usize = 80;
 /// Space between columns.
 const GAP: &str = "  ";
 /// The minimum width of an inline prose column. With less space, the prose goes below its row.
-const BESIDE_MIN: usize = 32;
+const INLINE_PROSE_MIN: usize = 32;
 /// The indentation of prose below its row.
 const INDENT: usize = 4;
 /// The maximum width that a cell is padded to. A longer cell is not truncated, and shifts only its
@@ -45,7 +45,7 @@ impl Table {
     }
 
     /// Drops the `spare` columns, in order, until the others fit.
-    pub(crate) fn without_spare(mut self, spare: &[&str]) -> Self {
+    pub(crate) fn drop_optional(mut self, spare: &[&str]) -> Self {
         for name in spare {
             let natural = self.natural();
             let least = (0..natural.len()).map(|index| match self.columns[index] {
@@ -95,30 +95,30 @@ impl Table {
         let mut texts: Vec<_> = (0..widths.len()).filter(is_text).collect();
         texts.sort_by_key(|index| widths[*index]);
         let wanted: usize = texts.iter().map(|index| widths[*index]).sum();
-        let mut room = self.limit.saturating_sub(total(widths.iter().copied()) - wanted);
+        let mut remaining = self.limit.saturating_sub(total(widths.iter().copied()) - wanted);
         for (done, index) in texts.iter().enumerate() {
-            let share = (room / (texts.len() - done)).max(self.longest_word(*index));
+            let share = (remaining / (texts.len() - done)).max(self.longest_word(*index));
             widths[*index] = widths[*index].min(share);
-            room = room.saturating_sub(widths[*index]);
+            remaining = remaining.saturating_sub(widths[*index]);
         }
         widths
     }
 
     /// Returns the number of inline columns: all, or all but a final prose column that has too
     /// little space.
-    fn beside(&self) -> usize {
+    fn inline_columns(&self) -> usize {
         let count = self.columns.len();
         match self.columns.last() {
             Some(Column::Prose(_)) if count > 1 => {
                 let (width, natural) = (self.widths(count)[count - 1], self.natural()[count - 1]);
-                if width < BESIDE_MIN.min(natural) { count - 1 } else { count }
+                if width < INLINE_PROSE_MIN.min(natural) { count - 1 } else { count }
             }
             _ => count,
         }
     }
 
     fn row(&self, f: &mut fmt::Formatter<'_>, widths: &[usize], cells: &[String]) -> fmt::Result {
-        let folded = cells.iter().zip(widths).map(|(cell, width)| fold(cell, *width));
+        let folded = cells.iter().zip(widths).map(|(cell, width)| wrap(cell, *width));
         let folded: Vec<_> = folded.collect();
         let height = folded.iter().map(Vec::len).max().unwrap_or(1);
         for at in 0..height {
@@ -151,7 +151,7 @@ pub(crate) fn line<'a>(
 }
 
 /// Wraps text at spaces. A line is wider than `width` only if a single word is.
-fn fold(text: &str, width: usize) -> Vec<String> {
+fn wrap(text: &str, width: usize) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
     for word in text.split(' ') {
         if !line.is_empty() {
@@ -177,13 +177,13 @@ impl Column {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let beside = self.beside();
-        let widths = self.widths(beside);
+        let inline_columns = self.inline_columns();
+        let widths = self.widths(inline_columns);
         writeln!(f, "{}", line(&self.columns, &widths, self.names()))?;
         for row in &self.rows {
-            let (beside, below) = row.split_at(beside);
-            self.row(f, &widths, beside)?;
-            for text in below.iter().flat_map(|text| fold(text, self.limit - INDENT)) {
+            let (inline, below) = row.split_at(inline_columns);
+            self.row(f, &widths, inline)?;
+            for text in below.iter().flat_map(|text| wrap(text, self.limit - INDENT)) {
                 writeln!(f, "{:INDENT$}{text}", "")?;
             }
         }
@@ -233,7 +233,7 @@ mod tests {
             table
         };
         let header =
-            |table: Table| table.without_spare(&["STATE", "N"]).names().collect::<Vec<_>>();
+            |table: Table| table.drop_optional(&["STATE", "N"]).names().collect::<Vec<_>>();
         assert_eq!(header(table("short")), ["NAME", "N", "STATE"]);
         assert_eq!(header(table(&"n".repeat(40))), ["NAME", "N"]);
         assert_eq!(header(table(&"n".repeat(40)).wide()), ["NAME", "N", "STATE"]);
@@ -263,7 +263,7 @@ mod tests {
             )
         );
         assert_eq!(explained("x").wide().to_string().lines().count(), 2);
-        assert_eq!(fold("ab abcdefgh c", 3), ["ab", "abcdefgh", "c"]);
+        assert_eq!(wrap("ab abcdefgh c", 3), ["ab", "abcdefgh", "c"]);
     }
 
     #[test]

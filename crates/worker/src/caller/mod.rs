@@ -110,7 +110,7 @@ pub enum RequestError {
 /// failure. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Caller {
-    requests: mpsc::Sender<Handing>,
+    requests: mpsc::Sender<Submission>,
     message_bytes_max: usize,
     links: LinkHealth,
     oldest: Arc<AtomicU64>,
@@ -168,7 +168,7 @@ impl Sending {
     }
 }
 
-struct Handing {
+struct Submission {
     /// The id of a dead letter that is retried.
     retried: Option<MessageId>,
     key: Bytes,
@@ -220,12 +220,12 @@ impl Caller {
         let cluster_id = found.header.cluster_id.get();
         let identity =
             Identity { cluster_id, own: None, message_bytes_max, client: client.clone() };
-        let (requests, handed) = mpsc::channel(WAITING_MAX);
-        let (tell, heard) = mpsc::channel(EVENTS_MAX);
+        let (requests, submissions) = mpsc::channel(WAITING_MAX);
+        let (watch_sender, watch_events) = mpsc::channel(EVENTS_MAX);
         let feeds = [Feed::Workers, Feed::Network(network.clone())];
         let (peers, (deny, denial)) = (Peers::new(flow.clone(), identity), watch::channel(None));
         let monitor = access::monitor(client.clone(), network.clone(), peers.health(), deny);
-        let mut work = Work {
+        let mut work = CallerTask {
             peers,
             denial,
             _monitor: AbortOnDropHandle::new(tokio::spawn(monitor)),
@@ -237,9 +237,9 @@ impl Caller {
             shards: Shard::of(&shard.id).count,
             limits: caller,
             directory: Directory::default(),
-            heard,
-            _watches: feeds.iter().map(|feed| follow(client, feed, &tell)).collect(),
-            handed,
+            watch_events,
+            _watches: feeds.iter().map(|feed| follow(client, feed, &watch_sender)).collect(),
+            submissions,
             last: 0,
             oldest: Arc::default(),
             waiters: BTreeMap::new(),
@@ -296,7 +296,7 @@ impl Caller {
         let ((answer, answered), (finish, finished)) = (oneshot::channel(), oneshot::channel());
         let waiter = Waiter { answered: Some(answer), finished: finish };
         // The task runs as long as there is a caller.
-        let _ = self.requests.send(Handing { retried, key, data, waiter }).await;
+        let _ = self.requests.send(Submission { retried, key, data, waiter }).await;
         Sending { answered, finished }
     }
 
@@ -317,7 +317,7 @@ impl Caller {
 }
 
 /// The state of a caller's background task.
-struct Work {
+struct CallerTask {
     flow: SharedFlow,
     id: ProcessId,
     run: RunId,
@@ -331,9 +331,9 @@ struct Work {
     /// The reason why the caller is currently denied, if it is.
     denial: watch::Receiver<Option<Cause>>,
     _monitor: AbortOnDropHandle<()>,
-    heard: mpsc::Receiver<WatchedNews>,
+    watch_events: mpsc::Receiver<WatchedNews>,
     _watches: Vec<AbortOnDropHandle<()>>,
-    handed: mpsc::Receiver<Handing>,
+    submissions: mpsc::Receiver<Submission>,
     /// The sequence number of the last submitted message.
     last: u64,
     /// The sequence number of the oldest in-flight message; 0 if there is none.
@@ -346,29 +346,29 @@ struct Work {
     stranded: Option<AbortOnDropHandle<()>>,
 }
 
-impl Work {
+impl CallerTask {
     async fn run(mut self) {
-        let mut next: VecDeque<Handing> = VecDeque::new();
+        let mut next: VecDeque<Submission> = VecDeque::new();
         loop {
             let oldest = if self.waiters.is_empty() { 0 } else { self.done.low() + 1 };
             self.oldest.store(oldest, Ordering::Relaxed);
             tokio::select! {
-                Some((feed, event)) = self.heard.recv() => {
+                Some((feed, event)) = self.watch_events.recv() => {
                     if self.directory.take_in(&feed, event) {
                         self.wire();
                     }
                 }
                 news = self.flow.root(self.id, !next.is_empty()) => {
                     let Some(news) = news else { return };
-                    news.events.into_iter().for_each(|(number, event)| self.tell(number, event));
+                    news.events.into_iter().for_each(|(number, event)| self.on_event(number, event));
                     if news.has_room
-                        && let Some(handing) = next.pop_front()
+                        && let Some(submission) = next.pop_front()
                     {
-                        self.hand_in(handing);
+                        self.hand_in(submission);
                     }
                 }
                 Ok(()) = self.denial.changed() => self.give_up_if_denied(),
-                Some(handing) = self.handed.recv(), if next.is_empty() => next.push_back(handing),
+                Some(submission) = self.submissions.recv(), if next.is_empty() => next.push_back(submission),
             }
         }
     }
@@ -422,8 +422,8 @@ impl Work {
         self.wire();
     }
 
-    fn hand_in(&mut self, handing: Handing) {
-        let Handing { retried, key, data, waiter } = handing;
+    fn hand_in(&mut self, submission: Submission) {
+        let Submission { retried, key, data, waiter } = submission;
         if let Some(why) = self.denial.borrow().clone() {
             return waiter.finish(Some(RequestError::Denied(why)));
         }
@@ -442,7 +442,7 @@ impl Work {
         debug_assert_eq!(given, Some(number), "both count from 1");
     }
 
-    fn tell(&mut self, number: u64, event: RootEvent) {
+    fn on_event(&mut self, number: u64, event: RootEvent) {
         match event {
             RootEvent::Answered(data) => {
                 let answered = self.waiters.get_mut(&number).and_then(|it| it.answered.take());

@@ -143,7 +143,7 @@ impl AnyProcess for BatchCommand {
         async move { self.run(&[message], output).await }.boxed()
     }
 
-    fn handle_together<'a>(
+    fn handle_batch<'a>(
         &'a mut self,
         messages: &'a [&'a Message],
         output: &'a mut Output,

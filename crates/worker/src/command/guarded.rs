@@ -97,10 +97,10 @@ impl GuardedCommand {
         let stdout = guard.stdout().ok_or_else(|| Failure::retry("its output cannot be read"))?;
         let stdout = OutputPipe::new(stdout.into_owned_fd()?)?;
         let stop = CancellationToken::new();
-        let (tell, ending) = oneshot::channel();
+        let (exit_sender, ending) = oneshot::channel();
         let program = spec.command.first().cloned().unwrap_or_default();
         // Stopping the process waits for this task.
-        context.tasks.spawn(keep(guard, program, context.clone(), stop.clone(), tell));
+        context.tasks.spawn(supervise(guard, program, context.clone(), stop.clone(), exit_sender));
         Ok(Self {
             stdin: Some(pipe::Sender::from_owned_fd(writer.into())?),
             stdout: LineReader::new(stdout.take(u64::MAX), line_bytes_max),
@@ -172,12 +172,12 @@ fn until(context: &ProcessContext) -> Duration {
 }
 
 /// Extends the guard's deadline and forwards stop signals until the command exits.
-async fn keep(
+async fn supervise(
     mut guard: Guard,
     program: String,
     context: ProcessContext,
     stop: CancellationToken,
-    tell: oneshot::Sender<Exit>,
+    exit_sender: oneshot::Sender<Exit>,
 ) {
     let mut ticks = interval(Pace::of(context.session_ttl).told_every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -198,5 +198,5 @@ async fn keep(
         }
     };
     // The receiver may have been dropped.
-    let _ = tell.send(ended);
+    let _ = exit_sender.send(ended);
 }

@@ -4,12 +4,12 @@
 //! networks does not allow running programs on every worker.
 
 mod batch;
+mod builtin;
 mod guarded;
 mod json;
 mod lines;
 mod pipe;
 mod reader;
-mod ready;
 mod reply;
 mod requests;
 mod timer_field;
@@ -24,11 +24,11 @@ use serde::Deserialize;
 pub(crate) use self::json::encode_payload;
 use self::{
     batch::{BatchCommand, BatchKeys},
-    lines::LineCommand,
-    ready::{
+    builtin::{
         HttpSink, LocalSource, Respond, ServerOptions, ServerTable, SinkTable, SourceKind,
         SourceTable,
     },
+    lines::LineCommand,
 };
 use crate::{
     components::Components,
@@ -168,7 +168,7 @@ impl Table {
                 let server = ServerOptions::new(self.server.unwrap_or_default())
                     .map_err(|error| error.to_string())?;
                 SourceMaker::of_items(move |context: &ProcessContext, resume: &Resume| {
-                    ready::open(&local, &spec, (respond, &server), context, resume)
+                    builtin::open(&local, &spec, (respond, &server), context, resume)
                 })
             }
         };

@@ -38,8 +38,8 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
     /// Returns the next line, or `None` at the end of the output. Cancel safe.
     pub(super) async fn next(&mut self) -> io::Result<Option<Line>> {
         loop {
-            let room = self.bytes_max + "\r\n".len() - self.partial.len();
-            (&mut self.input).take(room as u64).read_until(b'\n', &mut self.partial).await?;
+            let remaining = self.bytes_max + "\r\n".len() - self.partial.len();
+            (&mut self.input).take(remaining as u64).read_until(b'\n', &mut self.partial).await?;
             let mut line = mem::take(&mut self.partial);
             if line.is_empty() {
                 return Ok(None);

@@ -13,7 +13,7 @@ use quorate_core::Name;
 use serde::{Deserialize, Serialize};
 
 pub use self::admin::{DeadLetter, Overflow};
-pub(crate) use self::queue::{DeadLetterQueue, Letter};
+pub(crate) use self::queue::{DeadLetterQueue, PendingDeadLetter};
 
 /// How much of rejected input is kept, in a dead letter or a log line.
 pub(crate) const EXCERPT_BYTES: usize = 1 << 10;

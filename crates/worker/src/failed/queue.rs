@@ -34,7 +34,7 @@ pub(super) const WHAT: &str = "the dead-letter queue";
 
 /// A message that failed permanently.
 #[derive(Debug, Clone)]
-pub(crate) struct Letter {
+pub(crate) struct PendingDeadLetter {
     pub(crate) message: Message,
     pub(crate) why: Cause,
     /// Marks input that a source rejected. Only its start is kept, so it cannot be retried.
@@ -55,7 +55,7 @@ pub(crate) struct DeadLetterQueue {
 struct QueueState {
     /// A lower bound on the free slots. Recounted when they run out, since an operator may have
     /// deleted letters.
-    room: u64,
+    free_slots: u64,
     /// Orders letters that are written at one revision.
     order: u64,
 }
@@ -77,16 +77,16 @@ impl DeadLetterQueue {
     }
 
     /// Stores letters in order. If the queue is full, waits or counts them, as the network's policy says.
-    pub(crate) async fn keep(&self, letters: &[Letter]) {
+    pub(crate) async fn store(&self, letters: &[PendingDeadLetter]) {
         self.announce(letters);
-        self.keep_unless(&mut letters.iter().collect(), || None::<()>).await;
+        self.store_until(&mut letters.iter().collect(), || None::<()>).await;
     }
 
     /// Logs failures and reports them as a problem.
-    pub(crate) fn announce(&self, letters: &[Letter]) {
+    pub(crate) fn announce(&self, letters: &[PendingDeadLetter]) {
         let Some(last) = letters.last() else { return };
         let (network, process) = (&self.store.name.network, &self.store.name.process);
-        for Letter { message, why, .. } in letters {
+        for PendingDeadLetter { message, why, .. } in letters {
             tracing::warn!(%network, %process, message = %message.id, %why, "a message failed");
         }
         let text = format!(
@@ -99,9 +99,9 @@ impl DeadLetterQueue {
     /// Stores letters and removes them from `rest`. A wait for capacity ends early when `interrupt`
     /// returns `Some`: a blocked instance must still handle retried letters, since only they free
     /// capacity.
-    pub(crate) async fn keep_unless<T>(
+    pub(crate) async fn store_until<T>(
         &self,
-        rest: &mut Vec<&Letter>,
+        rest: &mut Vec<&PendingDeadLetter>,
         interrupt: impl Fn() -> Option<T>,
     ) -> Option<T> {
         self.known.lock().await.add(rest.iter().map(|letter| letter.message.id));
@@ -133,14 +133,14 @@ impl DeadLetterQueue {
     async fn keep_what_fits<'a>(
         &self,
         state: &mut QueueState,
-        letters: Vec<&'a Letter>,
-    ) -> Vec<&'a Letter> {
+        letters: Vec<&'a PendingDeadLetter>,
+    ) -> Vec<&'a PendingDeadLetter> {
         let mut is_stored = vec![false; letters.len()];
         // Other shards use slots too.
-        if state.room < letters.len() as u64 || self.store.shard().count > 1 {
-            state.room = self.max.saturating_sub(self.count("failed").await);
+        if state.free_slots < letters.len() as u64 || self.store.shard().count > 1 {
+            state.free_slots = self.max.saturating_sub(self.count("failed").await);
         }
-        if state.room < letters.len() as u64 {
+        if state.free_slots < letters.len() as u64 {
             // A redelivered message that fails again needs no second slot.
             is_stored =
                 join_all(letters.iter().map(|letter| self.contains(letter.message.id))).await;
@@ -148,11 +148,11 @@ impl DeadLetterQueue {
         let (mut rest, mut group, mut bytes) = (Vec::new(), Vec::new(), 0);
         for (letter, is_stored) in letters.into_iter().zip(is_stored) {
             // Nor does a retried letter: the retry frees its old slot.
-            if state.room == 0 && !is_stored && !letter.message.origin.is_retry() {
+            if state.free_slots == 0 && !is_stored && !letter.message.origin.is_retry() {
                 rest.push(letter);
                 continue;
             }
-            state.room = state.room.saturating_sub(u64::from(!is_stored));
+            state.free_slots = state.free_slots.saturating_sub(u64::from(!is_stored));
             state.order = (state.order + 1).max(now_ms().saturating_mul(1_000));
             let stored = stored(letter, state.order);
             let text = (letter.message.size() < WRITE_BYTES_MAX as u64).then(|| stored.encode());
@@ -171,8 +171,8 @@ impl DeadLetterQueue {
     /// Writes letters in one transaction or, if they are too large for that, in parts.
     async fn write<'a>(
         &self,
-        group: Vec<(&'a Letter, StoredLetter, Option<Bytes>)>,
-        rest: &mut Vec<&'a Letter>,
+        group: Vec<(&'a PendingDeadLetter, StoredLetter, Option<Bytes>)>,
+        rest: &mut Vec<&'a PendingDeadLetter>,
     ) {
         let puts: Option<Vec<_>> = group
             .iter()
@@ -201,7 +201,11 @@ impl DeadLetterQueue {
         }
     }
 
-    async fn write_in_parts(&self, letter: &Letter, stored: StoredLetter) -> Result<(), Error> {
+    async fn write_in_parts(
+        &self,
+        letter: &PendingDeadLetter,
+        stored: StoredLetter,
+    ) -> Result<(), Error> {
         let Message { key, data, .. } = &letter.message;
         let whole = Bytes::from([&key[..], &data[..]].concat());
         self.store.write_parts(WHAT, &self.key("failed-parts", letter), &whole).await?;
@@ -238,7 +242,7 @@ impl DeadLetterQueue {
         }
     }
 
-    fn key(&self, area: &str, letter: &Letter) -> String {
+    fn key(&self, area: &str, letter: &PendingDeadLetter) -> String {
         format!("{}/{}", self.store.key(area), letter.message.id)
     }
 
@@ -253,7 +257,7 @@ impl DeadLetterQueue {
     }
 }
 
-fn stored(letter: &Letter, order: u64) -> StoredLetter {
+fn stored(letter: &PendingDeadLetter, order: u64) -> StoredLetter {
     let Message { key, data, .. } = letter.message.clone();
     let message = FailedMessage { why: letter.why.to_string(), at_ms: now_ms(), key, data };
     StoredLetter { body: Body::Inline(message), order, excerpt: letter.is_excerpt }

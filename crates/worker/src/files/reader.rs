@@ -20,7 +20,7 @@ use super::{
 };
 
 /// After a file has been unchanged for this long, the expensive search for its writer is skipped.
-const WRITER_SILENCE_MAX: Duration = Duration::from_secs(600);
+const WRITER_IDLE_MAX: Duration = Duration::from_secs(600);
 
 /// An offset, with the identity of the file that it belongs to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -176,7 +176,7 @@ impl Reader {
 
     /// Whether the file changed recently and is still open for writing.
     pub(super) fn is_being_written(&self) -> bool {
-        self.silence() < SETTLE_TIME && has_writer(&self.file)
+        self.idle_time() < SETTLE_TIME && has_writer(&self.file)
     }
 
     /// Reads one chunk, and adds the lines that end in it.
@@ -188,14 +188,14 @@ impl Reader {
     pub(super) fn read_settled(&mut self, lines: &mut Vec<Line>) -> io::Result<Progress> {
         let progress = self.read(lines)?;
         let is_whole_gzip = self.compressed.is_some() && self.content.check_complete().is_ok();
-        if progress != Progress::Partial || (self.silence() < SETTLE_TIME && !is_whole_gzip) {
+        if progress != Progress::Partial || (self.idle_time() < SETTLE_TIME && !is_whole_gzip) {
             return Ok(progress);
         }
         if self.writer_seen_at.is_none_or(|at| at.elapsed() > Duration::from_secs(1)) {
-            let is_open = self.silence() < WRITER_SILENCE_MAX && has_writer(&self.file);
+            let is_open = self.idle_time() < WRITER_IDLE_MAX && has_writer(&self.file);
             self.writer_seen_at = is_open.then(Instant::now);
         }
-        Ok(if self.writer_seen_at.is_some() && self.silence() > 3 * SETTLE_TIME {
+        Ok(if self.writer_seen_at.is_some() && self.idle_time() > 3 * SETTLE_TIME {
             Progress::Blocked("its writer has stalled in the middle of a line".to_owned())
         } else if self.writer_seen_at.is_some() || Stat::of(&self.file)? != self.stat {
             Progress::Partial
@@ -221,7 +221,7 @@ impl Reader {
         self.splitter.flush(lines)
     }
 
-    fn silence(&self) -> Duration {
+    fn idle_time(&self) -> Duration {
         self.stat.age().max(self.unchanged_since.elapsed())
     }
 

@@ -47,23 +47,23 @@ impl Flow {
             let leads_there =
                 |outlet: &Outlet| matches!(&outlet.target, Target::Peer(it, _) if *it == peer);
             let waiting = self.outlets.iter().filter(|(_, outlet)| leads_there(outlet));
-            let waiting: Vec<usize> = waiting.map(|(place, _)| place).collect();
+            let waiting: Vec<usize> = waiting.map(|(index, _)| index).collect();
             self.peers.insert(peer, link);
             waiting.into_iter().for_each(|outlet| self.connect(outlet));
-            self.settle();
+            self.run_steps();
         }
-        LinkId { place: link, number }
+        LinkId { index: link, number }
     }
 
     /// Returns the slab index of a link, if it is still up.
-    fn place_of(&self, link: LinkId) -> Option<usize> {
-        let found = self.links.get(link.place).filter(|it| it.number == link.number);
-        found.map(|_| link.place)
+    fn index_of(&self, link: LinkId) -> Option<usize> {
+        let found = self.links.get(link.index).filter(|it| it.number == link.number);
+        found.map(|_| link.index)
     }
 
     /// Removes a broken link. Messages lost in transit are retransmitted over the next one.
     pub fn link_down(&mut self, link: LinkId) {
-        let Some(at) = self.place_of(link) else { return };
+        let Some(at) = self.index_of(link) else { return };
         let link = self.links.remove(at);
         // Wake the link's writer task so that it exits.
         self.wakers.extend(link.waker);
@@ -76,19 +76,19 @@ impl Flow {
             let inlet = &mut self.inlets[inlet];
             (inlet.route, inlet.is_queued) = (ReturnRoute::Closed, false);
         }
-        for place in link.outlets.into_values() {
-            let outlet = &mut self.outlets[place];
+        for index in link.outlets.into_values() {
+            let outlet = &mut self.outlets[index];
             (outlet.route, outlet.is_queued) = (Route::Closed, false);
             // There may be a newer link to the same peer.
-            self.connect(place);
+            self.connect(index);
         }
-        self.settle();
+        self.run_steps();
     }
 
     /// Builds the next frame for a link, of at most about `bytes_max` bytes. Returns `None` if
     /// there is nothing to send.
     pub fn take_frame(&mut self, link: LinkId, bytes_max: u64) -> Option<Frame> {
-        let at = self.place_of(link)?;
+        let at = self.index_of(link)?;
         let link = &mut self.links[at];
         let mut frame = std::mem::take(&mut link.next);
         if frame.opens.len() > OPENS_MAX {
@@ -96,9 +96,9 @@ impl Flow {
         }
         let mut bytes = 0;
         while bytes < bytes_max
-            && let Some(place) = self.links[at].ready_inlets.pop_front()
+            && let Some(index) = self.links[at].ready_inlets.pop_front()
         {
-            let Some(inlet) = self.inlets.get_mut(place) else { continue };
+            let Some(inlet) = self.inlets.get_mut(index) else { continue };
             if let ReturnRoute::Link(link, handle) = inlet.route
                 && link == at
             {
@@ -108,14 +108,14 @@ impl Flow {
                 let has_notes = inlet.has_notes();
                 frame.progress.push(progress);
                 if has_notes {
-                    self.queue_inlet(place, at);
+                    self.queue_inlet(index, at);
                 }
             }
         }
         while bytes < bytes_max
-            && let Some(place) = self.links[at].ready_outlets.pop_front()
+            && let Some(index) = self.links[at].ready_outlets.pop_front()
         {
-            let Some(outlet) = self.outlets.get_mut(place) else { continue };
+            let Some(outlet) = self.outlets.get_mut(index) else { continue };
             let Route::Open(link, handle) = outlet.route else { continue };
             if link != at {
                 continue;
@@ -123,7 +123,7 @@ impl Flow {
             outlet.is_queued = false;
             take_batches(outlet, handle, &mut bytes, bytes_max, &mut frame.batches);
             if outlet.has_more() {
-                self.queue_outlet(place, at);
+                self.queue_outlet(index, at);
             }
         }
         (!frame.is_empty()).then_some(frame)
@@ -131,7 +131,7 @@ impl Flow {
 
     /// Registers `waker` to be woken when the link has a frame to send.
     pub fn park_link(&mut self, link: LinkId, waker: &Waker) {
-        let link = self.place_of(link).map(|at| &mut self.links[at]);
+        let link = self.index_of(link).map(|at| &mut self.links[at]);
         match link {
             Some(link) if !link.has_more() => link.waker = Some(waker.clone()),
             _ => waker.wake_by_ref(),
@@ -141,7 +141,7 @@ impl Flow {
     /// Returns whether a link is up.
     #[must_use]
     pub fn is_up(&self, link: LinkId) -> bool {
-        self.place_of(link).is_some()
+        self.index_of(link).is_some()
     }
 
     /// Applies a frame received over a link.
@@ -149,7 +149,7 @@ impl Flow {
     /// # Errors
     /// Fails if the peer violates the protocol. The link must then be closed.
     pub fn take_in(&mut self, link: LinkId, frame: Frame) -> Result<(), FrameError> {
-        let Some(link) = self.place_of(link) else { return Ok(()) };
+        let Some(link) = self.index_of(link) else { return Ok(()) };
         let Frame { accepts, progress, closes, closed, opens, batches } = frame;
         accepts.into_iter().for_each(|accept| self.take_accept(link, &accept));
         progress.into_iter().for_each(|progress| self.take_progress(link, progress));
@@ -171,23 +171,23 @@ impl Flow {
             self.take_open(link, open);
         }
         batches.into_iter().try_for_each(|batch| self.take_batch(link, batch))?;
-        self.settle();
+        self.run_steps();
         Ok(())
     }
 
     fn take_accept(&mut self, link: usize, accept: &Accept) {
         let Accept { handle, received, unfinished_max } = *accept;
-        let Some(place) = self.links[link].outlets.get(&handle).copied() else { return };
-        let outlet = &mut self.outlets[place];
+        let Some(index) = self.links[link].outlets.get(&handle).copied() else { return };
+        let outlet = &mut self.outlets[index];
         outlet.route = Route::Open(link, handle);
         outlet.accepted(received, unfinished_max);
-        self.steps.push_back(Step::Send(place));
+        self.steps.push_back(Step::Send(index));
     }
 
     fn take_progress(&mut self, link: usize, progress: Progress) {
         if let Some(outlet) = self.links[link].outlets.get(&progress.handle).copied() {
-            self.heard(outlet, progress);
-            self.settle();
+            self.apply_progress(outlet, progress);
+            self.run_steps();
         }
     }
 
@@ -205,8 +205,8 @@ impl Flow {
 
     fn take_batch(&mut self, link: usize, batch: Batch) -> Result<(), FrameError> {
         let Batch { handle, kept_from, mut after, first, messages } = batch;
-        let Some(place) = self.links[link].inlets.get(&handle).copied() else { return Ok(()) };
-        let inlet = &mut self.inlets[place];
+        let Some(index) = self.links[link].inlets.get(&handle).copied() else { return Ok(()) };
+        let inlet = &mut self.inlets[index];
         inlet.forget_below(kept_from);
         let end = first.checked_add(messages.len() as u64).ok_or(FrameError::NumberTooLarge)?;
         let last = end.saturating_sub(1);
@@ -215,7 +215,7 @@ impl Flow {
             return Err(FrameError::WindowExceeded { unfinished, max });
         }
         for (number, message) in (first..).zip(messages) {
-            self.receive(place, Numbered { after, number, message });
+            self.receive(index, Numbered { after, number, message });
             after = number;
         }
         Ok(())
@@ -257,7 +257,7 @@ impl Flow {
             return false;
         }
         let Some(inlet) = self.inlet_for(to, &open.from) else { return false };
-        if !self.greet(inlet, open.from_epoch, open.run, open.first) {
+        if !self.admit_sender(inlet, open.from_epoch, open.run, open.first) {
             return false;
         }
         let handle = open.handle;
@@ -285,22 +285,22 @@ impl Flow {
         inlet.unfinished_max = self.limits.caller.messages_max;
         // A caller's messages are independent, so they are acknowledged individually.
         inlet.is_cyclic = true;
-        let place = self.inlets.insert(inlet);
-        self.processes[to].inlets.insert(from.clone(), place);
-        Some(place)
+        let index = self.inlets.insert(inlet);
+        self.processes[to].inlets.insert(from.clone(), index);
+        Some(index)
     }
 
-    pub(super) fn queue_outlet(&mut self, place: usize, link: usize) {
-        let outlet = &mut self.outlets[place];
+    pub(super) fn queue_outlet(&mut self, index: usize, link: usize) {
+        let outlet = &mut self.outlets[index];
         if outlet.has_more() && !std::mem::replace(&mut outlet.is_queued, true) {
-            self.links[link].ready_outlets.push_back(place);
+            self.links[link].ready_outlets.push_back(index);
             self.wake_link(link);
         }
     }
 
-    pub(super) fn queue_inlet(&mut self, place: usize, link: usize) {
-        if !std::mem::replace(&mut self.inlets[place].is_queued, true) {
-            self.links[link].ready_inlets.push_back(place);
+    pub(super) fn queue_inlet(&mut self, index: usize, link: usize) {
+        if !std::mem::replace(&mut self.inlets[index].is_queued, true) {
+            self.links[link].ready_inlets.push_back(index);
         }
         self.wake_link(link);
     }

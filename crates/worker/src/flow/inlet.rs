@@ -32,7 +32,7 @@ pub(super) struct Inlet {
     /// Maximum number of in-flight messages from the sender.
     pub(super) unfinished_max: u64,
     /// Whether the inlet accepts messages. False while its partition is about to move.
-    pub(super) is_taking: bool,
+    pub(super) is_accepting: bool,
     /// Whether the sender was asked, over this route, to confirm that it has received all progress.
     pub(super) is_closing: bool,
     /// Whether, when closing, to withhold acknowledgements above an unfinished message. That
@@ -42,7 +42,7 @@ pub(super) struct Inlet {
     /// Whether the sender has confirmed the close, or is gone.
     pub(super) is_closed: bool,
     /// For a caller: whether it had no link at the last `forget_callers` pass.
-    pub(super) is_deserted: bool,
+    pub(super) was_disconnected: bool,
     pub(super) route: ReturnRoute,
     /// Whether the inlet is in its link's ready queue.
     pub(super) is_queued: bool,
@@ -60,8 +60,8 @@ pub(super) struct Inlet {
     /// Failures and responses that the sender has not confirmed yet through `kept_from`.
     notes: VecDeque<(u64, Note)>,
     /// How many of `notes` were sent over this route.
-    notes_told: usize,
-    also_told: Vec<u64>,
+    notes_sent: usize,
+    selective_acks_sent: Vec<u64>,
 }
 
 /// The path by which progress returns to the sender.
@@ -92,11 +92,11 @@ impl Inlet {
             from,
             is_cyclic: false,
             unfinished_max: u64::MAX,
-            is_taking: true,
+            is_accepting: true,
             is_closing: false,
             hides_gaps: false,
             is_closed: false,
-            is_deserted: false,
+            was_disconnected: false,
             route: ReturnRoute::Closed,
             is_queued: false,
             epoch,
@@ -108,8 +108,8 @@ impl Inlet {
             orphans: BTreeMap::new(),
             held: VecDeque::new(),
             notes: VecDeque::new(),
-            notes_told: 0,
-            also_told: Vec::new(),
+            notes_sent: 0,
+            selective_acks_sent: Vec::new(),
         }
     }
 
@@ -126,8 +126,8 @@ impl Inlet {
     /// The former run's queued messages must then be dropped.
     pub(super) fn open(&mut self, run: RunId, first: u64, generation: u64) -> bool {
         (self.is_closing, self.is_closed) = (false, false);
-        self.notes_told = 0;
-        self.also_told.clear();
+        self.notes_sent = 0;
+        self.selective_acks_sent.clear();
         if self.sender == Some(run) {
             return false;
         }
@@ -158,14 +158,14 @@ impl Inlet {
 
     /// Drops the notes below `first`: the sender retains nothing below it, so it has received them.
     pub(super) fn forget_below(&mut self, first: u64) {
-        let (mut at, mut told) = (0, 0);
+        let (mut at, mut sent_count) = (0, 0);
         self.notes.retain(|(number, _)| {
             let stays = *number >= first;
-            told += usize::from(stays && at < self.notes_told);
+            sent_count += usize::from(stays && at < self.notes_sent);
             at += 1;
             stays
         });
-        self.notes_told = told;
+        self.notes_sent = sent_count;
     }
 
     /// Receives a message. `is_begun` returns whether an orphan has the same message id.
@@ -175,7 +175,7 @@ impl Inlet {
         is_begun: impl FnOnce(&Orphans, MessageId) -> bool,
     ) -> Received {
         let Numbered { after, number, message } = numbered;
-        if !self.is_taking || *after > self.received || *number <= self.received {
+        if !self.is_accepting || *after > self.received || *number <= self.received {
             return Received::NotNow;
         }
         // Numbers that the sender skipped are already finished.
@@ -222,7 +222,7 @@ impl Inlet {
 
     /// Returns whether there are notes not yet sent over this route.
     pub(super) fn has_notes(&self) -> bool {
-        self.notes_told < self.notes.len()
+        self.notes_sent < self.notes.len()
     }
 
     /// Returns whether all received messages are finished.
@@ -235,7 +235,7 @@ impl Inlet {
         &mut self,
         is_begun: impl Fn(&Orphans, MessageId) -> bool,
     ) -> VecDeque<(u64, Message)> {
-        if !self.is_taking || (!self.is_cyclic && !self.orphans.is_empty()) {
+        if !self.is_accepting || (!self.is_cyclic && !self.orphans.is_empty()) {
             return VecDeque::new();
         }
         let held = std::mem::take(&mut self.held);
@@ -288,13 +288,13 @@ impl Inlet {
     pub(super) fn progress(&mut self, handle: Handle, bytes_max: u64) -> Progress {
         let (mut notes, mut bytes) = (Vec::new(), 0);
         while bytes < bytes_max
-            && let Some((number, note)) = self.notes.get(self.notes_told)
+            && let Some((number, note)) = self.notes.get(self.notes_sent)
         {
             bytes += note.size();
             notes.push((*number, note.clone()));
-            self.notes_told += 1;
+            self.notes_sent += 1;
         }
-        if self.notes_told < self.notes.len() {
+        if self.notes_sent < self.notes.len() {
             return Progress { handle, notes, finished: 0, also: Vec::new() };
         }
         let mut also = Vec::new();
@@ -304,10 +304,10 @@ impl Inlet {
             let done: Vec<u64> = self.finished.above().collect();
             also = done
                 .iter()
-                .filter(|it| self.also_told.binary_search(it).is_err())
+                .filter(|it| self.selective_acks_sent.binary_search(it).is_err())
                 .copied()
                 .collect();
-            self.also_told = done;
+            self.selective_acks_sent = done;
         }
         Progress { handle, notes, finished: self.finished.low(), also }
     }

@@ -64,9 +64,9 @@ mod inlet;
 mod link;
 mod numbers;
 mod outlet;
-mod own;
 mod process;
 mod routing;
+mod self_addressed;
 mod stats;
 mod steps;
 #[cfg(test)]
@@ -115,7 +115,7 @@ pub struct Flow {
     windows: Slab<Window>,
     window_names: BTreeMap<WindowName, usize>,
     /// The outlets that wait for capacity, in FIFO order, by window.
-    lines: BTreeMap<usize, VecDeque<usize>>,
+    window_waiters: BTreeMap<usize, VecDeque<usize>>,
     links: Slab<Link>,
     peers: BTreeMap<PeerId, usize>,
     steps: VecDeque<Step>,
@@ -142,14 +142,14 @@ pub struct FlowLimits {
 /// Identifies one run of a process in a flow. Stale once the process has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProcessId {
-    place: usize,
+    index: usize,
     run: RunId,
 }
 
 /// Identifies a link in a flow until it breaks. Never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkId {
-    place: usize,
+    index: usize,
     number: u64,
 }
 
@@ -195,7 +195,7 @@ impl Flow {
             inlets: Slab::new(),
             windows: Slab::new(),
             window_names: BTreeMap::new(),
-            lines: BTreeMap::new(),
+            window_waiters: BTreeMap::new(),
             links: Slab::new(),
             peers: BTreeMap::new(),
             steps: VecDeque::new(),
@@ -278,7 +278,7 @@ impl Flow {
     /// Returns whether the process is running and has this instance.
     #[must_use]
     pub fn runs(&self, process: ProcessId, instance: usize) -> bool {
-        let found = self.processes.get(process.place).filter(|it| it.run == process.run);
+        let found = self.processes.get(process.index).filter(|it| it.run == process.run);
         found.is_some_and(|process| process.queue.has_instance(instance))
     }
 
@@ -292,11 +292,11 @@ impl Flow {
         let Some(it) = process_mut(&mut self.processes, process) else { return };
         it.handled(result.is_ok());
         match result {
-            Ok(outputs) => outputs.into_iter().for_each(|it| self.send(process.place, ticket, it)),
-            Err(why) => fail(&mut self.processes[process.place], ticket, &why),
+            Ok(outputs) => outputs.into_iter().for_each(|it| self.send(process.index, ticket, it)),
+            Err(why) => fail(&mut self.processes[process.index], ticket, &why),
         }
-        self.steps.push_back(Step::PartFinished(process.place, ticket));
-        self.settle();
+        self.steps.push_back(Step::PartFinished(process.index, ticket));
+        self.run_steps();
     }
 
     /// Reports a batch as handled. No member is finished until all of `outputs` are.
@@ -318,15 +318,15 @@ impl Flow {
     /// Sends a response to the caller that the message originated from.
     pub fn answer(&mut self, process: ProcessId, ticket: Ticket, data: Bytes) {
         if process_mut(&mut self.processes, process).is_some() {
-            self.answered(process.place, ticket, data);
-            self.settle();
+            self.answered(process.index, ticket, data);
+            self.run_steps();
         }
     }
 
     /// Returns whether a source or caller may submit a message, or is under backpressure.
     #[must_use]
     pub fn has_room(&self, process: ProcessId) -> bool {
-        let found = self.processes.get(process.place).filter(|it| it.run == process.run);
+        let found = self.processes.get(process.index).filter(|it| it.run == process.run);
         let has_room = self.kept_bytes < self.limits.memory_bytes_max;
         found.is_some_and(|process| process.full_outlets == 0 && has_room)
     }
@@ -361,8 +361,8 @@ fn begin_one(process: &mut Process, inlets: &mut Slab<Inlet>, waiting: Waiting) 
     if let Some(inlet) = inlets.get_mut(inlet) {
         inlet.begin();
     }
-    let arrival = if inlet == own::OWN {
-        process.own.unretired += 1;
+    let arrival = if inlet == self_addressed::SELF_ADDRESSED {
+        process.self_addressed.unretired += 1;
         Arrival::Root(number)
     } else {
         Arrival::Inlet { inlet, generation, number }
@@ -371,7 +371,7 @@ fn begin_one(process: &mut Process, inlets: &mut Slab<Inlet>, waiting: Waiting) 
 }
 
 fn process_mut(processes: &mut Slab<Process>, id: ProcessId) -> Option<&mut Process> {
-    processes.get_mut(id.place).filter(|process| process.run == id.run)
+    processes.get_mut(id.index).filter(|process| process.run == id.run)
 }
 
 /// Marks a message as failed. The first reason wins.

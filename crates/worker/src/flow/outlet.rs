@@ -38,10 +38,10 @@ pub(super) struct Outlet {
     /// Whether the outlet is counted in its process's `full_outlets`.
     pub(super) is_full: bool,
     /// Whether the outlet is queued for capacity in its window.
-    pub(super) is_in_line: bool,
-    kept: VecDeque<Kept>,
+    pub(super) is_waiting_for_window: bool,
+    retained: VecDeque<Retained>,
     /// The total count and size of the messages ever pushed.
-    given: (u64, u64),
+    totals: (u64, u64),
     first: u64,
     admitted: u64,
     sent: u64,
@@ -52,7 +52,7 @@ pub(super) struct Outlet {
 }
 
 #[derive(Debug)]
-struct Kept {
+struct Retained {
     message: Message,
     /// The input message that this is an output of.
     parent: Ticket,
@@ -104,9 +104,9 @@ impl Outlet {
             route: Route::Closed,
             is_queued: false,
             is_full: false,
-            is_in_line: false,
-            kept: VecDeque::new(),
-            given: (0, 0),
+            is_waiting_for_window: false,
+            retained: VecDeque::new(),
+            totals: (0, 0),
             first: 1,
             admitted: 1,
             sent: 1,
@@ -122,36 +122,36 @@ impl Outlet {
 
     /// Appends a message to the send buffer.
     pub(super) fn push(&mut self, message: Message, parent: Ticket, at_ms: u64) {
-        self.given = (self.given.0 + 1, self.given.1 + message.size());
-        self.kept.push_back(Kept { message, parent, is_finished: false, at_ms });
+        self.totals = (self.totals.0 + 1, self.totals.1 + message.size());
+        self.retained.push_back(Retained { message, parent, is_finished: false, at_ms });
     }
 
     /// Returns the total count and size of the messages ever pushed.
     pub(super) fn counts(&self) -> (u64, u64) {
-        self.given
+        self.totals
     }
 
     /// Returns the number of retained messages.
     pub(super) fn unfinished_count(&self) -> u64 {
-        self.kept.len() as u64
+        self.retained.len() as u64
     }
 
     /// Returns when the oldest retained message was pushed.
     pub(super) fn oldest_ms(&self) -> Option<u64> {
-        self.kept.front().map(|kept| kept.at_ms)
+        self.retained.front().map(|retained| retained.at_ms)
     }
 
     /// Returns whether a message is waiting for capacity in the window.
     pub(super) fn waits(&self) -> bool {
-        self.admitted < self.first + self.kept.len() as u64
+        self.admitted < self.first + self.retained.len() as u64
     }
 
     /// Admits waiting messages to the window, in order, while it has capacity.
-    pub(super) fn admit(&mut self, place: usize, mut window: Option<&mut Window>) {
+    pub(super) fn admit(&mut self, index: usize, mut window: Option<&mut Window>) {
         while let Some(next) = self.at(self.admitted) {
             let is_first = self.admitted == self.first;
-            let size = self.kept[next].message.size();
-            if !is_first && window.as_mut().is_some_and(|window| !window.take(place, size)) {
+            let size = self.retained[next].message.size();
+            if !is_first && window.as_mut().is_some_and(|window| !window.take(index, size)) {
                 return;
             }
             self.admitted += 1;
@@ -161,18 +161,18 @@ impl Outlet {
     /// Returns the sizes of the admitted messages.
     pub(super) fn admitted_sizes(&self) -> impl Iterator<Item = u64> {
         let admitted = self.at_or_end(self.admitted);
-        self.kept.range(..admitted).map(|kept| kept.message.size())
+        self.retained.range(..admitted).map(|retained| retained.message.size())
     }
 
     /// Returns the next message to send over the route, skipping those already finished.
     pub(super) fn next_to_send(&mut self) -> Option<Numbered> {
         while self.has_more() {
             let number = self.sent;
-            let kept = &self.kept[self.at(number)?];
+            let retained = &self.retained[self.at(number)?];
             self.sent += 1;
-            if !kept.is_finished {
+            if !retained.is_finished {
                 let after = std::mem::replace(&mut self.before, number);
-                return Some(Numbered { after, number, message: kept.message.clone() });
+                return Some(Numbered { after, number, message: retained.message.clone() });
             }
         }
         None
@@ -199,28 +199,31 @@ impl Outlet {
 
     /// Returns the parent of message `number`, unless that message is finished.
     pub(super) fn parent_of(&self, number: u64) -> Option<Ticket> {
-        self.kept.get(self.at(number)?).filter(|kept| !kept.is_finished).map(|kept| kept.parent)
+        self.retained
+            .get(self.at(number)?)
+            .filter(|retained| !retained.is_finished)
+            .map(|retained| retained.parent)
     }
 
     /// Marks a message as finished. Returns its parent the first time only.
     pub(super) fn finish(&mut self, number: u64) -> Option<Ticket> {
         let at = self.at(number)?;
-        let kept = &mut self.kept[at];
-        (!std::mem::replace(&mut kept.is_finished, true)).then_some(kept.parent)
+        let retained = &mut self.retained[at];
+        (!std::mem::replace(&mut retained.is_finished, true)).then_some(retained.parent)
     }
 
     /// Discards the finished prefix of the buffer. Returns the bytes freed.
-    pub(super) fn forget_finished(&mut self, place: usize, mut window: Option<&mut Window>) -> u64 {
+    pub(super) fn forget_finished(&mut self, index: usize, mut window: Option<&mut Window>) -> u64 {
         let mut bytes = 0;
-        while self.kept.front().is_some_and(|kept| kept.is_finished) {
-            bytes += self.kept.pop_front().map_or(0, |kept| kept.message.size());
+        while self.retained.front().is_some_and(|retained| retained.is_finished) {
+            bytes += self.retained.pop_front().map_or(0, |retained| retained.message.size());
             self.first += 1;
             self.admitted = self.admitted.max(self.first);
             self.sent = self.sent.max(self.first);
-            let next = self.kept.front().filter(|_| self.admitted > self.first);
-            let next = next.map(|kept| kept.message.size());
+            let next = self.retained.front().filter(|_| self.admitted > self.first);
+            let next = next.map(|retained| retained.message.size());
             if let Some((window, next)) = window.as_mut().zip(next) {
-                window.release(place, next);
+                window.release(index, next);
             }
         }
         bytes
@@ -228,23 +231,23 @@ impl Outlet {
 
     /// Returns the unfinished messages, each with its parent.
     pub(super) fn unfinished(&self) -> impl Iterator<Item = (Ticket, Message)> {
-        self.kept
+        self.retained
             .iter()
-            .filter(|kept| !kept.is_finished)
-            .map(|kept| (kept.parent, kept.message.clone()))
+            .filter(|retained| !retained.is_finished)
+            .map(|retained| (retained.parent, retained.message.clone()))
     }
 
     /// Returns the total size of the retained messages.
     pub(super) fn bytes(&self) -> u64 {
-        self.kept.iter().map(|kept| kept.message.size()).sum()
+        self.retained.iter().map(|retained| retained.message.size()).sum()
     }
 
     fn at(&self, number: u64) -> Option<usize> {
         let at = usize::try_from(number.checked_sub(self.first)?).ok()?;
-        (at < self.kept.len()).then_some(at)
+        (at < self.retained.len()).then_some(at)
     }
 
     fn at_or_end(&self, number: u64) -> usize {
-        self.at(number).unwrap_or(self.kept.len())
+        self.at(number).unwrap_or(self.retained.len())
     }
 }

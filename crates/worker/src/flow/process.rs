@@ -20,8 +20,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::{
     frame::{RunId, Sender},
     inlet::Orphans,
-    own::Own,
     routing::Routing,
+    self_addressed::SelfAddressed,
 };
 use crate::message::{Cause, Message, MessageId};
 
@@ -64,7 +64,7 @@ pub(super) struct Process {
     pub(super) run: RunId,
     pub(super) epoch: Epoch,
     /// The outgoing edges, by receiver.
-    pub(super) outlets: BTreeMap<Name, Exit>,
+    pub(super) outlets: BTreeMap<Name, OutEdge>,
     /// The outgoing edges, grouped by logical receiver.
     pub(super) receivers: BTreeMap<Name, Receiver>,
     /// The slab indexes of the inlets, by sender.
@@ -80,13 +80,13 @@ pub(super) struct Process {
     begun: Slab<Begun>,
     pub(super) queue: Queue,
     pub(super) roots: Roots,
-    pub(super) own: Own,
+    pub(super) self_addressed: SelfAddressed,
     pub(super) routing: Routing,
 }
 
 /// An outgoing edge of a process.
 #[derive(Debug)]
-pub(super) struct Exit {
+pub(super) struct OutEdge {
     /// The slab index of the edge's outlet.
     pub(super) outlet: usize,
     pub(super) port: Arc<str>,
@@ -126,7 +126,7 @@ pub(super) struct Begun {
     pub(super) arrival: Arrival,
     id: MessageId,
     /// The number of unfinished parts: one for the handler, plus one per output and edge.
-    open: u32,
+    pending_parts: u32,
     pub(super) failure: Option<Cause>,
     /// The other members of this message's batch, which share its result.
     pub(super) followers: Vec<Ticket>,
@@ -188,7 +188,7 @@ impl Process {
             begun: Slab::new(),
             queue: Queue::default(),
             roots: Roots::default(),
-            own: Own::default(),
+            self_addressed: SelfAddressed::default(),
             routing: Routing::default(),
         }
     }
@@ -199,7 +199,7 @@ impl Process {
         Ticket(self.begun.insert(Begun {
             arrival,
             id,
-            open: 1,
+            pending_parts: 1,
             failure: None,
             followers: Vec::new(),
         }))
@@ -218,7 +218,7 @@ impl Process {
 
     /// Whether everything that was begun is finished.
     pub(super) fn is_idle(&self) -> bool {
-        self.begun.is_empty() && self.own.unretired == 0
+        self.begun.is_empty() && self.self_addressed.unretired == 0
     }
 
     /// Whether a message was handled and waits for its downstream messages.
@@ -237,7 +237,7 @@ impl Process {
         let (done, failed) = &mut self.counts;
         *(if is_done { done } else { failed }) += 1;
         if self.handling == 0 {
-            self.queue.settle();
+            self.queue.run_steps();
         }
     }
 
@@ -249,8 +249,9 @@ impl Process {
     /// Finishes one part of a message. Removes and returns the message if that was the last part.
     pub(super) fn part_finished(&mut self, ticket: Ticket) -> Option<Begun> {
         let begun = self.begun.get_mut(ticket.0)?;
-        begun.open = if planted(Mutation::FinishedEarly) { 0 } else { begun.open - 1 };
-        (begun.open == 0).then(|| self.begun.remove(ticket.0))
+        begun.pending_parts =
+            if planted(Mutation::FinishedEarly) { 0 } else { begun.pending_parts - 1 };
+        (begun.pending_parts == 0).then(|| self.begun.remove(ticket.0))
     }
 
     /// Derives the receivers from the outlets.
@@ -258,7 +259,7 @@ impl Process {
         let mut exits: Vec<_> = self.outlets.iter().collect();
         exits.sort_by_cached_key(|(to, _)| Shard::of(to));
         self.receivers.clear();
-        for (to, Exit { outlet, port, share }) in exits {
+        for (to, OutEdge { outlet, port, share }) in exits {
             let new = || Receiver { port: port.clone(), share: *share, outlets: Vec::new() };
             self.receivers.entry(logical_name(to)).or_insert_with(new).outlets.push(*outlet);
         }
@@ -279,7 +280,7 @@ impl Process {
 impl Begun {
     /// Counts one more output that must finish.
     pub(super) fn add_part(&mut self) {
-        self.open += 1;
+        self.pending_parts += 1;
     }
 }
 
@@ -310,7 +311,7 @@ impl Queue {
     pub(super) fn set_instances(&mut self, count: usize, is_quiet: bool) {
         self.wanted = count.max(1);
         if is_quiet {
-            self.settle();
+            self.run_steps();
         }
     }
 
@@ -319,7 +320,7 @@ impl Queue {
         self.wanted == self.keyed.len()
     }
 
-    fn settle(&mut self) {
+    fn run_steps(&mut self) {
         if self.is_settled() {
             return;
         }

@@ -20,7 +20,7 @@ use quorate_core::{
 
 use super::{
     Flow, Outgoing, OutletWiring, ProcessId, Share, Step, Ticket, begin_one, fail,
-    process::{Exit, Waiting},
+    process::{OutEdge, Waiting},
     process_mut,
 };
 use crate::message::{Cause, Message};
@@ -85,13 +85,13 @@ impl Flow {
     /// Fails undeliverable outputs, once they are in the dead-letter queue.
     pub(crate) fn abandon(&mut self, process: ProcessId, outputs: &[Undeliverable]) {
         if process_mut(&mut self.processes, process).is_some() {
-            outputs.iter().for_each(|output| self.fail_output(process.place, output));
-            self.settle();
+            outputs.iter().for_each(|output| self.fail_output(process.index, output));
+            self.run_steps();
         }
     }
 
-    pub(super) fn send(&mut self, place: usize, parent: Ticket, output: Outgoing) {
-        let process = &mut self.processes[place];
+    pub(super) fn send(&mut self, index: usize, parent: Ticket, output: Outgoing) {
+        let process = &mut self.processes[index];
         let keyed = process.keyed_exit(&output.port, &output.message.key);
         let copies = process.receivers(&output.port, Share::Copy);
         let exits: Vec<usize> =
@@ -101,7 +101,7 @@ impl Flow {
             process.routing.unconnected_port = Some(output.port.clone());
         }
         for exit in exits {
-            let process = &mut self.processes[place];
+            let process = &mut self.processes[index];
             if let Some(begun) = process.begun(parent) {
                 begun.add_part();
             }
@@ -109,7 +109,7 @@ impl Flow {
             if output.message.hops > self.limits.hops_max {
                 let why = format!("went over more than {} edges", self.limits.hops_max).into();
                 let (to, message) = (to.clone(), output.message.clone());
-                self.give_up(place, Undeliverable { parent, to, message, why });
+                self.give_up(index, Undeliverable { parent, to, message, why });
             } else if let Some(held) = process.routing.held.as_mut().filter(|_| Some(exit) == keyed)
             {
                 held.push_back((parent, output.clone(), to.clone()));
@@ -126,21 +126,21 @@ impl Flow {
     }
 
     /// Starts to hold keyed outputs if these edges assign keys differently.
-    pub(super) fn hold_if_keys_move(&mut self, place: usize, wanted: &[OutletWiring]) {
-        let process = &mut self.processes[place];
+    pub(super) fn hold_if_keys_move(&mut self, index: usize, wanted: &[OutletWiring]) {
+        let process = &mut self.processes[index];
         let before = process.receivers.iter().filter(|(_, it)| it.share == Share::Key);
         let before = before.map(|(to, it)| (to.as_str(), &it.port));
         let after = wanted.iter().filter(|it| it.share == Share::Key);
         let after: BTreeSet<_> = after.map(|it| (logical_id(&it.to), &it.port)).collect();
         if process.routing.held.is_none() && !before.eq(after) {
             process.routing.held = Some(VecDeque::new());
-            self.outlet_is_full(place, true);
+            self.outlet_is_full(index, true);
         }
     }
 
     /// Sends held outputs once the old assignment has drained. Edges of cycles keep no order, and could wait for them.
-    pub(super) fn release_held_outputs(&mut self, place: usize) {
-        let process = &mut self.processes[place];
+    pub(super) fn release_held_outputs(&mut self, index: usize) {
+        let process = &mut self.processes[index];
         let mut outlets = process.outlets.values().map(|exit| &self.outlets[exit.outlet]);
         let drained = process
             .routing
@@ -148,36 +148,36 @@ impl Flow {
             .take_if(|_| outlets.all(|it| it.window.is_none() || it.unfinished_count() == 0));
         let Some(held) = drained else { return };
         for (parent, Outgoing { port, message }, to) in held {
-            match self.processes[place].keyed_exit(&port, &message.key) {
+            match self.processes[index].keyed_exit(&port, &message.key) {
                 Some(exit) => self.push(exit, parent, message),
                 None => {
-                    self.give_up(place, Undeliverable { parent, why: removed(&to), to, message })
+                    self.give_up(index, Undeliverable { parent, why: removed(&to), to, message })
                 }
             }
         }
-        self.outlet_is_full(place, false);
+        self.outlet_is_full(index, false);
     }
 
     /// Removes an edge that the network no longer has. Its in-flight messages go to the new target
     /// of their key if that is safe. Otherwise they fail, since they may have been handled already.
-    pub(super) fn remove_edge(&mut self, place: usize, exit: &Exit) {
+    pub(super) fn remove_edge(&mut self, index: usize, exit: &OutEdge) {
         let outlet = &mut self.outlets[exit.outlet];
         let (former, unfinished) = (outlet.to.clone(), outlet.unfinished().collect::<Vec<_>>());
         if std::mem::take(&mut outlet.is_full) {
-            self.outlet_is_full(place, false);
+            self.outlet_is_full(index, false);
         }
         self.remove_outlet(exit.outlet);
         let logical = logical_name(&former);
-        if self.processes[place].receivers.contains_key(&logical) {
+        if self.processes[index].receivers.contains_key(&logical) {
             for (parent, message) in unfinished {
-                let heir = self.processes[place].receivers[&logical].outlet(&message.key);
+                let heir = self.processes[index].receivers[&logical].outlet(&message.key);
                 self.push(heir, parent, message);
             }
             return;
         }
         let (why, mut rerouted) = (removed(&former), VecDeque::new());
         for (parent, message) in unfinished {
-            let process = &self.processes[place];
+            let process = &self.processes[index];
             let heir =
                 process.keyed_exit(&exit.port, &message.key).filter(|_| exit.share == Share::Key);
             let to = heir.map_or(&former, |heir| &self.outlets[heir].to).clone();
@@ -187,41 +187,41 @@ impl Flow {
             {
                 rerouted.push_back((parent, Outgoing { port: exit.port.clone(), message }, to));
             } else {
-                self.give_up(place, Undeliverable { parent, to, message, why: why.clone() });
+                self.give_up(index, Undeliverable { parent, to, message, why: why.clone() });
             }
         }
         // Removing a keyed edge has started a hold. Its messages are older than all that is held.
-        if let Some(held) = &mut self.processes[place].routing.held {
+        if let Some(held) = &mut self.processes[index].routing.held {
             rerouted.append(held);
             *held = rerouted;
         }
     }
 
     /// Fails a message that was sent to the wrong shard. Only a sender of release 0.1 does that.
-    pub(super) fn refuse_foreign_key(&mut self, place: usize, waiting: Waiting) {
-        let process = &mut self.processes[place];
+    pub(super) fn refuse_foreign_key(&mut self, index: usize, waiting: Waiting) {
+        let process = &mut self.processes[index];
         let to = logical_id(&process.name.process);
         let why =
             format!("its key belongs to another shard: send it to {to}, with version 0.2 or later");
         let ticket = begin_one(process, &mut self.inlets, waiting).ticket;
         process.handled(false);
         fail(process, ticket, &why.into());
-        self.steps.push_back(Step::PartFinished(place, ticket));
+        self.steps.push_back(Step::PartFinished(index, ticket));
     }
 
-    fn give_up(&mut self, place: usize, output: Undeliverable) {
-        let routing = &mut self.processes[place].routing;
+    fn give_up(&mut self, index: usize, output: Undeliverable) {
+        let routing = &mut self.processes[index].routing;
         if routing.rules.is_some() {
             routing.undeliverable.push(output);
             self.wakers.extend(routing.waker.take());
         } else {
-            self.fail_output(place, &output);
+            self.fail_output(index, &output);
         }
     }
 
-    fn fail_output(&mut self, place: usize, output: &Undeliverable) {
-        fail(&mut self.processes[place], output.parent, &output.why);
-        self.steps.push_back(Step::PartFinished(place, output.parent));
+    fn fail_output(&mut self, index: usize, output: &Undeliverable) {
+        fail(&mut self.processes[index], output.parent, &output.why);
+        self.steps.push_back(Step::PartFinished(index, output.parent));
     }
 }
 

@@ -8,7 +8,7 @@ use quorate_core::{EdgeThroughput, Name};
 use super::{
     Flow, ProcessId, ProcessName, Sender, WindowName,
     outlet::{Outlet, Route},
-    process::Exit,
+    process::OutEdge,
 };
 
 /// The minimum backlog in which a hot key is significant.
@@ -70,7 +70,7 @@ impl Flow {
 
     /// Marks a process as waiting for a quota, until the returned guard is dropped.
     pub(crate) fn starve(&self, process: ProcessId) -> Option<Arc<()>> {
-        Some(self.processes.get(process.place).filter(|it| it.run == process.run)?.starved.clone())
+        Some(self.processes.get(process.index).filter(|it| it.run == process.run)?.starved.clone())
     }
 
     /// Whether a process of a network waits for a quota here.
@@ -92,7 +92,7 @@ impl Flow {
     /// Returns the key of more than half of a process's backlog, by Boyer and Moore's majority
     /// vote.
     pub(crate) fn hot_key(&self, process: ProcessId) -> Option<Bytes> {
-        let queue = &self.processes.get(process.place).filter(|it| it.run == process.run)?.queue;
+        let queue = &self.processes.get(process.index).filter(|it| it.run == process.run)?.queue;
         let keys = queue.iter().map(|it| &it.message.key).take(HOT_SAMPLES_MAX);
         let (candidate, _) = keys.clone().fold((None, 0), |(candidate, lead), key| match lead {
             0 => (Some(key), 1),
@@ -108,14 +108,14 @@ impl Flow {
     }
 
     fn outlets_of(&self, process: ProcessId) -> impl Iterator<Item = &Outlet> {
-        let found = self.processes.get(process.place).filter(|it| it.run == process.run);
+        let found = self.processes.get(process.index).filter(|it| it.run == process.run);
         found.into_iter().flat_map(|it| it.outlets.values()).map(|exit| &self.outlets[exit.outlet])
     }
 
     /// Returns the statistics of all processes, excluding callers.
     pub fn process_stats(&self) -> impl Iterator<Item = ProcessStats> {
         let is_process = |sender: &Sender| matches!(sender, Sender::Process(_));
-        let edge = |(to, exit): (&Name, &Exit)| {
+        let edge = |(to, exit): (&Name, &OutEdge)| {
             let outlet = &self.outlets[exit.outlet];
             let (messages, bytes) = outlet.counts();
             let oldest_ms = outlet.oldest_ms().map_or(0, |at| self.now_ms.saturating_sub(at));

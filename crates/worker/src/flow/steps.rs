@@ -15,52 +15,52 @@ use super::{
     process::{Arrival, RootEvent, Ticket, Waiting},
 };
 
-/// Deferred work, which `settle` runs iteratively.
+/// Deferred work, which `run_steps` runs iteratively.
 #[derive(Debug)]
 pub(super) enum Step {
     Send(usize),
     /// An inlet has progress to report.
-    Tell(usize),
+    SendProgress(usize),
     /// A message's handler has returned, or one of its outputs is finished.
     PartFinished(usize, Ticket),
 }
 
 impl Flow {
     /// Runs deferred steps until none is left.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn run_steps(&mut self) {
         while let Some(step) = self.steps.pop_front() {
             match step {
                 Step::Send(outlet) => self.send_waiting(outlet),
-                Step::Tell(inlet) => self.tell(inlet),
+                Step::SendProgress(inlet) => self.send_progress(inlet),
                 Step::PartFinished(process, ticket) => self.part_finished(process, ticket),
             }
         }
     }
 
     /// Admits an outlet's waiting messages to its window, and sends those that are admitted.
-    fn send_waiting(&mut self, place: usize) {
-        let Some(outlet) = self.outlets.get_mut(place) else { return };
-        outlet.admit(place, outlet.window.and_then(|window| self.windows.get_mut(window)));
+    fn send_waiting(&mut self, index: usize) {
+        let Some(outlet) = self.outlets.get_mut(index) else { return };
+        outlet.admit(index, outlet.window.and_then(|window| self.windows.get_mut(window)));
         let is_full = outlet.waits();
         if is_full
-            && !outlet.is_in_line
+            && !outlet.is_waiting_for_window
             && let Some(window) = outlet.window
         {
-            outlet.is_in_line = true;
-            self.lines.entry(window).or_default().push_back(place);
+            outlet.is_waiting_for_window = true;
+            self.window_waiters.entry(window).or_default().push_back(index);
         }
         if is_full != outlet.is_full {
             outlet.is_full = is_full;
             let from = outlet.from;
             self.outlet_is_full(from, is_full);
         }
-        match self.outlets[place].route {
+        match self.outlets[index].route {
             Route::Here(inlet) => {
-                while let Some(next) = self.outlets[place].next_to_send() {
+                while let Some(next) = self.outlets[index].next_to_send() {
                     self.receive(inlet, next);
                 }
             }
-            Route::Open(link, _) => self.queue_outlet(place, link),
+            Route::Open(link, _) => self.queue_outlet(index, link),
             Route::Closed | Route::Opening(..) => {}
         }
     }
@@ -79,14 +79,14 @@ impl Flow {
         }
     }
 
-    pub(super) fn receive(&mut self, place: usize, numbered: Numbered) {
-        let Some(inlet) = self.inlets.get_mut(place) else { return };
+    pub(super) fn receive(&mut self, index: usize, numbered: Numbered) {
+        let Some(inlet) = self.inlets.get_mut(index) else { return };
         let (to, generation) = (inlet.to, inlet.generation);
         let process = &self.processes[to];
         let is_begun = |orphans: &Orphans, id| process.has_begun_of(orphans, id);
         if inlet.receive(&numbered, is_begun) == Received::Ready {
             let Numbered { number, message, .. } = numbered;
-            self.enqueue(to, Waiting { inlet: place, generation, number, message });
+            self.enqueue(to, Waiting { inlet: index, generation, number, message });
         }
     }
 
@@ -101,8 +101,8 @@ impl Flow {
         self.wakers.extend(waker);
     }
 
-    fn part_finished(&mut self, place: usize, ticket: Ticket) {
-        let Some(process) = self.processes.get_mut(place) else { return };
+    fn part_finished(&mut self, index: usize, ticket: Ticket) {
+        let Some(process) = self.processes.get_mut(index) else { return };
         let Some(begun) = process.part_finished(ticket) else { return };
         if process.is_moving && process.is_idle() {
             self.wakers.append(&mut self.move_wakers);
@@ -111,7 +111,7 @@ impl Flow {
             if let Some(why) = &begun.failure {
                 fail(process, follower, why);
             }
-            self.steps.push_back(Step::PartFinished(place, follower));
+            self.steps.push_back(Step::PartFinished(index, follower));
         }
         match begun.arrival {
             Arrival::Root(number) => {
@@ -121,10 +121,10 @@ impl Flow {
             Arrival::Inlet { inlet: at, generation, number } => {
                 let Some(inlet) = self.inlets.get_mut(at).filter(|it| it.generation == generation)
                 else {
-                    return self.orphan_finished(place, generation);
+                    return self.orphan_finished(index, generation);
                 };
                 if inlet.finish(number, begun.failure) {
-                    self.steps.push_back(Step::Tell(at));
+                    self.steps.push_back(Step::SendProgress(at));
                 }
                 self.begin_held(at);
             }
@@ -141,44 +141,44 @@ impl Flow {
     }
 
     /// Queues an inlet's held messages that are no longer blocked.
-    pub(super) fn begin_held(&mut self, place: usize) {
-        let inlet = &mut self.inlets[place];
+    pub(super) fn begin_held(&mut self, index: usize) {
+        let inlet = &mut self.inlets[index];
         let (to, generation) = (inlet.to, inlet.generation);
         let process = &self.processes[to];
         let is_begun = |orphans: &Orphans, id| process.has_begun_of(orphans, id);
         for (number, message) in inlet.release_held(is_begun) {
-            self.enqueue(to, Waiting { inlet: place, generation, number, message });
+            self.enqueue(to, Waiting { inlet: index, generation, number, message });
         }
     }
 
     /// Reports an inlet's progress to its sender.
-    fn tell(&mut self, place: usize) {
-        let Some(inlet) = self.inlets.get_mut(place) else { return };
+    fn send_progress(&mut self, index: usize) {
+        let Some(inlet) = self.inlets.get_mut(index) else { return };
         match inlet.route {
             ReturnRoute::Here(outlet) => {
                 let progress = inlet.progress(0, u64::MAX);
-                self.heard(outlet, progress);
+                self.apply_progress(outlet, progress);
                 if let Some(outlet) = self.outlets.get(outlet) {
-                    self.inlets[place].forget_below(outlet.first());
+                    self.inlets[index].forget_below(outlet.first());
                 }
             }
-            ReturnRoute::Link(link, _) => self.queue_inlet(place, link),
+            ReturnRoute::Link(link, _) => self.queue_inlet(index, link),
             ReturnRoute::Closed => {}
         }
     }
 
     /// Applies acknowledgements, failures and responses to an outlet.
-    pub(super) fn heard(&mut self, place: usize, progress: Progress) {
-        let Some(outlet) = self.outlets.get_mut(place) else { return };
+    pub(super) fn apply_progress(&mut self, index: usize, progress: Progress) {
+        let Some(outlet) = self.outlets.get_mut(index) else { return };
         let from = outlet.from;
         for (number, note) in progress.notes {
-            let Some(parent) = self.outlets[place].parent_of(number) else { continue };
+            let Some(parent) = self.outlets[index].parent_of(number) else { continue };
             match note {
                 Note::Failed(why) => fail(&mut self.processes[from], parent, &why),
                 Note::Answered(data) => self.answered(from, parent, data),
             }
         }
-        let outlet = &mut self.outlets[place];
+        let outlet = &mut self.outlets[index];
         let finished = progress.finished.min(outlet.last_sent());
         for number in (outlet.first()..=finished).chain(progress.also) {
             let parent = outlet.finish(number);
@@ -186,11 +186,11 @@ impl Flow {
         }
         let window = outlet.window;
         let bytes =
-            outlet.forget_finished(place, window.and_then(|window| self.windows.get_mut(window)));
+            outlet.forget_finished(index, window.and_then(|window| self.windows.get_mut(window)));
         if bytes > 0 {
-            self.steps.push_back(Step::Send(place));
+            self.steps.push_back(Step::Send(index));
             self.freed(bytes);
-            self.share_room(window);
+            self.distribute_capacity(window);
             self.release_held_outputs(from);
         }
     }
@@ -206,20 +206,20 @@ impl Flow {
     }
 
     /// Offers a window's free capacity to the waiting outlets, in FIFO order.
-    fn share_room(&mut self, window: Option<usize>) {
+    fn distribute_capacity(&mut self, window: Option<usize>) {
         let Some(window) = window else { return };
-        while let Some(next) = self.lines.get_mut(&window).and_then(VecDeque::pop_front) {
+        while let Some(next) = self.window_waiters.get_mut(&window).and_then(VecDeque::pop_front) {
             let Some(outlet) = self.outlets.get_mut(next) else { continue };
-            outlet.is_in_line = false;
+            outlet.is_waiting_for_window = false;
             self.send_waiting(next);
-            if self.outlets[next].is_in_line {
+            if self.outlets[next].is_waiting_for_window {
                 return;
             }
         }
     }
 
-    pub(super) fn answered(&mut self, place: usize, ticket: Ticket, data: Bytes) {
-        let process = &mut self.processes[place];
+    pub(super) fn answered(&mut self, index: usize, ticket: Ticket, data: Bytes) {
+        let process = &mut self.processes[index];
         let Some(arrival) = process.begun(ticket).map(|begun| begun.arrival) else { return };
         match arrival {
             Arrival::Root(number) => {
@@ -229,7 +229,7 @@ impl Flow {
             Arrival::Inlet { inlet: at, generation, number } => {
                 let Some(inlet) = self.inlets.get_mut(at) else { return };
                 if inlet.answer(generation, number, Note::Answered(data)) {
-                    self.steps.push_back(Step::Tell(at));
+                    self.steps.push_back(Step::SendProgress(at));
                 }
             }
         }

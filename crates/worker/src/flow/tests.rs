@@ -83,7 +83,7 @@ impl Edge {
         }
     }
 
-    fn has_heard_everything(&mut self) -> bool {
+    fn has_received_everything(&mut self) -> bool {
         let events = self.sender.0.root_events(self.sender.1);
         events == [(1, RootEvent::Finished(None))]
     }
@@ -101,7 +101,7 @@ fn a_sender_that_opens_its_edge_anew_is_asked_again_to_confirm() {
     edge.sender.2 = edge.sender.0.link_up(Some(receiver()));
     edge.receiver.2 = edge.receiver.0.link_up(None);
     edge.wait_for_confirmation();
-    assert!(edge.has_heard_everything());
+    assert!(edge.has_received_everything());
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn what_was_confirmed_for_a_cancelled_move_does_not_count_for_the_next() {
     edge.handle();
     edge.receiver.0.prepare_move(&[sink]);
     edge.wait_for_confirmation();
-    assert!(edge.has_heard_everything());
+    assert!(edge.has_received_everything());
 }
 
 #[test]

@@ -20,7 +20,7 @@ use super::{
     frame::{Accept, Open},
     inlet::{Inlet, Orphans, ReturnRoute},
     outlet::{Outlet, Route, Target},
-    process::{Exit, Process},
+    process::{OutEdge, Process},
     window::Window,
 };
 
@@ -75,29 +75,29 @@ impl Flow {
     /// Starts a process without edges, replacing any of the same name. `run` must be unique.
     pub fn start(&mut self, name: ProcessName, run: RunId) -> ProcessId {
         let sender = Sender::Process(name.process.clone());
-        let place = self.processes.insert(Process::new(name.clone(), sender, run));
-        if let Some(before) = self.names.insert(name, place) {
+        let index = self.processes.insert(Process::new(name.clone(), sender, run));
+        if let Some(before) = self.names.insert(name, index) {
             self.remove_process(before);
-            self.settle();
+            self.run_steps();
         }
-        ProcessId { place, run }
+        ProcessId { index, run }
     }
 
     /// Starts a caller, which submits messages from outside the network and is identified by `run`.
     pub fn start_caller(&mut self, name: ProcessName, run: RunId) -> ProcessId {
-        let place = self.processes.insert(Process::new(name, Sender::Caller(run), run));
-        ProcessId { place, run }
+        let index = self.processes.insert(Process::new(name, Sender::Caller(run), run));
+        ProcessId { index, run }
     }
 
     /// Stops a process, and discards its queued, begun and retained messages.
     pub fn stop(&mut self, process: ProcessId) {
-        let found = self.processes.get(process.place).filter(|it| it.run == process.run);
+        let found = self.processes.get(process.index).filter(|it| it.run == process.run);
         if let Some(it) = found {
-            if self.names.get(&it.name) == Some(&process.place) {
+            if self.names.get(&it.name) == Some(&process.index) {
                 self.names.remove(&it.name.clone());
             }
-            self.remove_process(process.place);
-            self.settle();
+            self.remove_process(process.index);
+            self.run_steps();
         }
     }
 
@@ -107,34 +107,34 @@ impl Flow {
         let is_quiet = it.is_quiet();
         it.queue.set_instances(wiring.instances, is_quiet);
         let epoch_before = std::mem::replace(&mut it.epoch, wiring.epoch);
-        let place = process.place;
-        self.wire_inlets(place, &wiring.inlets);
-        self.wire_outlets(place, &wiring.outlets, epoch_before != wiring.epoch);
-        self.open_pending(place);
-        self.settle();
+        let index = process.index;
+        self.wire_inlets(index, &wiring.inlets);
+        self.wire_outlets(index, &wiring.outlets, epoch_before != wiring.epoch);
+        self.open_pending(index);
+        self.run_steps();
     }
 
-    fn wire_inlets(&mut self, place: usize, wanted: &[InletWiring]) {
+    fn wire_inlets(&mut self, index: usize, wanted: &[InletWiring]) {
         let names: BTreeSet<&Name> = wanted.iter().map(|it| &it.from).collect();
         let goes = |sender: &Sender| matches!(sender, Sender::Process(it) if !names.contains(it));
-        let known = &self.processes[place].inlets;
+        let known = &self.processes[index].inlets;
         let gone: Vec<Sender> = known.keys().filter(|sender| goes(sender)).cloned().collect();
         let mut orphans: BTreeMap<&str, Orphans> = BTreeMap::new();
         for sender in &gone {
-            if let Some(inlet) = self.processes[place].inlets.remove(sender)
+            if let Some(inlet) = self.processes[index].inlets.remove(sender)
                 && let Sender::Process(from) = sender
             {
-                self.processes[place].queue.take_all(|waiting| waiting.inlet == inlet);
+                self.processes[index].queue.take_all(|waiting| waiting.inlet == inlet);
                 let left = self.remove_inlet(inlet).into_orphans();
                 orphans.entry(logical_id(from)).or_default().extend(left);
             }
         }
         for InletWiring { from, is_cyclic, epoch, unfinished_max } in wanted {
             let sender = Sender::Process(from.clone());
-            let at = match self.processes[place].inlets.entry(sender) {
+            let at = match self.processes[index].inlets.entry(sender) {
                 Entry::Occupied(known) => *known.get(),
                 Entry::Vacant(new) => {
-                    let mut inlet = Inlet::new(place, new.key().clone(), *epoch);
+                    let mut inlet = Inlet::new(index, new.key().clone(), *epoch);
                     inlet.orphans = orphans.get(logical_id(from)).cloned().unwrap_or_default();
                     *new.insert(self.inlets.insert(inlet))
                 }
@@ -143,7 +143,7 @@ impl Flow {
             (inlet.is_cyclic, inlet.unfinished_max) = (*is_cyclic, *unfinished_max);
             inlet.raise_epoch(*epoch);
             if inlet.route == ReturnRoute::Closed {
-                self.connect_sender(place, from);
+                self.connect_sender(index, from);
             }
         }
     }
@@ -152,31 +152,31 @@ impl Flow {
     fn connect_sender(&mut self, to: usize, from: &Name) {
         let ProcessName { network, process } = self.processes[to].name.clone();
         let sender = ProcessName { network, process: from.clone() };
-        let sender = self.names.get(&sender).map(|place| &self.processes[*place]);
+        let sender = self.names.get(&sender).map(|index| &self.processes[*index]);
         let exit = sender.and_then(|sender| sender.outlets.get(&process));
         if let Some(outlet) = exit.map(|exit| exit.outlet) {
             self.connect(outlet);
         }
     }
 
-    fn wire_outlets(&mut self, place: usize, wanted: &[OutletWiring], is_new_epoch: bool) {
+    fn wire_outlets(&mut self, index: usize, wanted: &[OutletWiring], is_new_epoch: bool) {
         let names: BTreeSet<&Name> = wanted.iter().map(|it| &it.to).collect();
-        let known = &self.processes[place].outlets;
+        let known = &self.processes[index].outlets;
         let gone: Vec<Name> = known.keys().filter(|to| !names.contains(to)).cloned().collect();
-        self.hold_if_keys_move(place, wanted);
-        let gone: Vec<Exit> =
-            gone.iter().filter_map(|to| self.processes[place].outlets.remove(to)).collect();
+        self.hold_if_keys_move(index, wanted);
+        let gone: Vec<OutEdge> =
+            gone.iter().filter_map(|to| self.processes[index].outlets.remove(to)).collect();
         for OutletWiring { to, port, share, window, owner } in wanted {
             let (port, share) = (port.clone(), *share);
-            let at = match self.processes[place].outlets.get_mut(to) {
+            let at = match self.processes[index].outlets.get_mut(to) {
                 Some(exit) => {
                     (exit.port, exit.share) = (port, share);
                     exit.outlet
                 }
                 None => {
-                    let outlet = self.outlets.insert(Outlet::new(place, to.clone()));
-                    let exit = Exit { outlet, port, share };
-                    self.processes[place].outlets.insert(to.clone(), exit);
+                    let outlet = self.outlets.insert(Outlet::new(index, to.clone()));
+                    let exit = OutEdge { outlet, port, share };
+                    self.processes[index].outlets.insert(to.clone(), exit);
                     outlet
                 }
             };
@@ -194,11 +194,11 @@ impl Flow {
                 self.connect(at);
             }
         }
-        self.processes[place].group_outlets();
+        self.processes[index].group_outlets();
         for exit in gone {
-            self.remove_edge(place, &exit);
+            self.remove_edge(index, &exit);
         }
-        self.release_held_outputs(place);
+        self.release_held_outputs(index);
     }
 
     fn set_window(&mut self, outlet: usize, wanted: Option<&(WindowName, WindowLimits)>) {
@@ -222,20 +222,20 @@ impl Flow {
 
     fn leave_window(&mut self, outlet: usize) {
         let Some(window) = self.outlets[outlet].window.take() else { return };
-        self.outlets[outlet].is_in_line = false;
-        if let Some(line) = self.lines.get_mut(&window) {
+        self.outlets[outlet].is_waiting_for_window = false;
+        if let Some(line) = self.window_waiters.get_mut(&window) {
             line.retain(|it| *it != outlet);
         }
         if self.windows[window].leave(outlet) {
             self.windows.remove(window);
-            self.lines.remove(&window);
+            self.window_waiters.remove(&window);
             self.window_names.retain(|_, it| *it != window);
         }
     }
 
     /// Closes an outlet's route to its receiver.
-    fn disconnect(&mut self, place: usize) {
-        let outlet = &mut self.outlets[place];
+    fn disconnect(&mut self, index: usize) {
+        let outlet = &mut self.outlets[index];
         outlet.is_queued = false;
         match std::mem::replace(&mut outlet.route, Route::Closed) {
             Route::Here(inlet) => {
@@ -253,8 +253,8 @@ impl Flow {
     }
 
     /// Opens an edge to its receiver, if that is possible now.
-    pub(super) fn connect(&mut self, place: usize) {
-        let outlet = &self.outlets[place];
+    pub(super) fn connect(&mut self, index: usize) {
+        let outlet = &self.outlets[index];
         if outlet.route != Route::Closed {
             return;
         }
@@ -268,20 +268,20 @@ impl Flow {
                 let sender = from.sender.clone();
                 let Some(to) = self.names.get(&to).copied() else { return };
                 let Some(inlet) = self.processes[to].inlets.get(&sender).copied() else { return };
-                if !self.greet(inlet, epoch, run, first) {
+                if !self.admit_sender(inlet, epoch, run, first) {
                     return;
                 }
-                self.set_return_route(inlet, ReturnRoute::Here(place));
+                self.set_return_route(inlet, ReturnRoute::Here(index));
                 let inner = &self.inlets[inlet];
                 let (received, unfinished_max) = (inner.received(), inner.unfinished_max);
-                let outlet = &mut self.outlets[place];
+                let outlet = &mut self.outlets[index];
                 outlet.route = Route::Here(inlet);
                 outlet.accepted(received, unfinished_max);
-                self.steps.extend([Step::Tell(inlet), Step::Send(place)]);
+                self.steps.extend([Step::SendProgress(inlet), Step::Send(index)]);
             }
             Target::Peer(peer, to_epoch) => {
                 let Some(link) = self.peers.get(peer).copied() else { return };
-                let handle = self.links[link].new_handle(place);
+                let handle = self.links[link].new_handle(index);
                 let open = Open {
                     handle,
                     network,
@@ -292,7 +292,7 @@ impl Flow {
                     run: from.run,
                     first: outlet.first(),
                 };
-                self.outlets[place].route = Route::Opening(link, handle);
+                self.outlets[index].route = Route::Opening(link, handle);
                 self.links[link].next.opens.push(open);
                 self.wake_link(link);
             }
@@ -300,8 +300,14 @@ impl Flow {
     }
 
     /// Admits a sender that opens an edge to a local inlet. Returns false if its epoch is stale.
-    pub(super) fn greet(&mut self, place: usize, epoch: Epoch, run: RunId, first: u64) -> bool {
-        let inlet = &mut self.inlets[place];
+    pub(super) fn admit_sender(
+        &mut self,
+        index: usize,
+        epoch: Epoch,
+        run: RunId,
+        first: u64,
+    ) -> bool {
+        let inlet = &mut self.inlets[index];
         if epoch < inlet.epoch() && !planted(Mutation::StaleSender) {
             return false;
         }
@@ -309,7 +315,7 @@ impl Flow {
         self.generations += 1;
         if inlet.open(run, first, self.generations) {
             let to = inlet.to;
-            self.processes[to].queue.take_all(|waiting| waiting.inlet == place);
+            self.processes[to].queue.take_all(|waiting| waiting.inlet == index);
         }
         // A move that waits for this sender's confirmation must request it again.
         self.wakers.append(&mut self.move_wakers);
@@ -317,8 +323,8 @@ impl Flow {
     }
 
     /// Replaces an inlet's return route. The sender on the old route can no longer send.
-    pub(super) fn set_return_route(&mut self, place: usize, route: ReturnRoute) {
-        let inlet = &mut self.inlets[place];
+    pub(super) fn set_return_route(&mut self, index: usize, route: ReturnRoute) {
+        let inlet = &mut self.inlets[index];
         inlet.is_queued = false;
         match std::mem::replace(&mut inlet.route, route) {
             ReturnRoute::Here(before) if route != ReturnRoute::Here(before) => {
@@ -335,8 +341,8 @@ impl Flow {
         }
     }
 
-    fn remove_process(&mut self, place: usize) {
-        let mut process = self.processes.remove(place);
+    fn remove_process(&mut self, index: usize) {
+        let mut process = self.processes.remove(index);
         process.queue.take_wakers(&mut self.wakers);
         self.wakers.extend(process.roots.waker.take());
         self.wakers.append(&mut self.move_wakers);
@@ -348,8 +354,8 @@ impl Flow {
         }
     }
 
-    fn remove_inlet(&mut self, place: usize) -> Inlet {
-        let inlet = self.inlets.remove(place);
+    fn remove_inlet(&mut self, index: usize) -> Inlet {
+        let inlet = self.inlets.remove(index);
         match inlet.route {
             ReturnRoute::Here(outlet) => {
                 if let Some(outlet) = self.outlets.get_mut(outlet) {
@@ -370,8 +376,8 @@ impl Flow {
         inlet
     }
 
-    pub(super) fn remove_outlet(&mut self, place: usize) {
-        match self.outlets[place].route {
+    pub(super) fn remove_outlet(&mut self, index: usize) {
+        match self.outlets[index].route {
             Route::Here(inlet) => self.inlets[inlet].is_closed = true,
             Route::Opening(link, handle) | Route::Open(link, handle) => {
                 self.links[link].next.closed.push(handle);
@@ -379,9 +385,9 @@ impl Flow {
             }
             Route::Closed => {}
         }
-        self.disconnect(place);
-        self.leave_window(place);
-        let bytes = self.outlets.remove(place).bytes();
+        self.disconnect(index);
+        self.leave_window(index);
+        let bytes = self.outlets.remove(index).bytes();
         self.freed(bytes);
     }
 
@@ -389,7 +395,7 @@ impl Flow {
     /// and finish what they have begun.
     pub fn prepare_move(&mut self, processes: &[ProcessId]) {
         self.set_moving(processes, true);
-        self.outer_inlets(processes).into_iter().for_each(|place| self.stop_taking(place));
+        self.outer_inlets(processes).into_iter().for_each(|index| self.stop_taking(index));
     }
 
     /// Stops a process from accepting messages from callers. Returns whether it has finished those
@@ -398,16 +404,16 @@ impl Flow {
         let Some(process) = super::process_mut(&mut self.processes, id) else { return true };
         process.holds_callers = true;
         let callers = process.inlets.iter().filter(|(from, _)| matches!(from, Sender::Caller(_)));
-        let callers: Vec<usize> = callers.map(|(_, place)| *place).collect();
-        callers.iter().for_each(|place| self.inlets[*place].is_taking = false);
+        let callers: Vec<usize> = callers.map(|(_, index)| *index).collect();
+        callers.iter().for_each(|index| self.inlets[*index].is_accepting = false);
         !process.queue.iter().any(|it| callers.contains(&it.inlet))
-            && !callers.iter().any(|place| self.inlets[*place].has_begun())
+            && !callers.iter().any(|index| self.inlets[*index].has_begun())
     }
 
-    fn stop_taking(&mut self, place: usize) {
-        let inlet = &mut self.inlets[place];
-        if std::mem::replace(&mut inlet.is_taking, false) {
-            let waiting = self.processes[inlet.to].queue.take_all(|it| it.inlet == place);
+    fn stop_taking(&mut self, index: usize) {
+        let inlet = &mut self.inlets[index];
+        if std::mem::replace(&mut inlet.is_accepting, false) {
+            let waiting = self.processes[inlet.to].queue.take_all(|it| it.inlet == index);
             inlet.hold(waiting.into_values().map(|it| (it.number, it.message)));
         }
     }
@@ -415,23 +421,23 @@ impl Flow {
     /// Cancels a move: the processes accept messages again.
     pub fn cancel_move(&mut self, processes: &[ProcessId]) {
         self.set_moving(processes, false);
-        for place in self.outer_inlets(processes) {
-            let inlet = &mut self.inlets[place];
+        for index in self.outer_inlets(processes) {
+            let inlet = &mut self.inlets[index];
             inlet.is_closed = false;
             let was_asked = std::mem::replace(&mut inlet.is_closing, false);
             if was_asked && matches!(inlet.route, ReturnRoute::Link(..)) {
                 // The sender will reopen the edge. Its `closed` for this handle must not confirm
                 // the next move.
-                self.set_return_route(place, ReturnRoute::Closed);
+                self.set_return_route(index, ReturnRoute::Closed);
             }
-            if std::mem::replace(&mut self.inlets[place].is_taking, true) {
+            if std::mem::replace(&mut self.inlets[index].is_accepting, true) {
                 continue;
             }
-            self.begin_held(place);
-            self.invite(place);
+            self.begin_held(index);
+            self.resume_sender(index);
         }
-        processes.iter().for_each(|id| self.open_pending(id.place));
-        self.settle();
+        processes.iter().for_each(|id| self.open_pending(id.index));
+        self.run_steps();
     }
 
     fn set_moving(&mut self, processes: &[ProcessId], is_moving: bool) {
@@ -443,8 +449,8 @@ impl Flow {
     }
 
     /// Asks the sender of an edge to resume after the last received message.
-    fn invite(&mut self, place: usize) {
-        let inlet = &self.inlets[place];
+    fn resume_sender(&mut self, index: usize) {
+        let inlet = &self.inlets[index];
         let (received, unfinished_max) = (inlet.received(), inlet.unfinished_max);
         match inlet.route {
             ReturnRoute::Here(outlet) => {
@@ -469,7 +475,7 @@ impl Flow {
     #[must_use]
     pub fn is_idle(&self, processes: &[ProcessId]) -> bool {
         processes.iter().all(|id| {
-            let found = self.processes.get(id.place).filter(|it| it.run == id.run);
+            let found = self.processes.get(id.index).filter(|it| it.run == id.run);
             found.is_none_or(Process::is_idle)
         })
     }
@@ -477,8 +483,8 @@ impl Flow {
     /// Asks the senders to confirm that they have received all progress. See
     /// [`Flow::is_confirmed`].
     pub fn confirm(&mut self, processes: &[ProcessId]) {
-        for place in self.outer_inlets(processes) {
-            let inlet = &mut self.inlets[place];
+        for index in self.outer_inlets(processes) {
+            let inlet = &mut self.inlets[index];
             if std::mem::replace(&mut inlet.is_closing, true) {
                 continue;
             }
@@ -486,19 +492,23 @@ impl Flow {
             if let ReturnRoute::Link(link, handle) = inlet.route {
                 self.links[link].next.closes.push(handle);
             }
-            self.steps.push_back(Step::Tell(place));
+            self.steps.push_back(Step::SendProgress(index));
         }
-        self.settle();
+        self.run_steps();
     }
 
     /// Removes idle callers that had no link at the previous call, and still have none.
     pub fn forget_callers(&mut self) {
         let mut gone = Vec::new();
-        for (place, inlet) in &mut self.inlets {
-            let is_deserted = inlet.route == ReturnRoute::Closed;
-            let before = std::mem::replace(&mut inlet.is_deserted, is_deserted);
-            if is_deserted && before && matches!(inlet.from, Sender::Caller(_)) && inlet.is_idle() {
-                gone.push((place, inlet.to, inlet.from.clone()));
+        for (index, inlet) in &mut self.inlets {
+            let was_disconnected = inlet.route == ReturnRoute::Closed;
+            let before = std::mem::replace(&mut inlet.was_disconnected, was_disconnected);
+            if was_disconnected
+                && before
+                && matches!(inlet.from, Sender::Caller(_))
+                && inlet.is_idle()
+            {
+                gone.push((index, inlet.to, inlet.from.clone()));
             }
         }
         for (inlet, to, sender) in gone {
@@ -510,12 +520,12 @@ impl Flow {
     /// Returns whether every sender has confirmed all progress, or is gone.
     #[must_use]
     pub fn is_confirmed(&self, processes: &[ProcessId]) -> bool {
-        self.outer_inlets(processes).into_iter().all(|place| self.inlets[place].is_confirmed())
+        self.outer_inlets(processes).into_iter().all(|index| self.inlets[index].is_confirmed())
     }
 
     /// Like `is_confirmed`, but ignores callers that have no link.
     pub(crate) fn is_confirmed_except_by_lost_callers(&self, processes: &[ProcessId]) -> bool {
-        self.outer_inlets(processes).into_iter().map(|place| &self.inlets[place]).all(|it| {
+        self.outer_inlets(processes).into_iter().map(|index| &self.inlets[index]).all(|it| {
             it.is_confirmed()
                 || it.route == ReturnRoute::Closed && matches!(it.from, Sender::Caller(_))
         })
@@ -524,7 +534,7 @@ impl Flow {
     /// Returns the inlets of `processes` whose senders are not among `processes`.
     fn outer_inlets(&self, processes: &[ProcessId]) -> Vec<usize> {
         let found = processes.iter().filter_map(|id| {
-            self.processes.get(id.place).filter(|it| it.run == id.run).map(|it| (id.place, it))
+            self.processes.get(id.index).filter(|it| it.run == id.run).map(|it| (id.index, it))
         });
         let all: BTreeMap<usize, &Process> = found.collect();
         let is_outer = |process: &Process, sender: &Sender| match sender {
@@ -532,12 +542,12 @@ impl Flow {
             Sender::Process(name) => {
                 let network = process.name.network.clone();
                 let sender = ProcessName { network, process: name.clone() };
-                self.names.get(&sender).is_none_or(|place| !all.contains_key(place))
+                self.names.get(&sender).is_none_or(|index| !all.contains_key(index))
             }
         };
         let outer = all.values().flat_map(|process| {
             let inlets = process.inlets.iter();
-            inlets.filter(|(sender, _)| is_outer(process, sender)).map(|(_, place)| *place)
+            inlets.filter(|(sender, _)| is_outer(process, sender)).map(|(_, index)| *index)
         });
         outer.collect()
     }

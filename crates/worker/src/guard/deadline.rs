@@ -28,7 +28,7 @@ pub(super) struct Deadline {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Running,
-    Asked,
+    Terminating,
     Killed,
 }
 
@@ -59,7 +59,7 @@ impl Deadline {
         let stage = if now >= self.until {
             Stage::Killed
         } else if now + self.grace >= self.until {
-            Stage::Asked
+            Stage::Terminating
         } else {
             Stage::Running
         };
@@ -69,7 +69,7 @@ impl Deadline {
         self.stage = stage;
         match stage {
             Stage::Running => None,
-            Stage::Asked => Some(Signal::TERM),
+            Stage::Terminating => Some(Signal::TERM),
             Stage::Killed => Some(Signal::KILL),
         }
     }
@@ -78,7 +78,7 @@ impl Deadline {
     pub(super) fn next(&self) -> Option<Duration> {
         match self.stage {
             Stage::Running => Some(self.until.saturating_sub(self.grace)),
-            Stage::Asked => Some(self.until),
+            Stage::Terminating => Some(self.until),
             Stage::Killed => None,
         }
     }

@@ -89,7 +89,7 @@ impl Group {
 /// Reaps exited orphans that were reparented to this process, so that zombies do not fill the
 /// process table. Call it only after [`Group::ended`] has returned `None`. Returns the command's
 /// exit status if it has exited since.
-pub(super) fn collect_strays(group: &Group) -> Option<How> {
+pub(super) fn reap_orphans(group: &Group) -> Option<How> {
     loop {
         match wait(WaitOptions::NOHANG) {
             // The leader exited just now. Its id is not reused this soon, since ids are assigned

@@ -14,7 +14,7 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use super::{
     channel::Channel,
-    message::{News, Order},
+    message::{News, Request},
     process::Arguments,
 };
 
@@ -70,7 +70,7 @@ pub struct Guard {
     group: Option<Pid>,
     /// An event that was received but not yet returned. An inner `None` means that the guard is
     /// gone.
-    heard: Option<Option<News>>,
+    pending_event: Option<Option<News>>,
 }
 
 impl Guard {
@@ -95,42 +95,42 @@ impl Guard {
             .stdout(stdout)
             .process_group(0)
             .spawn()?;
-        Ok(Self { process, channel, group: None, heard: None })
+        Ok(Self { process, channel, group: None, pending_event: None })
     }
 
     /// Extends the command's deadline to `until`, on the boot clock.
     pub fn extend(&self, until: Duration) {
-        self.tell(Order::Until(until));
+        self.send(Request::Until(until));
     }
 
     /// Sends a signal to the command's process group.
     pub fn signal(&self, signal: Signal) {
-        self.tell(Order::Signal(signal));
+        self.send(Request::Signal(signal));
         // Send SIGKILL directly too, in case the guard itself is stopped.
         if let (Signal::KILL, Some(group)) = (signal, self.group) {
             let _ = kill_process_group(group, signal);
         }
     }
 
-    fn tell(&self, order: Order) {
+    fn send(&self, request: Request) {
         // `news` detects a dead guard. A guard that does not read is stopped, and enforces its
         // deadline when it resumes.
-        let _ = self.channel.send(&order.to_string());
+        let _ = self.channel.send(&request.to_string());
     }
 
     /// Returns the guard's next event, or `None` if the guard was killed, in which case the command
     /// has been killed too. Cancel safe: a received event is kept until it is returned.
     pub async fn news(&mut self) -> Option<News> {
-        if self.heard.is_none() {
+        if self.pending_event.is_none() {
             let news = self.channel.receive().await.as_deref().and_then(News::parse);
             match &news {
                 Some(News::Started(group)) => self.group = Some(*group),
                 Some(News::Ended(_)) => self.group = None,
                 _ => {}
             }
-            self.heard = Some(news);
+            self.pending_event = Some(news);
         }
-        match &self.heard {
+        match &self.pending_event {
             None | Some(Some(News::Started(_) | News::Stopped(_))) => {}
             Some(None) => self.orphaned().await,
             Some(Some(News::Late | News::Failed(_) | News::Ended(_))) => {
@@ -138,7 +138,7 @@ impl Guard {
                 let _ = self.process.wait().await;
             }
         }
-        self.heard.take().flatten()
+        self.pending_event.take().flatten()
     }
 
     /// Takes the command's standard output, if it was piped. Later calls return `None`.
@@ -176,12 +176,12 @@ mod tests {
         let (channel, theirs) = Channel::pair().unwrap();
         let theirs = Channel::new(theirs).unwrap();
         let process = Command::new("sleep").arg("1000").kill_on_drop(true).spawn().unwrap();
-        let mut guard = Guard { process, channel, group: None, heard: None };
+        let mut guard = Guard { process, channel, group: None, pending_event: None };
         let ended = || News::Ended(Ended { how: How::Exit(0), ran_out: false });
         theirs.send(&ended().to_string()).unwrap();
         drop(theirs);
         // Heard, while the guard's process is still there.
-        while guard.heard.is_none() {
+        while guard.pending_event.is_none() {
             tokio::select! {
                 biased;
                 news = guard.news() => panic!("its process has not ended: {news:?}"),
@@ -189,7 +189,7 @@ mod tests {
             }
         }
         guard.process.start_kill().unwrap();
-        let told = guard.news().await;
-        assert!(matches!(told, Some(News::Ended(Ended { how: How::Exit(0), .. }))), "{told:?}");
+        let event = guard.news().await;
+        assert!(matches!(event, Some(News::Ended(Ended { how: How::Exit(0), .. }))), "{event:?}");
     }
 }

@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal};
 
 /// A message from the owner to the guard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum Request {
     /// The command may run until this time on the boot clock.
     Until(Duration),
     /// Send this signal to the command's process group.
@@ -59,7 +59,7 @@ impl How {
     }
 }
 
-impl fmt::Display for Order {
+impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Until(until) => write!(f, "until {}", until.as_nanos()),
@@ -68,7 +68,7 @@ impl fmt::Display for Order {
     }
 }
 
-impl Order {
+impl Request {
     /// Parses an order. Returns `None` if `text` is malformed.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (word, number) = text.split_once(' ')?;
@@ -134,15 +134,15 @@ mod tests {
 
     #[test]
     fn orders_are_read_as_they_were_written() {
-        for order in [
-            Order::Until(Duration::new(12_345, 678_901_234)),
-            Order::Signal(Signal::INT),
-            Order::Signal(Signal::KILL),
+        for request in [
+            Request::Until(Duration::new(12_345, 678_901_234)),
+            Request::Signal(Signal::INT),
+            Request::Signal(Signal::KILL),
         ] {
-            assert_eq!(Order::parse(&order.to_string()), Some(order));
+            assert_eq!(Request::parse(&request.to_string()), Some(request));
         }
         for text in ["", "until", "until soon", "signal 0", "signal 1000", "begone 1"] {
-            assert_eq!(Order::parse(text), None, "{text}");
+            assert_eq!(Request::parse(text), None, "{text}");
         }
     }
 

@@ -32,8 +32,8 @@ use tokio::{
 use super::{
     channel::Channel,
     deadline::Deadline,
-    group::{Group, collect_strays},
-    message::{Ended, How, News, Order},
+    group::{Group, reap_orphans},
+    message::{Ended, How, News, Request},
 };
 
 /// The internal first argument that makes a program run as a guard.
@@ -110,7 +110,7 @@ async fn run(arguments: Arguments) -> io::Result<()> {
 
     let mut deadline = Deadline::new(arguments.until, arguments.grace);
     if !deadline.may_start(BootClock.now()) {
-        tell(&owner, &News::Late);
+        notify(&owner, &News::Late);
         return Ok(());
     }
     // The guard joins the control groups itself, and the command inherits them.
@@ -120,14 +120,14 @@ async fn run(arguments: Arguments) -> io::Result<()> {
     let group = match started {
         Ok(group) => group,
         Err(error) => {
-            tell(&owner, &News::Failed(error.to_string()));
+            notify(&owner, &News::Failed(error.to_string()));
             return Ok(());
         }
     };
-    tell(&owner, &News::Started(group.id()));
+    notify(&owner, &News::Started(group.id()));
     let how = guard(&group, &mut deadline, &owner, &mut children, &mut timer).await;
     group.end();
-    tell(&owner, &News::Ended(Ended { how, ran_out: deadline.ran_out() }));
+    notify(&owner, &News::Ended(Ended { how, ran_out: deadline.ran_out() }));
     Ok(())
 }
 
@@ -141,7 +141,7 @@ async fn guard(
 ) -> How {
     let mut owned = true;
     loop {
-        if let Some(how) = group.ended().or_else(|| collect_strays(group)) {
+        if let Some(how) = group.ended().or_else(|| reap_orphans(group)) {
             return how;
         }
         if let Some(signal) = deadline.due(BootClock.now()) {
@@ -153,13 +153,13 @@ async fn guard(
             () = timer.fired() => {}
             _ = children.recv() => {
                 if let Some(signal) = group.stopped() {
-                    tell(owner, &News::Stopped(signal));
+                    notify(owner, &News::Stopped(signal));
                 }
             }
-            order = owner.receive(), if owned => {
-                match order.as_deref().and_then(Order::parse) {
-                    Some(Order::Until(until)) => deadline.extend(until),
-                    Some(Order::Signal(signal)) => group.signal(signal),
+            request = owner.receive(), if owned => {
+                match request.as_deref().and_then(Request::parse) {
+                    Some(Request::Until(until)) => deadline.extend(until),
+                    Some(Request::Signal(signal)) => group.signal(signal),
                     None => {
                         owned = false;
                         deadline.abandon(BootClock.now());
@@ -171,7 +171,7 @@ async fn guard(
 }
 
 /// Sends an event, best effort: the owner may be gone, or not reading.
-fn tell(owner: &Channel, news: &News) {
+fn notify(owner: &Channel, news: &News) {
     let _ = owner.send(&news.to_string());
 }
 

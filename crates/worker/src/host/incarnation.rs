@@ -27,7 +27,7 @@ use super::{
     loads::Loads,
     peers::Peers,
     reports::Reports,
-    running::{Running, Surroundings},
+    running::{Running, WorkerContext},
 };
 use crate::{
     components::Components,
@@ -64,7 +64,7 @@ pub(super) struct Incarnation {
     client: Client,
     limits: WorkerLimits,
     components: Components,
-    surroundings: Surroundings,
+    surroundings: WorkerContext,
     directory: Directory,
     /// By network. Computed only when a definition changes, since it traverses the whole network.
     placements: BTreeMap<Name, Placements>,
@@ -138,7 +138,7 @@ impl Incarnation {
             client: client.clone(),
             limits,
             components: components.clone(),
-            surroundings: Surroundings {
+            surroundings: WorkerContext {
                 client: client.clone(),
                 flow: flow.clone(),
                 session,
@@ -177,7 +177,7 @@ impl Incarnation {
         &mut self,
         ownership: &mut Ownership,
         mut end: Pin<&mut (impl Future<Output = ()> + Send)>,
-        tell: &mut (impl FnMut(WorkerEvent) + Send),
+        emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) -> Result<bool, Error> {
         let mut denials = Denials::default();
         let mut loads = interval(self.limits.load_interval);
@@ -192,7 +192,7 @@ impl Incarnation {
                 event = ownership.next() => match event {
                     Ok(OwnershipEvent::SessionLost(why)) => {
                         tracing::warn!(?why, "the session is lost; stopping all processes");
-                        self.stop_all(tell).await;
+                        self.stop_all(emit).await;
                         return Ok(false);
                     }
                     Err(error) if error.reason() == Some(Reason::WrongCluster) => {
@@ -200,41 +200,41 @@ impl Incarnation {
                         tracing::debug!(%error, "another cluster responds");
                         sleep(RETRY_AFTER).await;
                     }
-                    Ok(event) => self.owns(event, ownership, tell).await,
+                    Ok(event) => self.on_ownership_event(event, ownership, emit).await,
                     Err(error) => {
                         if !is_denial(&error) {
                             tracing::warn!(%error, "the cluster is unreachable");
                         } else if denials.record() {
                             tracing::warn!(%error, "access is denied: the worker stops unless it is restored");
                         } else if denials.have_lasted(DENIED_MAX) {
-                            self.stop_all(tell).await;
+                            self.stop_all(emit).await;
                             return Err(error);
                         }
                         sleep(RETRY_AFTER).await;
                     }
                 },
-                Some((feed, event)) = self.watched.1.recv() => self.hear(&feed, event, tell).await,
-                (network, has_ended) = self.suspensions.changed() => self.obey(&network, has_ended, tell).await,
-                Some(drained) = self.drained.1.recv() => self.let_go(drained, ownership, tell).await,
+                Some((feed, event)) = self.watched.1.recv() => self.on_watch_event(&feed, event, emit).await,
+                (network, has_ended) = self.suspensions.changed() => self.on_suspension_change(&network, has_ended, emit).await,
+                Some(drained) = self.drained.1.recv() => self.release(drained, ownership, emit).await,
                 () = self.peers.changed() => self.reports.send(&self.directory, &self.own, &self.peers),
                 () = self.reports.is_due() => self.reports.send(&self.directory, &self.own, &self.peers),
                 _ = loads.tick() => self.loads.report(&mut self.running),
-                _ = checks.tick() => self.check(tell).await,
+                _ = checks.tick() => self.check(emit).await,
                 _ = clock.tick() => self.metrics.set_time(),
                 _ = callers.tick() => self.surroundings.flow.with(crate::flow::Flow::forget_callers),
                 () = end.as_mut() => {
-                    self.leave(tell).await;
+                    self.leave(emit).await;
                     return Ok(true);
                 }
             }
         }
     }
 
-    async fn owns(
+    async fn on_ownership_event(
         &mut self,
         event: OwnershipEvent,
         ownership: &mut Ownership,
-        tell: &mut (impl FnMut(WorkerEvent) + Send),
+        emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
         match event {
             OwnershipEvent::Assigned(partition) | OwnershipEvent::Changed(partition) => {
@@ -245,33 +245,33 @@ impl Incarnation {
                     // The drain must not close inlets after they were reopened.
                     task.abort();
                     let _ = task.await;
-                    self.stay(&id).await;
+                    self.cancel_move(&id).await;
                 }
-                self.sync(&id.network, tell).await;
+                self.sync(&id.network, emit).await;
             }
             OwnershipEvent::ReleaseRequested(partition) => self.prepare_move(partition),
             OwnershipEvent::Deleted(partition) => {
                 // Its processes may belong to another partition now, of this worker or of another one.
                 self.owned.remove(partition.id());
-                self.sync(&partition.id().network, tell).await;
+                self.sync(&partition.id().network, emit).await;
                 ownership.release(&partition);
             }
             OwnershipEvent::Lost(partition) | OwnershipEvent::Released(partition) => {
                 let id = partition.id();
                 if self.owned.get(id).is_some_and(|it| it.partition.epoch() == partition.epoch()) {
                     self.owned.remove(id);
-                    self.sync(&id.network, tell).await;
+                    self.sync(&id.network, emit).await;
                 }
             }
             _ => {}
         }
     }
 
-    async fn hear(
+    async fn on_watch_event(
         &mut self,
         feed: &Feed,
         event: WatchEvent,
-        tell: &mut (impl FnMut(WorkerEvent) + Send),
+        emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
         let with_state = self.directory.with_state(feed, &self.components);
         if !self.directory.take_in(feed, event) {
@@ -293,33 +293,33 @@ impl Incarnation {
                 if let Some(grants) = self.directory.grants(network) {
                     self.watch(grants);
                 }
-                self.sync(network, tell).await;
+                self.sync(network, emit).await;
             }
             Feed::Workers => {
                 let are_current = self.directory.workers_are_current();
                 self.surroundings.workers_are_current.store(are_current, Ordering::Relaxed);
-                self.call_peers();
+                self.connect_peers();
             }
         }
         self.reports.send(&self.directory, &self.own, &self.peers);
     }
 
     /// Stops the processes of a drained partition, and releases it.
-    async fn let_go(
+    async fn release(
         &mut self,
         (id, epoch): Drained,
         ownership: &mut Ownership,
-        tell: &mut (impl FnMut(WorkerEvent) + Send),
+        emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
         let owned = self.owned.get(&id).filter(|it| it.partition.epoch() == epoch);
         let Some(partition) = owned.map(|it| it.partition.clone()) else { return };
         self.owned.remove(&id);
-        self.sync(&id.network, tell).await;
+        self.sync(&id.network, emit).await;
         ownership.release(&partition);
     }
 
     /// Reconciles the running processes of a network with those that should run here.
-    async fn sync(&mut self, network: &Name, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
+    async fn sync(&mut self, network: &Name, emit: &mut (impl FnMut(WorkerEvent) + Send)) {
         let mut wanted: BTreeMap<ProcessName, OwnedPartition> = BTreeMap::new();
         for owned in self.owned.values().filter(|it| it.partition.id().network == *network) {
             for process in owned.partition.processes() {
@@ -341,9 +341,9 @@ impl Incarnation {
             .filter(|(name, running)| name.network == *network && is_over(name, running))
             .map(|(name, _)| name.clone())
             .collect();
-        self.stop(gone, tell).await;
+        self.stop(gone, emit).await;
         for (name, partition) in &wanted {
-            self.run_process(name, partition, tell);
+            self.run_process(name, partition, emit);
         }
         let running = self.running.values().filter(|it| it.name.network == *network);
         let draining = running.filter(|_| self.suspensions.drains(network));
@@ -356,25 +356,25 @@ impl Incarnation {
             self.unknown.retain(|name| name.network != *network);
             self.waiting.retain(|id| id.network != *network);
         }
-        self.call_peers();
+        self.connect_peers();
     }
 
     /// Reacts to a network's suspension beginning, advancing or ending.
-    async fn obey(
+    async fn on_suspension_change(
         &mut self,
         network: &Name,
         has_ended: bool,
-        tell: &mut (impl FnMut(WorkerEvent) + Send),
+        emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
         if has_ended {
             // Processes are still running only after a pause, or a cancelled drain.
             let rest = self.running.keys().filter(|name| name.network == *network).cloned();
-            self.stop(rest.collect(), tell).await;
+            self.stop(rest.collect(), emit).await;
             // The definition may have changed, and the old watches may not have reported that yet.
             self.forget(network);
             Feed::of_network(network).into_iter().for_each(|feed| self.watch(feed));
         }
-        self.sync(network, tell).await;
+        self.sync(network, emit).await;
     }
 
     fn forget(&mut self, network: &Name) {
@@ -388,7 +388,7 @@ impl Incarnation {
         &mut self,
         name: &ProcessName,
         partition: &OwnedPartition,
-        tell: &mut (impl FnMut(WorkerEvent) + Send),
+        emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
         let Some(view) = self.directory.process(name, &self.own) else { return };
         let Some(placements) = self.placements.get(&name.network) else { return };
@@ -416,7 +416,7 @@ impl Incarnation {
         }
         if self.directory.waits_for_grant(partition.id()) {
             if self.waiting.insert(partition.id().clone()) {
-                tell(WorkerEvent::WaitsForGrant { partition: partition.id().clone() });
+                emit(WorkerEvent::WaitsForGrant { partition: partition.id().clone() });
             }
             return;
         }
@@ -425,7 +425,7 @@ impl Incarnation {
             (view.setup.component.clone(), name.clone());
         let Some(known) = self.components.get(&component) else {
             if self.unknown.insert(name.clone()) {
-                tell(WorkerEvent::UnknownComponent { network, process, component });
+                emit(WorkerEvent::UnknownComponent { network, process, component });
             }
             return;
         };
@@ -443,7 +443,7 @@ impl Incarnation {
         self.metrics.add(name, running.busy_us(), running.state.clone());
         self.running.insert(name.clone(), running);
         self.suspensions.withdraw(&network);
-        tell(WorkerEvent::Started { network, process, component });
+        emit(WorkerEvent::Started { network, process, component });
     }
 
     /// Returns whether a shard from before a reshard still runs here: partition events arrive one
@@ -457,23 +457,23 @@ impl Incarnation {
     }
 
     /// Stops processes concurrently: one that is slow to end must not keep the others running.
-    async fn stop(&mut self, names: Vec<ProcessName>, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
+    async fn stop(&mut self, names: Vec<ProcessName>, emit: &mut (impl FnMut(WorkerEvent) + Send)) {
         let stopped: Vec<_> = names.iter().filter_map(|name| self.running.remove(name)).collect();
         self.surroundings.flow.with(|flow| stopped.iter().for_each(|it| flow.stop(it.id)));
         join_all(stopped.into_iter().map(Running::end)).await;
         for name in names {
             self.surroundings.groups.iter().for_each(|groups| groups.remove(&name));
             self.metrics.remove(&name);
-            tell(WorkerEvent::Stopped { network: name.network, process: name.process });
+            emit(WorkerEvent::Stopped { network: name.network, process: name.process });
         }
     }
 
     /// Reports receivers that cannot be reached, and restarts processes that have crashed.
-    async fn check(&mut self, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
+    async fn check(&mut self, emit: &mut (impl FnMut(WorkerEvent) + Send)) {
         let (failing, mut crashed) = (self.peers.health().failing(), BTreeSet::new());
         for (name, running) in &mut self.running {
             crashed.extend(running.has_crashed().then(|| name.network.clone()));
-            running.look_for_hot_key(&self.surroundings.flow);
+            running.check_for_hot_key(&self.surroundings.flow);
             let unreachable =
                 self.surroundings.flow.with(|flow| flow.unreachable_receiver(running.id));
             let since = running.unreachable_since.unwrap_or_else(Instant::now);
@@ -494,7 +494,7 @@ impl Incarnation {
             }
         }
         for network in crashed {
-            self.sync(&network, tell).await;
+            self.sync(&network, emit).await;
         }
     }
 
@@ -502,11 +502,11 @@ impl Incarnation {
     fn prepare_move(&mut self, partition: OwnedPartition) {
         let id = partition.id().clone();
         let drain = self.drain(self.running.values().filter(|it| it.partition() == id).collect());
-        let (drained, tell) = ((id.clone(), partition.epoch()), self.drained.0.clone());
+        let (drained, sender) = ((id.clone(), partition.epoch()), self.drained.0.clone());
         let task = tokio::spawn(async move {
             drain.await;
             // Fails only if the worker has stopped.
-            let _ = tell.send(drained).await;
+            let _ = sender.send(drained).await;
         });
         let move_task = Some(AbortOnDropHandle::new(task));
         self.owned.insert(id, Owned { partition, move_task });
@@ -517,7 +517,7 @@ impl Incarnation {
     }
 
     /// Cancels the move of a partition.
-    async fn stay(&mut self, id: &PartitionId) {
+    async fn cancel_move(&mut self, id: &PartitionId) {
         let of_it = self.running.iter().filter(|(_, it)| it.partition() == *id);
         let (sources, others): (Vec<_>, Vec<_>) = of_it.partition(|(_, it)| it.is_source);
         others.iter().for_each(|(_, it)| it.pause.set(false));
@@ -529,7 +529,7 @@ impl Incarnation {
     }
 
     /// Maintains links to the workers that own the receivers of local processes.
-    fn call_peers(&mut self) {
+    fn connect_peers(&mut self) {
         let mut wanted = BTreeMap::new();
         for name in self.running.keys() {
             for (_, peer) in self.directory.receivers(name) {
@@ -545,23 +545,23 @@ impl Incarnation {
     }
 
     fn watch(&mut self, feed: Feed) {
-        let (client, tell) = (&self.client, &self.watched.0);
-        self.watches.entry(feed).or_insert_with_key(|feed| follow(client, feed, tell));
+        let (client, sender) = (&self.client, &self.watched.0);
+        self.watches.entry(feed).or_insert_with_key(|feed| follow(client, feed, sender));
     }
 
     /// Shuts down gracefully: drains all processes, then stops them.
-    async fn leave(&mut self, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
+    async fn leave(&mut self, emit: &mut (impl FnMut(WorkerEvent) + Send)) {
         self.owned.values_mut().for_each(|owned| owned.move_task = None);
         // As one group, so that messages still pass between its own partitions.
         let drain = self.drain(self.running.values().collect());
         drain.await;
-        self.stop_all(tell).await;
+        self.stop_all(emit).await;
     }
 
-    async fn stop_all(&mut self, tell: &mut (impl FnMut(WorkerEvent) + Send)) {
+    async fn stop_all(&mut self, emit: &mut (impl FnMut(WorkerEvent) + Send)) {
         self.owned.clear();
         let all: Vec<ProcessName> = self.running.keys().cloned().collect();
-        self.stop(all, tell).await;
+        self.stop(all, emit).await;
     }
 }
 

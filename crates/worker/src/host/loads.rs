@@ -6,7 +6,7 @@ use quorate_client::Client;
 use quorate_core::{ConnectionId, LoadId, PartitionId};
 use tokio::time::Instant;
 
-use super::{cpu_time::CpuTime, running::Running, throughput::Measured};
+use super::{cpu_time::CpuTime, running::Running, throughput::ThroughputTracker};
 use crate::{
     flow::{ConnectionStats, PeerId, ProcessName, ProcessStats, WindowName},
     shared_flow::SharedFlow,
@@ -22,12 +22,12 @@ pub(super) struct Loads {
     flow: SharedFlow,
     loads_at: Instant,
     cpu: CpuTime,
-    measured: Measured,
+    measured: ThroughputTracker,
 }
 
 impl Loads {
     pub(super) fn new(client: Client, own: PeerId, flow: SharedFlow, interval: Duration) -> Self {
-        let (cpu, measured) = (CpuTime::default(), Measured::new(interval));
+        let (cpu, measured) = (CpuTime::default(), ThroughputTracker::new(interval));
         Self { client, own, flow, loads_at: Instant::now(), cpu, measured }
     }
 

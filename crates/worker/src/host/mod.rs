@@ -195,7 +195,7 @@ impl Worker {
     }
 
     /// Runs until `end` completes, then hands its partitions to other workers and leaves the
-    /// cluster. Reports events to `tell`. If the cluster is restored or recovered, stops its
+    /// cluster. Reports events to `emit`. If the cluster is restored or recovered, stops its
     /// processes and registers there again.
     ///
     /// # Errors
@@ -205,13 +205,13 @@ impl Worker {
     pub async fn run(
         self,
         end: impl Future<Output = ()> + Send,
-        mut tell: impl FnMut(WorkerEvent) + Send,
+        mut emit: impl FnMut(WorkerEvent) + Send,
     ) -> Result<(), WorkerError> {
         let Self { mut client, name, options, components } = self;
         let watchdog =
             Watchdog::of_program(options.aborts_when_stuck).map_err(WorkerError::Thread)?;
         let (groups, metrics) = (control_groups(&options, &name)?, WorkerMetrics::default());
-        let _server = show(&metrics, options.metrics, &mut tell).await?;
+        let _server = serve_metrics(&metrics, options.metrics, &mut emit).await?;
         let listen = |source| WorkerError::Listen { address: options.listen, source };
         let (bound, listener) = bind(options.listen).await.map_err(listen)?;
         let acceptor = acceptor(client.security(), options.secures_links)?;
@@ -250,7 +250,7 @@ impl Worker {
                 }
                 Err(error) => return Err(error.into()),
             };
-            tell(WorkerEvent::Registered { address: profile.address.clone() });
+            emit(WorkerEvent::Registered { address: profile.address.clone() });
             let listener = listener.try_clone().and_then(TcpListener::from_std).map_err(listen)?;
             let start = Incarnation::start(
                 client.clone(),
@@ -265,10 +265,10 @@ impl Worker {
                 started = start => started?,
                 () = &mut end => break,
             };
-            if incarnation.run(&mut ownership, end.as_mut(), &mut tell).await? {
+            if incarnation.run(&mut ownership, end.as_mut(), &mut emit).await? {
                 break;
             }
-            tell(WorkerEvent::SessionLost);
+            emit(WorkerEvent::SessionLost);
         }
         ownership.leave().await?;
         Ok(())
@@ -356,14 +356,14 @@ fn acceptor(security: &Security, secures: Option<bool>) -> Result<Acceptor, Work
 }
 
 /// Serves metrics, if an address is configured.
-async fn show(
+async fn serve_metrics(
     metrics: &WorkerMetrics,
     address: Option<SocketAddr>,
-    tell: &mut (impl FnMut(WorkerEvent) + Send),
+    emit: &mut (impl FnMut(WorkerEvent) + Send),
 ) -> Result<Option<AbortOnDropHandle<()>>, WorkerError> {
     let Some(address) = address else { return Ok(None) };
     let served = metrics.serve(address).await;
     let (address, server) = served.map_err(|source| WorkerError::Listen { address, source })?;
-    tell(WorkerEvent::ShowsMetrics { address });
+    emit(WorkerEvent::ShowsMetrics { address });
     Ok(Some(server))
 }

@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{
     denial::Denials,
     flow::PeerId,
-    link::{CallError, Identity, call},
+    link::{CallError, Identity, connect},
     shared_flow::SharedFlow,
 };
 
@@ -167,9 +167,10 @@ async fn keep_link(
 ) {
     let mut pause = RETRY_MIN;
     loop {
-        let called = call(flow.clone(), &identity, peer.clone(), &address, CONNECT_TIMEOUT).await;
-        let was_up = called.is_ok();
-        let why = match called {
+        let connected =
+            connect(flow.clone(), &identity, peer.clone(), &address, CONNECT_TIMEOUT).await;
+        let was_up = connected.is_ok();
+        let why = match connected {
             Ok(link) => {
                 states.set(&peer, LinkState::Up);
                 link.run().await

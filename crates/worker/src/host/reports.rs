@@ -57,9 +57,9 @@ impl Reports {
             let Some(seen) = here.or_else(|| peers.state(&outbound.peer)) else { continue };
             let status = outbound.status;
             // Do not repeat a report that left this same status unchanged.
-            let is_said =
+            let is_reported =
                 self.reported.get(&outbound.id).is_some_and(|it| Arc::ptr_eq(it, &status));
-            if is_said || !is_news(status.state, &seen) {
+            if is_reported || !is_news(status.state, &seen) {
                 continue;
             }
             self.reported.insert(outbound.id.clone(), status.clone());

@@ -35,11 +35,11 @@ use crate::{
 /// For this long after its start, a draining process still accepts messages from callers, which
 /// redeliver what its last run left unfinished.
 const REDELIVERY_MAX: Duration = Duration::from_secs(2);
-const HOT_KEY_LOOKS: u32 = 5;
+const HOT_KEY_CHECKS: u32 = 5;
 
 /// The context shared by all processes of a worker.
 #[derive(Debug, Clone)]
-pub(super) struct Surroundings {
+pub(super) struct WorkerContext {
     pub(super) client: Client,
     pub(super) session: SessionId,
     pub(super) flow: SharedFlow,
@@ -54,7 +54,7 @@ pub(super) struct Surroundings {
     pub(super) groups: Option<Arc<ControlGroups>>,
 }
 
-impl Surroundings {
+impl WorkerContext {
     fn context(
         &self,
         name: ProcessName,
@@ -201,13 +201,13 @@ pub(super) struct Running {
     /// For a source: the total time that it was blocked by backpressure, in microseconds.
     held_us: Arc<AtomicU64>,
     /// The value of `busy_us` at the last `take_busy_us`.
-    told_us: u64,
+    reported_us: u64,
 }
 
 impl Running {
     /// Spawns the tasks of a process that has been started in the flow.
     pub(super) fn start(
-        surroundings: &Surroundings,
+        surroundings: &WorkerContext,
         id: ProcessId,
         name: ProcessName,
         (setup, kind): (Setup, &Component),
@@ -236,7 +236,7 @@ impl Running {
             ended,
             busy_us: Arc::default(),
             held_us: Arc::default(),
-            told_us: 0,
+            reported_us: 0,
         };
         running.task = Some(surroundings.spawn(&running, kind.clone(), context, alive));
         running
@@ -295,12 +295,12 @@ impl Running {
     }
 
     /// Reports a key that has dominated the queue for several checks in a row. Called every second.
-    pub(super) fn look_for_hot_key(&mut self, flow: &SharedFlow) {
+    pub(super) fn check_for_hot_key(&mut self, flow: &SharedFlow) {
         let found = flow.with(|flow| flow.hot_key(self.id));
         let count =
             self.hot_key.take().filter(|(key, _)| found.as_ref() == Some(key)).map_or(0, |it| it.1);
         self.hot_key = found.map(|key| (key, count.saturating_add(1)));
-        let hot = self.hot_key.as_ref().filter(|(_, count)| *count >= HOT_KEY_LOOKS);
+        let hot = self.hot_key.as_ref().filter(|(_, count)| *count >= HOT_KEY_CHECKS);
         let text = hot.map(|(key, _)| match &key[..key.len().min(100)] {
             [] => "no key".to_owned(),
             key => format!("the key {:?}", String::from_utf8_lossy(key)),
@@ -311,7 +311,7 @@ impl Running {
     /// Returns the busy time since the last call, in microseconds, summed over the instances.
     pub(super) fn take_busy_us(&mut self) -> u64 {
         let all = self.busy_us.load(Ordering::Relaxed);
-        all - std::mem::replace(&mut self.told_us, all)
+        all - std::mem::replace(&mut self.reported_us, all)
     }
 
     /// Returns the live counter of the total busy time, in microseconds.

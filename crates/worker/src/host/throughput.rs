@@ -16,25 +16,25 @@ use crate::flow::{ProcessName, ProcessStats};
 
 /// The length of the sliding window, in sampling intervals. Shorter until a process has run that
 /// long.
-const LOOKS: u32 = 5;
+const WINDOW_SAMPLES: u32 = 5;
 /// An unchanged throughput is reported again after this time: a lost coordinator may not have
 /// written it.
 const AGAIN_AFTER: Duration = Duration::from_secs(30);
 /// Caps estimated demand at this multiple of the accepted messages: a source under backpressure
 /// cannot know the real demand.
-const MORE_MAX: u64 = 2;
+const DEMAND_FACTOR_MAX: u64 = 2;
 
 /// The recent samples of each process, and the last report of each partition.
 #[derive(Debug)]
-pub(super) struct Measured {
+pub(super) struct ThroughputTracker {
     span: Duration,
     samples: BTreeMap<ProcessName, VecDeque<(Instant, Sample)>>,
-    told: BTreeMap<PartitionId, Told>,
+    reported: BTreeMap<PartitionId, LastReport>,
 }
 
 /// The last report of a partition.
 #[derive(Debug)]
-struct Told {
+struct LastReport {
     seen: Arc<Throughput>,
     at: Instant,
     /// Whether it was sent twice: a coordinator drops reports that arrive before it knows the
@@ -60,10 +60,10 @@ impl Sample {
     }
 }
 
-impl Measured {
+impl ThroughputTracker {
     /// Creates a tracker for processes that are sampled at the interval `every`.
     pub(super) fn new(every: Duration) -> Self {
-        Self { span: every * LOOKS, samples: BTreeMap::new(), told: BTreeMap::new() }
+        Self { span: every * WINDOW_SAMPLES, samples: BTreeMap::new(), reported: BTreeMap::new() }
     }
 
     /// Records a sample of every running process. Returns the partitions that are due to be
@@ -82,15 +82,16 @@ impl Measured {
                 partitions.entry(partition).or_default().processes.push(seen);
             }
         }
-        self.told.retain(|id, _| partitions.contains_key(id));
+        self.reported.retain(|id, _| partitions.contains_key(id));
         let mut news = Vec::new();
         for (id, seen) in partitions {
-            let same = self.told.get(&id).filter(|told| !seen.differs_from(&told.seen));
+            let same = self.reported.get(&id).filter(|reported| !seen.differs_from(&reported.seen));
             let is_known =
                 same.is_some_and(|it| it.is_repeated && now.duration_since(it.at) < AGAIN_AFTER);
             if !is_known {
                 let (seen, is_repeated) = (Arc::new(seen), same.is_some());
-                self.told.insert(id.clone(), Told { seen: seen.clone(), at: now, is_repeated });
+                self.reported
+                    .insert(id.clone(), LastReport { seen: seen.clone(), at: now, is_repeated });
                 news.push((id, seen));
             }
         }
@@ -106,12 +107,12 @@ fn add(
     (now, sample): (Instant, Sample),
     process: &Name,
 ) -> Option<ProcessThroughput> {
-    let goes_on = |(_, before): &(Instant, Sample)| {
+    let continues = |(_, before): &(Instant, Sample)| {
         let is_same =
             (&before.partition, before.instances) == (&sample.partition, sample.instances);
         is_same && before.done() <= sample.done() && before.busy_us <= sample.busy_us
     };
-    if !samples.back().is_some_and(goes_on) {
+    if !samples.back().is_some_and(continues) {
         samples.clear();
     }
     while samples.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= span) {
@@ -145,7 +146,7 @@ fn add(
             // The backlog counts as additional demand.
             _ => {
                 let arrived = last.stats.arrived - first.stats.arrived;
-                arrived.saturating_add(last.stats.waiting.min(arrived * (MORE_MAX - 1)))
+                arrived.saturating_add(last.stats.waiting.min(arrived * (DEMAND_FACTOR_MAX - 1)))
             }
         },
         waiting: last.stats.waiting,
@@ -155,7 +156,7 @@ fn add(
 
 /// Estimates how many messages a source would have submitted without backpressure.
 fn offered(handled: u64, held_us: u64, interval_us: u64) -> u64 {
-    let free_us = interval_us.saturating_sub(held_us).max(interval_us / MORE_MAX).max(1);
+    let free_us = interval_us.saturating_sub(held_us).max(interval_us / DEMAND_FACTOR_MAX).max(1);
     let offered = u128::from(handled) * u128::from(interval_us) / u128::from(free_us);
     let offered = u64::try_from(offered).unwrap_or(u64::MAX);
     // A mostly blocked source has demand even if it submitted nothing.
@@ -196,7 +197,8 @@ mod tests {
 
     #[test]
     fn what_is_told_is_of_one_interval() {
-        let (mut measured, began) = (Measured::new(Duration::from_secs(2)), Instant::now());
+        let (mut measured, began) =
+            (ThroughputTracker::new(Duration::from_secs(2)), Instant::now());
         let mut at =
             |second: u64, running| measured.take(began + Duration::from_secs(second), running);
         assert_eq!(at(0, sample(1_000, 1, None)), [], "one look shows no rate");

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 use crate::{
-    failed::{DeadLetterQueue, Letter},
+    failed::{DeadLetterQueue, PendingDeadLetter},
     flow::{ProcessId, Undeliverable, Work},
     message::Cause,
     problems::{ProblemKind, ProcessProblems},
@@ -33,13 +33,13 @@ impl Undelivered {
             let mut all = self.flow.undeliverable(self.process).await;
             all.sort_by(|a, b| a.to.cmp(&b.to));
             for group in all.chunk_by(|a, b| a.to == b.to) {
-                let letter = |it: &Undeliverable| Letter {
+                let letter = |it: &Undeliverable| PendingDeadLetter {
                     message: it.message.clone(),
                     why: it.why.clone(),
                     is_excerpt: false,
                 };
                 let letters: Vec<_> = group.iter().map(letter).collect();
-                self.failed.of(group[0].to.clone()).keep(&letters).await;
+                self.failed.of(group[0].to.clone()).store(&letters).await;
                 self.flow.with(|flow| flow.abandon(self.process, group));
             }
         }
@@ -60,13 +60,13 @@ impl Undelivered {
     async fn refuse_input(&self, is_source: bool) {
         let why = Cause::from("this process is a source and takes no messages");
         while is_source && let Some(work) = self.flow.work(self.process, 0, 256).await {
-            let letter = |it: &Work| Letter {
+            let letter = |it: &Work| PendingDeadLetter {
                 message: it.message.clone(),
                 why: why.clone(),
                 is_excerpt: false,
             };
             let letters: Vec<_> = work.iter().map(letter).collect();
-            self.failed.keep(&letters).await;
+            self.failed.store(&letters).await;
             self.flow.with(|flow| {
                 work.iter().for_each(|it| flow.handled(self.process, it.ticket, Err(why.clone())))
             });

@@ -5,7 +5,7 @@
 //! the sender for each network. This module owns the transport, and must not know what frames mean.
 
 mod authorize;
-mod call;
+mod connect;
 mod connection;
 mod serve;
 mod wire;
@@ -18,7 +18,7 @@ use quorate_tls::Certificates;
 
 pub(crate) use self::{
     authorize::Authorizer,
-    call::{CallError, call},
+    connect::{CallError, connect},
     serve::LinkServer,
 };
 use crate::{
@@ -99,7 +99,7 @@ impl OpenLink {
     ///
     /// # Errors
     /// Fails if the peer violates the protocol.
-    fn take_in(&self, frame: v1::LinkFrame) -> Result<(), String> {
+    fn apply(&self, frame: v1::LinkFrame) -> Result<(), String> {
         let frame = wire::from_wire(frame).map_err(|error| error.to_string())?;
         self.flow.with(|flow| flow.take_in(self.id, frame)).map_err(|error| error.to_string())
     }

@@ -152,7 +152,7 @@ async fn next(
                     if let Some(permit) = permit {
                         permit.allow_opening(&frame).await?;
                     }
-                    link.take_in(frame).map_err(Status::invalid_argument)?;
+                    link.apply(frame).map_err(Status::invalid_argument)?;
                 }
                 None => return Ok(None),
             },

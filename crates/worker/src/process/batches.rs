@@ -12,7 +12,7 @@ use super::{
     batch_log::{Batch, Group},
     handler::{Attempts, Handler},
 };
-use crate::{failed::Letter, flow::Work, message::Message, problems::ProblemKind};
+use crate::{failed::PendingDeadLetter, flow::Work, message::Message, problems::ProblemKind};
 
 /// An instance that collects messages into batches and calls its component once per batch.
 pub(super) struct BatchInstance {
@@ -82,13 +82,13 @@ impl BatchInstance {
     ) -> BoxFuture<'_, ()> {
         let InstanceOptions { flow, process, number, failed, .. } = self.options.clone();
         Box::pin(async move {
-            let letters = [Letter { message, why: why.clone(), is_excerpt: false }];
+            let letters = [PendingDeadLetter { message, why: why.clone(), is_excerpt: false }];
             failed.announce(&letters);
             let (mut rest, retries) = (letters.iter().collect(), || {
                 flow.with(|it| it.begin_retries(process, number, |_| true))
             });
             let max = self.options.maker.batch.map_or(1, |batch| batch.messages_max);
-            while let Some(work) = failed.keep_unless(&mut rest, retries).await {
+            while let Some(work) = failed.store_until(&mut rest, retries).await {
                 for batch in work.chunks(max) {
                     self.handle_all(batch.to_vec()).await;
                 }

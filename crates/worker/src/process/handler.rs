@@ -86,7 +86,7 @@ impl Handler {
         output.epoch = self.context.partition.borrow().epoch();
         let call = AssertUnwindSafe(async {
             if is_batch {
-                process.handle_together(messages, &mut output).await
+                process.handle_batch(messages, &mut output).await
             } else {
                 process.handle(messages[0], &mut output).await
             }

@@ -36,7 +36,7 @@ use super::{
 };
 use crate::{
     directory::Placement,
-    failed::{DeadLetterQueue, Letter},
+    failed::{DeadLetterQueue, PendingDeadLetter},
     flow::{ProcessId, Ticket, Work},
     message::{Cause, Message},
     shared_flow::SharedFlow,
@@ -142,7 +142,7 @@ pub(super) struct Instance {
     /// Results that are not passed on yet, and their size.
     done: Vec<Done>,
     done_bytes: usize,
-    failures: Vec<(Ticket, Letter)>,
+    failures: Vec<(Ticket, PendingDeadLetter)>,
 }
 
 impl Instance {
@@ -271,7 +271,7 @@ impl Instance {
 
     fn add_failure(&mut self, Work { ticket, message }: Work, why: Cause) {
         let why = message.timer().map_or(why.clone(), |name| format!("timer {name}: {why}").into());
-        self.failures.push((ticket, Letter { message, why, is_excerpt: false }));
+        self.failures.push((ticket, PendingDeadLetter { message, why, is_excerpt: false }));
     }
 
     /// Passes results to the committer, or reports them if there is no state. Returns whether a flush must follow.
@@ -332,7 +332,7 @@ impl Instance {
         }
     }
 
-    async fn fail(&mut self, failures: Vec<(Ticket, Letter)>) {
+    async fn fail(&mut self, failures: Vec<(Ticket, PendingDeadLetter)>) {
         let InstanceOptions { flow, process, number, failed, .. } = self.options.clone();
         let (tickets, letters): (Vec<_>, Vec<_>) = failures.into_iter().unzip();
         failed.announce(&letters);
@@ -340,7 +340,7 @@ impl Instance {
         let claim = |key: &Bytes| lane.as_ref().is_none_or(|lane| lane.claim(key));
         let (mut rest, retries) =
             (letters.iter().collect(), || flow.with(|it| it.begin_retries(process, number, claim)));
-        while let Some(work) = failed.keep_unless(&mut rest, retries).await {
+        while let Some(work) = failed.store_until(&mut rest, retries).await {
             for one in work {
                 self.handle(one).await;
             }

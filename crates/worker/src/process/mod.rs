@@ -184,7 +184,7 @@ pub(crate) trait AnyProcess: Send {
     ) -> BoxFuture<'a, Result<(), Failure>>;
 
     /// Handles a batch. Called only for components that declare [`BatchOptions`].
-    fn handle_together<'a>(
+    fn handle_batch<'a>(
         &'a mut self,
         _: &'a [&'a Message],
         _: &'a mut Output,
@@ -240,9 +240,9 @@ impl<P: Process> AnyProcess for P {
 }
 
 /// Adapts a [`BatchProcess`] to `AnyProcess`.
-struct Together<P>(P);
+struct BatchAdapter<P>(P);
 
-impl<P: BatchProcess> AnyProcess for Together<P> {
+impl<P: BatchProcess> AnyProcess for BatchAdapter<P> {
     fn handle<'a>(
         &'a mut self,
         message: &'a Message,
@@ -251,7 +251,7 @@ impl<P: BatchProcess> AnyProcess for Together<P> {
         async move { self.0.handle(&[message], output).await }.boxed()
     }
 
-    fn handle_together<'a>(
+    fn handle_batch<'a>(
         &'a mut self,
         messages: &'a [&'a Message],
         output: &'a mut Output,
@@ -296,7 +296,9 @@ impl ProcessMaker {
         options: BatchOptions,
         make: impl Fn(&ProcessContext) -> P + Send + Sync + 'static,
     ) -> Self {
-        Self::with_context(false, Some(options), move |context| Box::new(Together(make(context))))
+        Self::with_context(false, Some(options), move |context| {
+            Box::new(BatchAdapter(make(context)))
+        })
     }
 
     pub(crate) fn with_context(

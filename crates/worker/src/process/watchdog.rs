@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use crate::flow::ProcessName;
 
 /// How often the instances are checked.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// How long a single poll may continue after the lease is lost.
 const STOP_WAIT: Duration = Duration::from_secs(1);
 
@@ -31,7 +31,7 @@ pub(crate) struct Watched {
     name: ProcessName,
     may_act: Box<dyn Fn() -> bool + Send + Sync>,
     /// Incremented before and after each poll, so it is odd during one.
-    turns: AtomicU64,
+    polls: AtomicU64,
     late: Mutex<Option<LatePoll>>,
 }
 
@@ -50,11 +50,11 @@ impl fmt::Debug for Watched {
 }
 
 /// An instance occupies its thread until this is dropped.
-struct Turn<'a>(&'a Watched);
+struct PollGuard<'a>(&'a Watched);
 
-impl Drop for Turn<'_> {
+impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
-        self.0.turns.fetch_add(1, Ordering::AcqRel);
+        self.0.polls.fetch_add(1, Ordering::AcqRel);
     }
 }
 
@@ -64,31 +64,31 @@ impl Watched {
     pub(crate) async fn over(&self, instance: impl Future<Output = ()>) {
         let mut instance = std::pin::pin!(instance);
         std::future::poll_fn(|context| {
-            let _turn = self.begin();
+            let _poll = self.begin();
             instance.as_mut().poll(context)
         })
         .await;
     }
 
-    fn begin(&self) -> Turn<'_> {
-        self.turns.fetch_add(1, Ordering::AcqRel);
-        Turn(self)
+    fn begin(&self) -> PollGuard<'_> {
+        self.polls.fetch_add(1, Ordering::AcqRel);
+        PollGuard(self)
     }
 
     /// Returns true, once per poll, when that poll has continued for too long without a lease.
     fn detect_stuck(&self) -> bool {
-        let turn = self.turns.load(Ordering::Acquire);
+        let poll = self.polls.load(Ordering::Acquire);
         let mut late = self.late.lock();
-        if turn.is_multiple_of(2) || (self.may_act)() {
+        if poll.is_multiple_of(2) || (self.may_act)() {
             *late = None;
             return false;
         }
         match &mut *late {
-            Some(late) if late.number == turn => {
+            Some(late) if late.number == poll => {
                 late.since.elapsed() >= STOP_WAIT && !mem::replace(&mut late.is_reported, true)
             }
             _ => {
-                *late = Some(LatePoll { number: turn, since: Instant::now(), is_reported: false });
+                *late = Some(LatePoll { number: poll, since: Instant::now(), is_reported: false });
                 false
             }
         }
@@ -110,7 +110,7 @@ impl Watchdog {
                 });
                 stuck.into_iter().for_each(|one| on_stuck(&one.name));
                 drop(all);
-                thread::sleep(LOOK_EVERY);
+                thread::sleep(CHECK_EVERY);
             }
         })?;
         Ok(Self(all))
@@ -133,8 +133,8 @@ impl Watchdog {
         may_act: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Arc<Watched> {
         let may_act = Box::new(may_act);
-        let turns = AtomicU64::new(0);
-        let watched = Arc::new(Watched { name, may_act, turns, late: Mutex::default() });
+        let polls = AtomicU64::new(0);
+        let watched = Arc::new(Watched { name, may_act, polls, late: Mutex::default() });
         self.0.lock().push(Arc::downgrade(&watched));
         watched
     }
@@ -162,21 +162,21 @@ mod tests {
             running.push(instance.begin());
             assert_eq!(reports.recv_timeout(Duration::from_secs(60)).unwrap(), instance.name);
         }
-        assert!(reports.recv_timeout(LOOK_EVERY * 3).is_err(), "both are still stuck");
+        assert!(reports.recv_timeout(CHECK_EVERY * 3).is_err(), "both are still stuck");
     }
 
     #[test]
     fn only_a_poll_that_outlasts_its_lease_is_reported() {
-        let (tell, told) = mpsc::channel();
-        let watchdog = Watchdog::start(move |name| tell.send(name.clone()).unwrap()).unwrap();
+        let (sender, reports) = mpsc::channel();
+        let watchdog = Watchdog::start(move |name| sender.send(name.clone()).unwrap()).unwrap();
         let allowed = Arc::new(AtomicBool::new(true));
         let may_act = allowed.clone();
         let idle = watchdog.watch(name("idle"), || false);
         let stuck = watchdog.watch(name("stuck"), move || may_act.load(Ordering::Relaxed));
         drop(idle.begin());
-        let _turn = stuck.begin();
-        assert!(told.recv_timeout(STOP_WAIT + LOOK_EVERY * 3).is_err(), "it may act");
+        let _poll = stuck.begin();
+        assert!(reports.recv_timeout(STOP_WAIT + CHECK_EVERY * 3).is_err(), "it may act");
         allowed.store(false, Ordering::Relaxed);
-        assert_eq!(told.recv_timeout(Duration::from_secs(60)).unwrap(), name("stuck"));
+        assert_eq!(reports.recv_timeout(Duration::from_secs(60)).unwrap(), name("stuck"));
     }
 }

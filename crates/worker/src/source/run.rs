@@ -29,7 +29,7 @@ use super::{
 use crate::{
     backoff::Backoff,
     directory::{PORT, Placement},
-    failed::{DeadLetterQueue, EXCERPT_BYTES, Letter},
+    failed::{DeadLetterQueue, EXCERPT_BYTES, PendingDeadLetter},
     flow::{DoneNumbers, Outgoing, ProcessId, ProcessName, RootEvent},
     identity::all_workers_are_current,
     message::{Cause, Message, MessageId, Origin},
@@ -230,7 +230,8 @@ impl Running {
                 return Ok(());
             }
             let one_by_one = self.stored.takeovers > TAKEOVERS_MAX && !is_idle;
-            let wants_room = self.ready.as_ref().is_some_and(|it| !one_by_one || it.is_only_copy());
+            let wants_capacity =
+                self.ready.as_ref().is_some_and(|it| !one_by_one || it.is_only_copy());
             let wants_next = self.ready.is_none() && !has_ended && retry_at.is_none();
             let can_store = self.can_store();
             let source = self.source.as_mut().expect("it was opened above");
@@ -256,10 +257,10 @@ impl Running {
                         retry_at = Some(Instant::now() + backoff.next_delay());
                     }
                 },
-                news = counted(flow.root(process, wants_room), if wants_room { &held_us } else { &never }) => {
+                news = counted(flow.root(process, wants_capacity), if wants_capacity { &held_us } else { &never }) => {
                     let Some(news) = news else { return Ok(()) };
-                    self.take_in(news.events);
-                    if let Some(item) = self.ready.take_if(|_| news.has_room && wants_room) {
+                    self.apply_events(news.events);
+                    if let Some(item) = self.ready.take_if(|_| news.has_room && wants_capacity) {
                         self.take(item).await;
                     }
                 }
@@ -413,7 +414,8 @@ impl Running {
             self.reject(self.excerpt(id, record, &why), submitted).await;
         } else if let Some(Err(why)) = key {
             let message = self.outgoing(id, record).message;
-            self.reject(Letter { message, why: why.into(), is_excerpt: false }, submitted).await;
+            let letter = PendingDeadLetter { message, why: why.into(), is_excerpt: false };
+            self.reject(letter, submitted).await;
         } else {
             submitted.copy = is_only_copy.then(|| Box::new((id, record.clone())));
             let outgoing = self.outgoing(id, record);
@@ -421,14 +423,15 @@ impl Running {
         }
     }
 
-    fn excerpt(&self, id: MessageId, mut record: Record, why: &str) -> Letter {
+    fn excerpt(&self, id: MessageId, mut record: Record, why: &str) -> PendingDeadLetter {
         record.key.truncate(EXCERPT_BYTES);
         record.data.truncate(EXCERPT_BYTES);
-        Letter { message: self.outgoing(id, record).message, why: why.into(), is_excerpt: true }
+        let message = self.outgoing(id, record).message;
+        PendingDeadLetter { message, why: why.into(), is_excerpt: true }
     }
 
-    async fn reject(&mut self, letter: Letter, mut submitted: Submitted) {
-        self.options.failed.keep(std::slice::from_ref(&letter)).await;
+    async fn reject(&mut self, letter: PendingDeadLetter, mut submitted: Submitted) {
+        self.options.failed.store(std::slice::from_ref(&letter)).await;
         // The sender may be gone.
         let _ = submitted.receipt.take().map(|receipt| receipt.send(Some(letter.why)));
         self.submit(Vec::new(), submitted);
@@ -477,7 +480,7 @@ impl Running {
         usize::try_from(number - self.written - 1).expect("it is in memory")
     }
 
-    fn take_in(&mut self, events: Vec<(u64, RootEvent)>) {
+    fn apply_events(&mut self, events: Vec<(u64, RootEvent)>) {
         for (number, event) in events {
             // Failures are dead-lettered where they happen, and a source ignores responses.
             let RootEvent::Finished(failure) = event else { continue };
@@ -495,7 +498,7 @@ impl Running {
             let news = self.options.flow.root(self.options.process, false).await;
             // The process has stopped and this task will be cancelled. The offset must not advance.
             let Some(news) = news else { return std::future::pending().await };
-            self.take_in(news.events);
+            self.apply_events(news.events);
         }
         self.store().await;
     }

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::Record;
 use crate::{
     directory::Placement,
-    failed::{DeadLetterQueue, Letter},
+    failed::{DeadLetterQueue, PendingDeadLetter},
     message::{Message, MessageId, Origin},
     problems::ProblemKind,
     store::{ProcessStore, decode, encode},
@@ -62,7 +62,7 @@ impl Spilled {
         if processes.is_ok_and(|all| all.iter().all(|it| logical_id(&it.id) != id)) {
             let (spilled, earlier) = Self::load(store).await;
             let letters: Vec<_> = earlier.into_iter().chain(messages).map(letter).collect();
-            DeadLetterQueue::new(store.clone(), placement, u64::MAX).keep(&letters).await;
+            DeadLetterQueue::new(store.clone(), placement, u64::MAX).store(&letters).await;
             return store.write("unfinished messages", |it| spilled.delete(it)).await;
         } else if messages.is_empty() {
             return Ok(());
@@ -82,9 +82,9 @@ impl Spilled {
     }
 }
 
-fn letter((id, Record { key, data, .. }): (MessageId, Record)) -> Letter {
+fn letter((id, Record { key, data, .. }): (MessageId, Record)) -> PendingDeadLetter {
     let why = "its source was removed while it was in flight; retry it with --to and the process after the source";
-    Letter {
+    PendingDeadLetter {
         message: Message { id, key, data, origin: Origin::default(), hops: 1 },
         why: why.into(),
         is_excerpt: false,

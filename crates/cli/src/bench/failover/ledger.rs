@@ -111,7 +111,10 @@ impl Ledger {
         let epochs = [&before, &now].map(|it| it.as_ref().and_then(|it| it.epoch));
         let owners = [&before, &now].map(|it| it.as_ref().and_then(|it| it.owner.clone()));
         if owners[0] != owners[1] && owners[1].is_some() && epochs[0] >= epochs[1] {
-            self.broken(revision, &format!("{key:?} was granted in an epoch that is not newer"));
+            self.record_violation(
+                revision,
+                &format!("{key:?} was granted in an epoch that is not newer"),
+            );
         }
         for (owner, partition, comes) in [(&owners[0], &before, false), (&owners[1], &now, true)] {
             let Some((owner, partition)) = owner.as_ref().zip(partition.as_ref()) else { continue };
@@ -140,16 +143,16 @@ impl Ledger {
         let Some(used) = self.used.get(worker).filter(|used| !used.is_empty()) else { return };
         let Some(known) = self.workers.get(worker).filter(|known| known.session.is_some()) else {
             let message = format!("{worker} owns partitions and is down");
-            return self.broken(revision, &message);
+            return self.record_violation(revision, &message);
         };
         let over = known.capacity.iter().find(|(name, capacity)| used.get(name) > *capacity);
         if let Some((name, capacity)) = over {
             let message = format!("{worker} has {} of {capacity} {name} granted", used.get(name));
-            self.broken(revision, &message);
+            self.record_violation(revision, &message);
         }
     }
 
-    fn broken(&mut self, revision: Revision, what: &str) {
+    fn record_violation(&mut self, revision: Revision, what: &str) {
         self.errors += 1;
         self.first_error.get_or_insert_with(|| format!("revision {revision}: {what}"));
     }
@@ -271,8 +274,8 @@ mod tests {
         let Some(Record::Partition(owned)) = partition(6, Some("a"), 2) else { unreachable!() };
         let asked = Partition { state: PartitionState::Releasing, ..(*owned).clone() };
         let asked = Some(Record::Partition(Arc::new(asked)));
-        let told = ledger().take(Revision(3), [(key(0), asked)]);
-        assert_eq!(told.len(), 1);
-        assert_eq!((told[0].partition.index, told[0].session), (0, session(1)));
+        let requests = ledger().take(Revision(3), [(key(0), asked)]);
+        assert_eq!(requests.len(), 1);
+        assert_eq!((requests[0].partition.index, requests[0].session), (0, session(1)));
     }
 }

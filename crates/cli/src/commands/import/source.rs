@@ -100,7 +100,7 @@ impl Source {
             };
             let page = match self.range(request).await {
                 Ok(page) => page,
-                Err(status) if failures + 1 < ATTEMPTS_MAX && may_pass(&status) => {
+                Err(status) if failures + 1 < ATTEMPTS_MAX && is_retryable(&status) => {
                     (failures, limit) = (failures + 1, limit.div_ceil(4));
                     sleep(BACKOFF).await;
                     continue;
@@ -142,13 +142,13 @@ impl Source {
             request.metadata_mut().insert("token", token.clone());
         }
         let mut kv = KvClient::new(self.channel.clone()).max_decoding_message_size(PAGE_BYTES_MAX);
-        Ok(self.in_time(kv.range(request)).await?.into_inner())
+        Ok(self.with_timeout(kv.range(request)).await?.into_inner())
     }
 
     async fn authenticate(&mut self) -> Result<(), Status> {
         let Some(login) = self.login.clone() else { return Ok(()) };
         let mut auth = AuthClient::new(self.channel.clone());
-        self.token = match self.in_time(auth.authenticate(login)).await {
+        self.token = match self.with_timeout(auth.authenticate(login)).await {
             Ok(response) => {
                 let token = response.into_inner().token.parse();
                 Some(token.map_err(|_| Status::internal("its token is not ASCII"))?)
@@ -159,7 +159,10 @@ impl Source {
         Ok(())
     }
 
-    async fn in_time<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    async fn with_timeout<T>(
+        &self,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
         let late = || Status::deadline_exceeded(format!("no response within {:?}", self.timeout));
         timeout(self.timeout, call).await.unwrap_or_else(|_| Err(late()))
     }
@@ -222,7 +225,7 @@ fn is_denied(status: &Status) -> bool {
 
 /// Returns whether a later or smaller request can succeed. Servers and proxies reject a large page
 /// with various codes.
-fn may_pass(status: &Status) -> bool {
+fn is_retryable(status: &Status) -> bool {
     !is(status, Error::Compacted) && !is_denied(status)
 }
 

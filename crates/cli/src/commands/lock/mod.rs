@@ -63,7 +63,7 @@ async fn under_lock(
     stop: &mut StopSignal,
 ) -> Result<ExitCode> {
     let lock = tokio::select! {
-        lock = take(session, args) => lock.map_err(|error| not_taken(context, args, &error))?,
+        lock = acquire(session, args) => lock.map_err(|error| not_taken(context, args, &error))?,
         signal = stop.requested() => {
             return Err(Failure::rejected(format!("stopped by {signal} while waiting for the lock")).into());
         }
@@ -79,7 +79,7 @@ async fn under_lock(
     Ok(ended.how.exit_code())
 }
 
-async fn take(session: &Session, args: &Args) -> Result<Lock, LockError> {
+async fn acquire(session: &Session, args: &Args) -> Result<Lock, LockError> {
     let name = format!("{PREFIX}{}", args.name);
     match args.wait {
         None => session.lock(&name).await,
@@ -157,11 +157,11 @@ impl LockedCommand<'_> {
                         None => self.terminal.command_ended(group, None),
                         Some(_) => {}
                     }
-                    if let Some(ended) = self.heard(news, gone)? {
+                    if let Some(ended) = self.handle_event(news, gone)? {
                         return Ok(ended);
                     }
                 }
-                () = self.terminal.continued() => self.terminal.go_on(&self.guard),
+                () = self.terminal.continued() => self.terminal.resume(&self.guard),
                 why = self.lock.lost(), if gone.is_none() => {
                     gone = Some(why);
                     self.guard.signal(Signal::KILL);
@@ -182,7 +182,7 @@ impl LockedCommand<'_> {
 
     /// Interprets an event from the supervisor. Returns the command's result, or `None` while it
     /// runs.
-    fn heard(&self, news: Option<News>, gone: Option<LockLoss>) -> Result<Option<Ended>> {
+    fn handle_event(&self, news: Option<News>, gone: Option<LockLoss>) -> Result<Option<Ended>> {
         let name = &self.args.name;
         let failure = match (news, gone) {
             (Some(News::Started(_) | News::Stopped(_)), _) => return Ok(None),

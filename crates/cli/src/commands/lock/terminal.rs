@@ -49,10 +49,10 @@ impl Terminal {
     pub(super) fn command_stopped(&mut self, guard: &Guard, by: Signal) {
         let Some(group) = guard.group() else { return };
         let wanted = matches!(by, Signal::TTIN | Signal::TTOU);
-        let holder = self.holder();
-        if wanted && (holder == Some(group) || self.give(group)) {
+        let foreground_group = self.foreground_group();
+        if wanted && (foreground_group == Some(group) || self.give(group)) {
             guard.signal(Signal::CONT);
-        } else if wanted && holder.is_some() || holder == Some(group) {
+        } else if wanted && foreground_group.is_some() || foreground_group == Some(group) {
             self.take_from(group);
             self.stopped = true;
             // Stop the whole job, including any script that started this process.
@@ -67,7 +67,7 @@ impl Terminal {
     }
 
     /// Resumes the command if this job was stopped together with it.
-    pub(super) fn go_on(&mut self, guard: &Guard) {
+    pub(super) fn resume(&mut self, guard: &Guard) {
         if let (true, Some(group)) = (std::mem::take(&mut self.stopped), guard.group()) {
             // If this job is in the background, the command resumes without the terminal.
             self.give(group);
@@ -85,20 +85,21 @@ impl Terminal {
         }
     }
 
-    fn holder(&self) -> Option<Pid> {
+    fn foreground_group(&self) -> Option<Pid> {
         tcgetpgrp(self.device.as_ref()?).ok()
     }
 
     /// Moves `group` to the foreground, only if this job is in the foreground. Returns whether it
     /// did.
     fn give(&self, group: Pid) -> bool {
-        self.holder() == Some(getpgrp())
+        self.foreground_group() == Some(getpgrp())
             && self.device.as_ref().is_some_and(|device| tcsetpgrp(device, group).is_ok())
     }
 
     /// Reclaims the terminal, only if `group` is in the foreground. Returns whether it did.
     fn take_from(&self, group: Pid) -> bool {
-        let Some(device) = self.device.as_ref().filter(|_| self.holder() == Some(group)) else {
+        let Some(device) = self.device.as_ref().filter(|_| self.foreground_group() == Some(group))
+        else {
             return false;
         };
         // A background process that calls `tcsetpgrp` is stopped by SIGTTOU unless it blocks that

@@ -19,11 +19,11 @@ use crate::{
 };
 
 /// The polling interval of `--watch`.
-const ASK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Prints the members once.
 pub(super) async fn list(context: &Context) -> Result<()> {
-    let (_, rows) = ask(context, &context.client()?).await?;
+    let (_, rows) = fetch(context, &context.client()?).await?;
     context.output.rows(&rows)
 }
 
@@ -37,12 +37,12 @@ pub(super) async fn follow(context: &Context) -> Result<()> {
 
 async fn show(context: &Context) -> Result<()> {
     let client = context.client()?;
-    let (revision, rows) = ask(context, &client).await?;
+    let (revision, rows) = fetch(context, &client).await?;
     let mut output = Shown::list(context.output, revision, &rows)?;
     let mut shown = by_id(rows);
     loop {
-        tokio::time::sleep(ASK_EVERY).await;
-        let (revision, rows) = ask(context, &client).await?;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let (revision, rows) = fetch(context, &client).await?;
         let rows = by_id(rows);
         output.changes(context.output, revision, &differing(&shown, &rows))?;
         shown = rows;
@@ -50,7 +50,7 @@ async fn show(context: &Context) -> Result<()> {
 }
 
 /// Fetches the members and the revision of the response.
-async fn ask(context: &Context, client: &Client) -> Result<(Revision, Vec<MemberRow>)> {
+async fn fetch(context: &Context, client: &Client) -> Result<(Revision, Vec<MemberRow>)> {
     let answer = client.members().await.map_err(|error| context.explain(&error))?;
     let (revision, answer) = (answer.revision(), answer.value);
     let row = |member: Member| MemberRow {

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The timeout of the liveness probe of a member that is presumed lost.
-const LIVES_MAX: Duration = Duration::from_secs(1);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize)]
 struct RejoinedRow {
@@ -144,7 +144,7 @@ impl Machine {
         // If an earlier run lost its note, the member that it added is also at this address.
         let here: Vec<_> = members.iter().filter(|it| it.peer_address == self.peer).collect();
         for member in &here {
-            is_stopped(context, member).await?;
+            ensure_stopped(context, member).await?;
         }
         recover::warn_if_root(&self.dir);
         let dir = DataDir::lock(&self.dir).map_err(|error| self.unusable(&error))?;
@@ -209,13 +209,13 @@ impl Machine {
 
 /// Fails if the member responds. A running member has not lost its data, whatever the directory
 /// contains.
-async fn is_stopped(context: &Context, member: &Member) -> Result<()> {
+async fn ensure_stopped(context: &Context, member: &Member) -> Result<()> {
     let address = &member.client_address;
     let Ok(alone) = Client::secured(ClientConfig::new([address]), context.security.clone()) else {
         return Ok(());
     };
     let Some(endpoint) = alone.endpoints().first() else { return Ok(()) };
-    let answer = alone.status(endpoint).timeout(LIVES_MAX).await;
+    let answer = alone.status(endpoint).timeout(LIVENESS_TIMEOUT).await;
     if answer.is_ok_and(|status| status.header.member_id == member.id) {
         let line = format!("member {} is running: it responds at {address}", member.id);
         return Err(Failure::rejected(line).hint("stop the coordinator first").into());

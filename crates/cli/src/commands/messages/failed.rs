@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The number of characters of a message's key and data that the table shows.
-const SHOWN_BYTES: usize = 60;
+const SHOWN_CHARS: usize = 60;
 
 /// The output row of a dead letter.
 #[derive(Serialize)]
@@ -43,7 +43,7 @@ impl Row for FailedRow {
         let shown = |bytes: &[u8]| {
             let text = String::from_utf8_lossy(bytes);
             let text: String =
-                text.chars().take(SHOWN_BYTES).flat_map(char::escape_debug).collect();
+                text.chars().take(SHOWN_CHARS).flat_map(char::escape_debug).collect();
             text
         };
         let FailedMessage { why, key, data, .. } = &self.message;

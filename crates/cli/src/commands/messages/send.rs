@@ -20,9 +20,9 @@ use crate::{
 };
 
 /// The interval between progress reports.
-const TELL_EVERY: Duration = Duration::from_secs(3);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 /// The maximum number of failures that are reported individually.
-const TOLD_MAX: u64 = 10;
+const REPORTED_FAILURES_MAX: u64 = 10;
 
 /// A message in flight, or why its line could not be sent.
 type Submitted = Result<Sending, RequestError>;
@@ -42,18 +42,18 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
         super::waiting::explain_stalls(context.client()?, caller.clone(), network, process);
     let mut lines = input::open(&args.file, args.keyed).await?;
     let mut row = SentRow::default();
-    let (mut under_way, mut has_more) = (VecDeque::new(), true);
-    let mut ticks = interval_at(Instant::now() + TELL_EVERY, TELL_EVERY);
+    let (mut in_flight, mut has_more) = (VecDeque::new(), true);
+    let mut ticks = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     // An input error is reported once the messages before it are finished.
     let (mut input_error, mut unsent) = (None, 0);
-    while has_more || !under_way.is_empty() {
+    while has_more || !in_flight.is_empty() {
         tokio::select! {
             line = lines.recv(), if has_more => match line {
-                Some(line) => match hand_in(&caller, line, args.keyed, row.sent + 1).await {
+                Some(line) => match submit(&caller, line, args.keyed, row.sent + 1).await {
                     Ok(sending) => {
                         unsent += u64::from(sending.is_err());
-                        under_way.push_back(sending);
+                        in_flight.push_back(sending);
                         row.sent += 1;
                     }
                     Err(error) => (input_error, has_more) = (Some(error), false),
@@ -61,12 +61,12 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
                 None => has_more = false,
             },
             // Results are collected in submission order.
-            result = end(&mut under_way), if !under_way.is_empty() => {
+            result = oldest_result(&mut in_flight), if !in_flight.is_empty() => {
                 if let Err(RequestError::Denied(why)) = &result {
                     return Err(denied(why, &row));
                 }
-                under_way.pop_front();
-                told(context, result, args.answers, &mut row)?;
+                in_flight.pop_front();
+                report_result(context, result, args.answers, &mut row)?;
             }
             _ = ticks.tick() => {
                 output::note(&format!("{} sent, {} finished", row.sent, row.done + row.failed));
@@ -123,7 +123,7 @@ fn split_line(line: Bytes, is_keyed: bool, number: u64) -> Result<(Bytes, Bytes)
     Ok((line.slice(..tab), line.slice(tab + 1..)))
 }
 
-async fn hand_in(
+async fn submit(
     caller: &Caller,
     line: Result<Line>,
     is_keyed: bool,
@@ -137,12 +137,12 @@ async fn hand_in(
 }
 
 /// Waits for the result of the oldest message in flight. Cancel-safe.
-async fn end(under_way: &mut VecDeque<Submitted>) -> Result<Option<Bytes>, RequestError> {
-    let Some(first) = under_way.front_mut() else { return Ok(None) };
+async fn oldest_result(in_flight: &mut VecDeque<Submitted>) -> Result<Option<Bytes>, RequestError> {
+    let Some(first) = in_flight.front_mut() else { return Ok(None) };
     first.as_mut().map_err(|error| error.clone())?.ended().await
 }
 
-fn told(
+fn report_result(
     context: &Context,
     result: Result<Option<Bytes>, RequestError>,
     wants_answers: bool,
@@ -160,7 +160,7 @@ fn told(
             if wants_answers {
                 context.output.bytes(b"\n")?;
             }
-            if row.failed <= TOLD_MAX {
+            if row.failed <= REPORTED_FAILURES_MAX {
                 let number = row.done + row.failed;
                 output::note(&format!("message {number}: {error}"));
             }

@@ -17,17 +17,17 @@ use crate::{
 };
 
 /// The polling interval of `--wait`.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Prints a row for each coordinator. Fails unless a leader has a quorum.
 pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
     let deadline = Instant::now() + args.wait.unwrap_or_default();
     let survey = loop {
         let survey = Survey::of(context).await.map_err(|error| context.explain(&error))?;
-        if survey.leader().is_some() || Instant::now() + LOOK_AGAIN >= deadline {
+        if survey.leader().is_some() || Instant::now() + POLL_INTERVAL >= deadline {
             break survey;
         }
-        sleep(LOOK_AGAIN).await;
+        sleep(POLL_INTERVAL).await;
     };
     context.output.rows(&survey.rows)?;
     let reported = survey.rows.iter().filter(|row| row.runs() && row.error.is_some());
@@ -87,7 +87,7 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
              needed",
             voters.len()
         ))
-        .hint(format!("start {}", silent(&survey.rows)));
+        .hint(format!("start {}", list_unreachable(&survey.rows)));
     }
     failure("no leader has a quorum: an election may be in progress".to_owned())
         .hint("`quorate status --wait` waits until there is a leader")
@@ -95,7 +95,7 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
 }
 
 /// Lists the unreachable members, such as `member 2 at 127.0.0.1:7102, member 3 at 127.0.0.1:7103`.
-fn silent(rows: &[StatusRow]) -> String {
+fn list_unreachable(rows: &[StatusRow]) -> String {
     let silent = rows.iter().filter(|row| !row.runs());
     let named = silent.filter_map(|row| match row.endpoint.as_str() {
         "" => Some(format!("member {}", row.member_id?)),

@@ -37,11 +37,12 @@ impl Survey {
         let (config, timeout) = (context.client_config(), context.global.timeout());
         let security = &context.security;
         let probe = Probe::new(config.clone(), security.clone())?;
-        let mut rows = probe.ask_all(timeout).await;
-        let source = furthest(&rows).unwrap_or_default().to_owned();
+        let mut rows = probe.probe_all(timeout).await;
+        let source = most_up_to_date(&rows).unwrap_or_default().to_owned();
         let members = probe.members(&source, timeout).await.unwrap_or_default();
-        let (portless, others): (Vec<_>, Vec<_>) =
-            name(&mut rows, &members).into_iter().partition(|(_, address)| address.is_empty());
+        let (portless, others): (Vec<_>, Vec<_>) = assign_member_ids(&mut rows, &members)
+            .into_iter()
+            .partition(|(_, address)| address.is_empty());
         let role = StatusRow::UNREACHABLE;
         let row = |(id, _)| StatusRow { member_id: Some(id), role, ..StatusRow::default() };
         rows.extend(portless.into_iter().map(row));
@@ -51,7 +52,7 @@ impl Survey {
             let config = ClientConfig { endpoints, ..config };
             let asked = Probe::new(config, security.clone());
             if let Ok(probe) = asked {
-                for ((id, _), row) in others.iter().zip(probe.ask_all(timeout).await) {
+                for ((id, _), row) in others.iter().zip(probe.probe_all(timeout).await) {
                     // Another coordinator may have taken the address.
                     let is_it = row.error.is_some() || row.member_id == Some(*id);
                     let other = || match row.member_id {
@@ -66,7 +67,7 @@ impl Survey {
         }
         rows.sort_by_key(|row| (row.member_id.is_none(), row.member_id));
         let ((), stopped) = tokio::join!(
-            probe.ask_through(&source, &mut rows, timeout),
+            probe.probe_via(&source, &mut rows, timeout),
             probe.stopped(&source, timeout)
         );
         let mut survey = Self { rows, members, stopped: stopped.unwrap_or_default() };
@@ -114,14 +115,14 @@ impl Survey {
 }
 
 /// Returns the endpoint of the coordinator with the highest applied index.
-fn furthest(rows: &[StatusRow]) -> Option<&str> {
+fn most_up_to_date(rows: &[StatusRow]) -> Option<&str> {
     let answering = rows.iter().filter(|row| row.cluster_id.is_some());
     answering.max_by_key(|row| (row.applied_index, row.term)).map(|row| row.endpoint.as_str())
 }
 
 /// Fills in the member ids of unreachable endpoints. Returns the ids and addresses of the members
 /// that have no row yet.
-fn name(rows: &mut [StatusRow], members: &[Member]) -> Vec<(u64, String)> {
+fn assign_member_ids(rows: &mut [StatusRow], members: &[Member]) -> Vec<(u64, String)> {
     let mut others = Vec::new();
     for member in members.iter().filter(|member| member.state != MemberState::Removed) {
         let (id, address) = (member.id.get(), &member.client_address);
@@ -166,7 +167,7 @@ mod tests {
     fn members_without_a_row_are_asked_and_those_that_are_silent_are_named() {
         let silent = |endpoint| StatusRow::unreachable(endpoint, "refused".into());
         let mut rows = [answers(1, 5), silent("host2:7101"), silent("replaced:7101")];
-        let others = name(&mut rows, &[1, 2, 4].map(member));
+        let others = assign_member_ids(&mut rows, &[1, 2, 4].map(member));
         assert_eq!(others, [(4, "host4:7101".to_owned())]);
         assert_eq!(rows.map(|row| row.member_id), [Some(1), Some(2), None]);
     }
@@ -174,7 +175,10 @@ mod tests {
     #[test]
     fn whoever_is_furthest_knows_the_members() {
         let lost = StatusRow::unreachable("host:1", "refused".into());
-        assert_eq!(furthest(&[lost.clone(), answers(1, 5), answers(2, 9)]), Some("localhost:2"));
-        assert_eq!(furthest(&[lost]), None);
+        assert_eq!(
+            most_up_to_date(&[lost.clone(), answers(1, 5), answers(2, 9)]),
+            Some("localhost:2")
+        );
+        assert_eq!(most_up_to_date(&[lost]), None);
     }
 }

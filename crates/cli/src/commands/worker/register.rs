@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// How many times per TTL the worker reports its lease deadline.
-const TOLD_PER_TTL: u32 = 20;
+const REPORTS_PER_TTL: u32 = 20;
 
 /// Registers the worker and runs it until a stop signal arrives.
 pub(super) async fn run(context: &Context, args: WorkerRegister) -> Result<()> {
@@ -42,7 +42,7 @@ pub(super) async fn run(context: &Context, args: WorkerRegister) -> Result<()> {
         name,
         ownership,
         acting: BTreeMap::new(),
-        unsaid: BTreeSet::new(),
+        silent_releases: BTreeSet::new(),
         is_registered: false,
         name_wait: NameWait { max: wait.unwrap_or(ttl * 3 / 2), until: None },
     };
@@ -50,9 +50,9 @@ pub(super) async fn run(context: &Context, args: WorkerRegister) -> Result<()> {
     let session = worker.ownership.session().filter(|session| session.is_valid()).cloned();
     if let Some(session) = session {
         if result.is_ok() && worker.is_registered {
-            say(context, &WorkerEvent::Leaving { boot_ms: now_ms() })?;
+            print_event(context, &WorkerEvent::Leaving { boot_ms: now_ms() })?;
             worker.ownership.leave().await.map_err(|error| context.explain(&error))?;
-            say(context, &WorkerEvent::Left { boot_ms: now_ms() })?;
+            print_event(context, &WorkerEvent::Left { boot_ms: now_ms() })?;
         } else if let Err(error) = session.close().await {
             // The session expires after its TTL.
             tracing::debug!(%error, "cannot close the session");
@@ -68,7 +68,7 @@ struct Worker<'a> {
     /// The partitions that this worker may act for, with their epochs.
     acting: BTreeMap<PartitionId, Epoch>,
     /// Partitions that are being released without printing an event.
-    unsaid: BTreeSet<PartitionId>,
+    silent_releases: BTreeSet<PartitionId>,
     is_registered: bool,
     name_wait: NameWait,
 }
@@ -83,7 +83,7 @@ struct NameWait {
 
 impl NameWait {
     /// Returns whether to retry the registration. Prints a note the first time.
-    fn goes_on(&mut self, error: &Error) -> bool {
+    fn should_retry(&mut self, error: &Error) -> bool {
         if error.reason() != Some(Reason::AlreadyExists) || self.max.is_zero() {
             return false;
         }
@@ -99,28 +99,29 @@ impl NameWait {
 impl Worker<'_> {
     /// Handles ownership events until a stop signal arrives or the session is lost.
     async fn work(&mut self, ttl: Duration, stop: &mut StopSignal) -> Result<()> {
-        let mut tick = tokio::time::interval((ttl / TOLD_PER_TTL).max(Duration::from_millis(10)));
+        let mut tick =
+            tokio::time::interval((ttl / REPORTS_PER_TTL).max(Duration::from_millis(10)));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
                 event = self.ownership.next() => match event {
-                    Ok(event) => self.obey(event)?,
-                    Err(error) if self.name_wait.goes_on(&error) => {}
+                    Ok(event) => self.handle_event(event)?,
+                    Err(error) if self.name_wait.should_retry(&error) => {}
                     Err(error) => return Err(self.refused(&error)),
                 },
                 _ = stop.requested() => return Ok(()),
-                _ = tick.tick() => self.tell_validity()?,
+                _ = tick.tick() => self.report_lease()?,
             }
         }
     }
 
-    fn obey(&mut self, event: OwnershipEvent) -> Result<()> {
+    fn handle_event(&mut self, event: OwnershipEvent) -> Result<()> {
         match event {
             OwnershipEvent::Registered(session) => {
                 self.is_registered = true;
                 let ttl = self.ownership.session().map(Session::ttl).unwrap_or_default();
-                self.say(WorkerEvent::Registered {
+                self.print_event(WorkerEvent::Registered {
                     worker: self.name.to_string(),
                     session: session.to_string(),
                     ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
@@ -134,23 +135,29 @@ impl Worker<'_> {
             OwnershipEvent::Deleted(partition) if !self.acting.contains_key(partition.id()) => {
                 // A request to stop processes of a partition that this worker does not act for. It
                 // runs none, so it releases silently.
-                self.unsaid.insert(partition.id().clone());
+                self.silent_releases.insert(partition.id().clone());
                 self.ownership.release(&partition);
                 Ok(())
             }
             OwnershipEvent::ReleaseRequested(partition) | OwnershipEvent::Deleted(partition) => {
                 self.acting.remove(partition.id());
-                let (id, epoch) = words(&partition);
-                self.say(WorkerEvent::Releasing { partition: id, epoch, boot_ms: now_ms() })?;
+                let (id, epoch) = id_and_epoch(&partition);
+                self.print_event(WorkerEvent::Releasing {
+                    partition: id,
+                    epoch,
+                    boot_ms: now_ms(),
+                })?;
                 // Nothing runs here that would have to be stopped first.
                 self.ownership.release(&partition);
                 Ok(())
             }
-            OwnershipEvent::Released(partition) if self.unsaid.remove(partition.id()) => Ok(()),
+            OwnershipEvent::Released(partition) if self.silent_releases.remove(partition.id()) => {
+                Ok(())
+            }
             OwnershipEvent::Released(partition) | OwnershipEvent::Lost(partition) => {
                 self.acting.remove(partition.id());
-                let (id, epoch) = words(&partition);
-                self.say(WorkerEvent::Released { partition: id, epoch, boot_ms: now_ms() })
+                let (id, epoch) = id_and_epoch(&partition);
+                self.print_event(WorkerEvent::Released { partition: id, epoch, boot_ms: now_ms() })
             }
             OwnershipEvent::SessionLost(why) => Err(lost(&self.name, why)),
             _ => Ok(()),
@@ -165,12 +172,12 @@ impl Worker<'_> {
             return Ok(());
         }
         self.acting.insert(partition.id().clone(), partition.epoch());
-        let (id, epoch) = words(partition);
-        self.say(WorkerEvent::Assigned { partition: id, epoch, boot_ms })?;
-        self.tell_validity()
+        let (id, epoch) = id_and_epoch(partition);
+        self.print_event(WorkerEvent::Assigned { partition: id, epoch, boot_ms })?;
+        self.report_lease()
     }
 
-    fn tell_validity(&self) -> Result<()> {
+    fn report_lease(&self) -> Result<()> {
         let boot_ms = now_ms();
         let session = self.ownership.session().filter(|_| self.is_registered);
         let remaining = session.map(Session::remaining).unwrap_or_default();
@@ -178,7 +185,7 @@ impl Worker<'_> {
         if !self.context.output.is_json() || remaining == 0 {
             return Ok(());
         }
-        self.say(WorkerEvent::Valid {
+        self.print_event(WorkerEvent::Valid {
             partitions: self.acting.len(),
             until_boot_ms: boot_ms + remaining,
             boot_ms,
@@ -198,17 +205,17 @@ impl Worker<'_> {
         self.context.explain(error)
     }
 
-    fn say(&self, event: WorkerEvent) -> Result<()> {
-        say(self.context, &event)
+    fn print_event(&self, event: WorkerEvent) -> Result<()> {
+        print_event(self.context, &event)
     }
 }
 
 /// Formats a partition's id and epoch for the output.
-fn words(partition: &OwnedPartition) -> (String, String) {
+fn id_and_epoch(partition: &OwnedPartition) -> (String, String) {
     (partition.id().to_string(), partition.epoch().to_string())
 }
 
-fn say(context: &Context, event: &WorkerEvent) -> Result<()> {
+fn print_event(context: &Context, event: &WorkerEvent) -> Result<()> {
     match event.line() {
         None if !context.output.is_json() => Ok(()),
         line => context.output.one(&line.unwrap_or_default(), event),

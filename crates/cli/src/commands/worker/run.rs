@@ -69,12 +69,12 @@ pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
     let end = async {
         stop.requested().await;
     };
-    let tell = |event| {
+    let on_event = |event| {
         let row = EventRow::new(&name, event);
         // Ignore output errors: the worker must keep running without a reader.
         let _ = context.output.one(&row.line(), &row);
     };
-    worker.run(end, tell).await.map_err(|error| match error {
+    worker.run(end, on_event).await.map_err(|error| match error {
         WorkerError::Cluster(error) => context.explain(&error),
         other => Failure::rejected(other.to_string()).into(),
     })

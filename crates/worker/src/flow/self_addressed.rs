@@ -15,11 +15,11 @@ use super::{
 use crate::message::{Message, MessageId};
 
 /// The placeholder inlet index of a self-addressed message.
-pub(super) const OWN: usize = usize::MAX;
+pub(super) const SELF_ADDRESSED: usize = usize::MAX;
 
 /// The state of a process's self-addressed messages outside its queue.
 #[derive(Debug, Default)]
-pub(super) struct Own {
+pub(super) struct SelfAddressed {
     /// Messages held back during a move, and released if it is cancelled.
     held: Vec<Waiting>,
     /// The number of messages that have begun and are not retired.
@@ -31,9 +31,14 @@ impl Flow {
     /// origin.
     pub(crate) fn queue_own(&mut self, process: ProcessId, message: Message) {
         let Some(it) = process_mut(&mut self.processes, process) else { return };
-        let waiting = Waiting { inlet: OWN, generation: 0, number: message.origin.number, message };
+        let waiting = Waiting {
+            inlet: SELF_ADDRESSED,
+            generation: 0,
+            number: message.origin.number,
+            message,
+        };
         if it.is_moving {
-            it.own.held.push(waiting);
+            it.self_addressed.held.push(waiting);
         } else {
             self.wakers.extend(it.queue.push(waiting));
         }
@@ -47,14 +52,15 @@ impl Flow {
         claim: impl Fn(&Bytes) -> bool,
     ) -> Vec<Work> {
         let Some(it) = process_mut(&mut self.processes, process) else { return Vec::new() };
-        let own = it.queue.take_of(instance, |it| it.inlet == OWN && claim(&it.message.key));
-        own.into_iter().map(|waiting| begin_one(it, &mut self.inlets, waiting)).collect()
+        let self_addressed =
+            it.queue.take_of(instance, |it| it.inlet == SELF_ADDRESSED && claim(&it.message.key));
+        self_addressed.into_iter().map(|waiting| begin_one(it, &mut self.inlets, waiting)).collect()
     }
 
     /// Resends the outputs of a self-addressed message that an earlier run has handled.
     pub(crate) fn resend_own(&mut self, process: ProcessId, number: u64, outputs: Vec<Outgoing>) {
         let Some(it) = process_mut(&mut self.processes, process) else { return };
-        it.own.unretired += 1;
+        it.self_addressed.unretired += 1;
         let ticket = it.begin(Arrival::Root(number), MessageId::default());
         self.handled(process, ticket, Ok(outputs));
     }
@@ -62,7 +68,7 @@ impl Flow {
     /// Retires `count` finished self-addressed messages, so that a move no longer waits for them.
     pub(crate) fn retire_own(&mut self, process: ProcessId, count: usize) {
         let Some(it) = process_mut(&mut self.processes, process) else { return };
-        it.own.unretired -= count;
+        it.self_addressed.unretired -= count;
         if it.is_moving && it.is_idle() {
             self.wakers.append(&mut self.move_wakers);
         }
@@ -74,9 +80,11 @@ impl Process {
     pub(super) fn set_moving(&mut self, is_moving: bool, wakers: &mut Vec<Waker>) {
         self.is_moving = is_moving;
         if is_moving {
-            self.own.held.extend(self.queue.take_all(|it| it.inlet == OWN).into_values());
+            self.self_addressed
+                .held
+                .extend(self.queue.take_all(|it| it.inlet == SELF_ADDRESSED).into_values());
         } else {
-            wakers.extend(self.own.held.drain(..).filter_map(|it| self.queue.push(it)));
+            wakers.extend(self.self_addressed.held.drain(..).filter_map(|it| self.queue.push(it)));
         }
     }
 }

@@ -38,7 +38,7 @@ pub(crate) enum CallError {
     #[error("the connection was lost: {0}")]
     Broken(String),
     #[error("protocol violation by the peer: {0}")]
-    Rules(String),
+    ProtocolViolation(String),
 }
 
 impl CallError {
@@ -55,19 +55,19 @@ impl CallError {
 
 /// An established outbound link. Dropping it closes the link.
 #[derive(Debug)]
-pub(crate) struct CalledLink {
+pub(crate) struct OutboundLink {
     link: Arc<OpenLink>,
     incoming: Streaming<v1::LinkFrame>,
 }
 
-impl CalledLink {
+impl OutboundLink {
     /// Carries frames until the link breaks.
     pub(crate) async fn run(mut self) -> CallError {
         loop {
             match self.incoming.message().await {
                 Ok(Some(frame)) => {
-                    if let Err(why) = self.link.take_in(frame) {
-                        return CallError::Rules(why);
+                    if let Err(why) = self.link.apply(frame) {
+                        return CallError::ProtocolViolation(why);
                     }
                 }
                 Ok(None) => return CallError::Broken("the peer closed the link".into()),
@@ -79,7 +79,7 @@ impl CalledLink {
 
 /// Closes the link explicitly: the connection keeps the outgoing stream alive, but responses would
 /// no longer be read.
-impl Drop for CalledLink {
+impl Drop for OutboundLink {
     fn drop(&mut self) {
         self.link.close();
     }
@@ -89,13 +89,13 @@ impl Drop for CalledLink {
 ///
 /// # Errors
 /// Fails if the worker is unreachable, is not `peer`, or denies this sender.
-pub(crate) async fn call(
+pub(crate) async fn connect(
     flow: SharedFlow,
     identity: &Identity,
     peer: PeerId,
     address: &str,
     connect_timeout: Duration,
-) -> Result<CalledLink, CallError> {
+) -> Result<OutboundLink, CallError> {
     let connector = connector(identity, address, connect_timeout)?;
     let ticket = ticket(identity, &peer, address).await?;
     let host = address.strip_prefix(SECURED).unwrap_or(address);
@@ -141,7 +141,7 @@ pub(crate) async fn call(
     let link = Arc::new(OpenLink::new(flow, Some(peer)));
     // Releases the outgoing stream, which waits for the link.
     let _ = open.send(link.clone());
-    Ok(CalledLink { link, incoming })
+    Ok(OutboundLink { link, incoming })
 }
 
 /// Gets the ticket that replaces this side's token on a link with TLS. Empty if none is needed, or
