@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_check::ownership::Grants;
 use quorate_core::{Epoch, PartitionId, Revision};
 
 /// A partition as of a revision.
@@ -45,32 +46,17 @@ pub struct Claim {
     pub until_ms: u64,
 }
 
-/// From its grant to before its end.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Ownership {
-    owner: String,
-    epoch: Epoch,
-    from: Revision,
-    /// None: it lasts.
-    end: Option<Revision>,
-}
-
 /// What is wrong; empty: nothing.
 #[must_use]
 pub fn violations(changes: &[Change], writes: &[Write], claims: &[Claim]) -> Vec<String> {
     let mut found = Vec::new();
-    let mut owners: BTreeMap<&PartitionId, Vec<Ownership>> = BTreeMap::new();
+    let mut owners: BTreeMap<&PartitionId, Grants<String>> = BTreeMap::new();
     for change in changes {
         follow(owners.entry(&change.partition).or_default(), change, &mut found);
     }
     for write in writes {
-        let owned = owners.get(&write.partition).into_iter().flatten();
-        let held = |it: &Ownership| {
-            it.epoch == write.epoch
-                && it.from < write.revision
-                && it.end.is_none_or(|end| write.revision < end)
-        };
-        if !owned.into_iter().any(held) {
+        let grants = owners.get(&write.partition);
+        if grants.and_then(|grants| grants.writable_epoch(write.revision)) != Some(write.epoch) {
             found.push(format!("accepted outside of its ownership: {write:?}"));
         }
     }
@@ -80,31 +66,17 @@ pub fn violations(changes: &[Change], writes: &[Write], claims: &[Claim]) -> Vec
 
 /// One change after the other: a grant needs a partition that nobody owns, and a new epoch. An owner gets
 /// another one only when the network changes, which it does not while this is recorded.
-fn follow(past: &mut Vec<Ownership>, change: &Change, found: &mut Vec<String>) {
-    let last = past.last_mut();
-    let open = last.filter(|last| last.end.is_none());
-    match (open, &change.owner) {
-        (Some(open), Some((owner, epoch))) if (owner, epoch) == (&open.owner, &open.epoch) => {}
-        (Some(open), Some(new)) => {
-            found.push(format!("{new:?} took {change:?} from {open:?}, which had not ended"));
-            open.end = Some(change.revision);
-            granted(past, change, found);
-        }
-        (Some(open), None) => open.end = Some(change.revision),
-        (None, Some(_)) => granted(past, change, found),
-        (None, None) => {}
+fn follow(grants: &mut Grants<String>, change: &Change, found: &mut Vec<String>) {
+    let Some(granted) = grants.record(change.revision, change.owner.clone()) else { return };
+    if let (Some(new), Some(open)) = (&change.owner, granted.replaced) {
+        found.push(format!("{new:?} took {change:?} from {open:?}, which had not ended"));
     }
-}
-
-fn granted(past: &mut Vec<Ownership>, change: &Change, found: &mut Vec<String>) {
-    let Some((owner, epoch)) = change.owner.clone() else { return };
-    if past.iter().any(|earlier| earlier.epoch >= epoch) {
+    if granted.not_above.is_some() {
         found.push(format!("the epoch did not grow: {change:?}"));
     }
-    if epoch.revision != change.revision {
+    if granted.epoch.revision != change.revision {
         found.push(format!("the epoch is not the grant's revision: {change:?}"));
     }
-    past.push(Ownership { owner, epoch, from: change.revision, end: None });
 }
 
 /// Whoever holds a later epoch begins after every holder of an earlier one has stopped.

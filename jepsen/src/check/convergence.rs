@@ -8,9 +8,10 @@
 //!
 //! Must not know how statuses are obtained.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{LogIndex, MemberId, Term};
+use quorate_check::agreement::contradicted;
+use quorate_core::{LogIndex, MemberId};
 
 use super::{Check, Finding};
 use crate::history::{Answer, Line, LineIndex, StatusEvent, Step, What};
@@ -60,10 +61,11 @@ fn statuses(lines: &[Line]) -> impl Iterator<Item = (LineIndex, &StatusEvent)> {
 }
 
 fn agreement(lines: &[Line]) -> Vec<Finding> {
-    let mut at_index: HashMap<LogIndex, (LineIndex, &StatusEvent)> = HashMap::new();
+    let mut at_index = BTreeMap::new();
     for (line, status) in statuses(lines) {
-        let (first_line, first) = *at_index.entry(status.log_index).or_insert((line, status));
-        if (first.state_hash, first.revision) != (status.state_hash, status.revision) {
+        let state = |(_, it): (LineIndex, &StatusEvent)| (it.state_hash, it.revision);
+        let first = contradicted(&mut at_index, status.log_index, (line, status), state);
+        if let Some((first_line, first)) = first {
             let message = format!(
                 "coordinators {} and {} differ at log index {}: revision {} hash {:016x}, revision {} hash {:016x}",
                 first.node,
@@ -82,20 +84,20 @@ fn agreement(lines: &[Line]) -> Vec<Finding> {
 }
 
 fn one_leader_a_term(lines: &[Line]) -> Vec<Finding> {
-    let mut leaders: BTreeMap<Term, (LineIndex, MemberId)> = BTreeMap::new();
-    let mut findings = Vec::new();
+    let mut leaders = BTreeMap::new();
     for (line, status) in statuses(lines).filter(|(_, status)| status.leads) {
-        let (first_line, first) = *leaders.entry(status.term).or_insert((line, status.node));
-        if first != status.node && findings.is_empty() {
+        let first = contradicted(&mut leaders, status.term, (line, status.node), |it| it.1);
+        if let Some((first_line, first)) = first {
             let message = format!(
                 "coordinators {first} and {} both lead in term {}",
                 status.node, status.term
             );
-            findings
-                .push(Finding::invalid(Check::Convergence, message).shown_by([first_line, line]));
+            return vec![
+                Finding::invalid(Check::Convergence, message).shown_by([first_line, line]),
+            ];
         }
     }
-    findings
+    Vec::new()
 }
 
 fn crashes(lines: &[Line]) -> Vec<Finding> {

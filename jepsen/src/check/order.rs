@@ -14,6 +14,7 @@ use std::{
     fmt,
 };
 
+use quorate_check::order::{Access, Floors, duplicate_revisions};
 use quorate_core::{LogIndex, Revision};
 
 use super::{Check, Finding, trace::Pins};
@@ -79,6 +80,10 @@ impl<'a> Place<'a> {
             None => self.pinned,
         }
     }
+
+    const fn access(&self) -> Access {
+        if self.writes { Access::Write } else { Access::Read }
+    }
 }
 
 /// All rules over a workload's own operations together with others.
@@ -125,15 +130,10 @@ fn one_cluster(answered: &[Answered<'_>]) -> Vec<Finding> {
 }
 
 fn unique_writes(places: &[Place<'_>]) -> Vec<Finding> {
-    let mut by_revision: HashMap<Revision, &Place<'_>> = HashMap::new();
-    let mut findings = Vec::new();
-    for write in places {
-        let Some(revision) = write.effect() else { continue };
-        if let Some(other) = by_revision.insert(revision, write) {
-            findings.push(broken(format!("two writes have revision {revision}"), [other, write]));
-        }
-    }
-    findings
+    let writes = places.iter().filter_map(|write| Some((write.effect()?, write)));
+    duplicate_revisions(writes)
+        .map(|(revision, pair)| broken(format!("two writes have revision {revision}"), pair))
+        .collect()
 }
 
 /// In the order of log indexes, revisions never decrease, and a write's is above all before it.
@@ -148,7 +148,7 @@ fn indexes_agree(answered: &[Answered<'_>]) -> Vec<Finding> {
         for one in at_index {
             let Some(before) = highest else { continue };
             let (low, high) = (one.stamp.revision, before.stamp.revision);
-            if low < high || (one.place.writes && low == high) {
+            if one.place.access().is_stale(low, high) {
                 findings.push(broken(
                     format!(
                         "revision {low} at log index {} comes after revision {high} at log index {}",
@@ -164,7 +164,7 @@ fn indexes_agree(answered: &[Answered<'_>]) -> Vec<Finding> {
 }
 
 /// The latest place that had been answered at some time.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 struct Floor {
     revision: (Revision, LineIndex),
     log_index: (LogIndex, LineIndex),
@@ -183,7 +183,7 @@ fn real_time(places: &[Place<'_>]) -> Vec<Finding> {
         let (revision, earlier) = floor.revision;
         if let Some((_, stamp)) = place.answered {
             let own = stamp.revision;
-            if own < revision || (place.writes && own == revision && revision > Revision(0)) {
+            if revision > Revision(0) && place.access().is_stale(own, revision) {
                 let what =
                     format!("answered at revision {own}, after {revision} had been answered");
                 report(earlier, place, what);
@@ -195,7 +195,7 @@ fn real_time(places: &[Place<'_>]) -> Vec<Finding> {
                 report(earlier, place, what);
             }
         } else if let Some(own) = place.pinned
-            && own <= revision
+            && Access::Write.is_stale(own, revision)
         {
             let what = format!("took effect at revision {own}, before it began");
             report(earlier, place, what);
@@ -206,20 +206,17 @@ fn real_time(places: &[Place<'_>]) -> Vec<Finding> {
 
 /// For each operation the latest place that had been answered when it began.
 fn floors<'a>(places: &'a [Place<'a>]) -> Vec<(&'a Place<'a>, Floor)> {
-    let begins = places.iter().map(|place| (place.invoked, 1, place));
-    let answers = places.iter().filter_map(|place| Some((place.answered?.0, 0, place)));
-    let mut points: Vec<(Nanos, u8, &Place<'_>)> = begins.chain(answers).collect();
-    // At equal times beginnings come first: touching operations count as concurrent.
-    points.sort_by_key(|(time, kind, place)| (*time, std::cmp::Reverse(*kind), place.id));
-    let (mut floor, mut found) = (Floor::default(), Vec::new());
-    for (_, kind, place) in points {
-        if kind == 1 {
-            found.push((place, floor));
-        } else if let Some((_, stamp)) = place.answered {
-            floor.revision = floor.revision.max((stamp.revision, place.id));
-            floor.log_index = floor.log_index.max((stamp.log_index, place.id));
-        }
-    }
+    let answers = places.iter().filter_map(|place| Some((place.answered?, place.id)));
+    let revisions: Floors<_, _> =
+        answers.clone().map(|((at, stamp), id)| (at, (stamp.revision, id))).collect();
+    let indexes: Floors<_, _> =
+        answers.map(|((at, stamp), id)| (at, (stamp.log_index, id))).collect();
+    let floor = |place: &Place<'_>| Floor {
+        revision: revisions.before(place.invoked).unwrap_or_default(),
+        log_index: indexes.before(place.invoked).unwrap_or_default(),
+    };
+    let mut found: Vec<_> = places.iter().map(|place| (place, floor(place))).collect();
+    found.sort_by_key(|(place, _)| (place.invoked, place.id));
     found
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::btree_map::Entry;
 
+use quorate_check::agreement::contradicted;
 use quorate_node::{
     Coordinator,
     coordinator::Role,
@@ -41,18 +42,11 @@ pub(super) async fn observe(coordinator: Coordinator, story: Story) {
 
 fn note_state(told: &mut Told, coordinator: &Coordinator, view: &View) {
     let (me, hash) = (coordinator.member_id(), view.state.hash());
-    match told.states.entry(view.index) {
-        Entry::Vacant(place) => {
-            place.insert((hash, me));
-        }
-        Entry::Occupied(known) if known.get().0 != hash => {
-            let (other, index) = (known.get().1, view.index);
-            told.disagreements.push(format!(
-                "after log entry {index} member {me} has the state {hash}, member {other} has {}",
-                known.get().0
-            ));
-        }
-        Entry::Occupied(_) => {}
+    let index = view.index;
+    if let Some((known, other)) = contradicted(&mut told.states, index, (hash, me), |it| it.0) {
+        told.disagreements.push(format!(
+            "after log entry {index} member {me} has the state {hash}, member {other} has {known}"
+        ));
     }
 }
 
@@ -75,8 +69,7 @@ fn note_event(told: &mut Told, coordinator: &Coordinator, event: &Arc<Event>, at
 
 fn note_leader(told: &mut Told, coordinator: &Coordinator, term: Term) {
     let me = coordinator.member_id();
-    let known = *told.leaders.entry(term).or_insert(me);
-    if known != me {
+    if let Some(known) = contradicted(&mut told.leaders, term, me, |leader| leader) {
         told.disagreements.push(format!("in term {term} both {known} and {me} lead"));
     }
 }

@@ -14,6 +14,7 @@ mod tests;
 
 use std::collections::{BTreeMap, HashMap};
 
+use quorate_check::order::Floors;
 use quorate_core::{MemberId, Revision};
 
 use super::{Check, Finding, healed_at, order::Place, trace::Pins};
@@ -89,7 +90,7 @@ pub(crate) fn check(
         prefix,
         story: &telling.story,
         attempts,
-        floors: Floors::of(attempts, others),
+        floors: floors(attempts, others),
         newest: newest(lines),
         limited_since: limited_since(lines),
     };
@@ -126,36 +127,14 @@ fn streams(lines: &[Line]) -> Vec<Stream<'_>> {
     found
 }
 
-/// How far the cluster had answered at a time.
-#[derive(Debug, Default)]
-pub(crate) struct Floors {
-    /// Sorted by time; revisions grow.
-    answers: Vec<(Nanos, Revision)>,
-}
-
-impl Floors {
-    fn of(attempts: &[Attempt<'_>], others: &[Place<'_>]) -> Self {
-        let acked = attempts.iter().filter_map(|attempt| match attempt.fate {
-            Fate::Acknowledged { at, revision } => Some((at, revision)),
-            Fate::Refused | Fate::Unknown => None,
-        });
-        let others = others.iter().filter_map(|place| place.answered);
-        let others = others.map(|(at, stamp)| (at, stamp.revision));
-        let mut answers: Vec<(Nanos, Revision)> = acked.chain(others).collect();
-        answers.sort_unstable();
-        let mut highest = Revision(0);
-        for (_, revision) in &mut answers {
-            highest = highest.max(*revision);
-            *revision = highest;
-        }
-        Self { answers }
-    }
-
-    /// The highest revision that had been answered before a time.
-    pub(crate) fn at(&self, time: Nanos) -> Revision {
-        let upto = self.answers.partition_point(|(at, _)| *at < time);
-        upto.checked_sub(1).map_or(Revision(0), |last| self.answers[last].1)
-    }
+/// The highest acknowledged revision over time.
+fn floors(attempts: &[Attempt<'_>], others: &[Place<'_>]) -> Floors<Nanos, Revision> {
+    let acked = attempts.iter().filter_map(|attempt| match attempt.fate {
+        Fate::Acknowledged { at, revision } => Some((at, revision)),
+        Fate::Refused | Fate::Unknown => None,
+    });
+    let others = others.iter().filter_map(|place| place.answered);
+    acked.chain(others.map(|(at, stamp)| (at, stamp.revision))).collect()
 }
 
 /// The highest revision that anybody ever told.

@@ -15,10 +15,14 @@
 //!
 //! Must not know how the story came about.
 
+use quorate_check::{
+    order::Floors,
+    stream::{Advance, Violation},
+};
 use quorate_core::Revision;
 
 use super::{
-    Check, Counts, Finding, Floors, Stream,
+    Check, Counts, Finding, Stream,
     story::{Attempt, Fate, Story},
 };
 use crate::history::{
@@ -38,7 +42,7 @@ pub(super) struct Rules<'a> {
     /// What was asked for.
     pub(super) attempts: &'a [Attempt<'a>],
     /// How far the cluster had answered.
-    pub(super) floors: Floors,
+    pub(super) floors: Floors<Nanos, Revision>,
     /// The highest revision that anybody ever told.
     pub(super) newest: Revision,
     /// Since when the cluster may forget history.
@@ -163,13 +167,12 @@ impl<'a> Follower<'a, '_> {
         if self.snapshot.is_some() {
             self.report(format!("changes of {revision} before the end of the snapshot"));
         }
-        if let Some(at) = self.at.filter(|at| revision <= *at) {
-            return self.report(format!("revision {revision} came after {at}"));
-        }
-        if self.at.is_none() && revision <= self.rules.floors.at(self.stream.asked_at) {
+        if self.at.is_none() && revision <= self.floor() {
             self.report(format!("revision {revision} is from before the stream was asked for"));
         }
-        self.no_gap(Revision(revision.0 - 1), &format!("revision {revision}"));
+        if let Err(at) = self.advance(Advance::Changes(revision), &format!("revision {revision}")) {
+            return self.report(format!("revision {revision} came after {at}"));
+        }
         let prefix = &self.stream.asked.prefix;
         for (at, change) in changes.iter().enumerate() {
             if !change.key.starts_with(prefix.as_str()) {
@@ -221,21 +224,31 @@ impl<'a> Follower<'a, '_> {
         if self.snapshot.is_some() {
             return;
         }
-        if self.at.is_some_and(|at| revision < at) {
-            let at = self.at.unwrap_or_default();
+        if let Err(at) = self.advance(Advance::Progress(revision), what) {
             return self.report(format!("{what} of {revision} came after {at}"));
         }
-        self.no_gap(revision, what);
-        self.at = self.at.max(Some(revision));
+        self.at = Some(revision);
     }
 
-    /// Nothing that matches is left out up to here.
-    fn no_gap(&mut self, until: Revision, what: &str) {
-        let Some(after) = self.position() else { return };
-        let prefix = self.stream.asked.prefix.as_str();
-        if let Some((revision, key)) = self.rules.story.first_between(after, until, prefix) {
-            self.report(format!("{what} came without {key} of {revision}, after {after}"));
+    /// Reports a matching change that the message skips. Fails with the stream's position if the
+    /// message is out of order.
+    fn advance(&mut self, advance: Advance, what: &str) -> Result<(), Revision> {
+        let Some(after) = self.position() else { return Ok(()) };
+        let (story, prefix) = (self.rules.story, self.stream.asked.prefix.as_str());
+        match advance.violation(after, |after, until| story.first_between(after, until, prefix)) {
+            Some(Violation::Gap((revision, key))) => {
+                self.report(format!("{what} came without {key} of {revision}, after {after}"));
+            }
+            Some(Violation::OutOfOrder) if self.at.is_some() => return Err(after),
+            // Before the first message, the position is only the latest possible start.
+            Some(Violation::OutOfOrder) | None => {}
         }
+        Ok(())
+    }
+
+    /// The highest revision that was acknowledged before the stream was requested.
+    fn floor(&self) -> Revision {
+        self.rules.floors.before(self.stream.asked_at).unwrap_or_default()
     }
 
     /// Up to where everything was told, or at least from where on everything must be.
@@ -262,7 +275,7 @@ impl<'a> Follower<'a, '_> {
         self.counts.snapshots += 1;
         let prefix = self.stream.asked.prefix.as_str();
         let asked_for = self.stream.asked.start == StreamStart::Snapshot;
-        if asked_for && revision < self.rules.floors.at(self.stream.asked_at) {
+        if asked_for && revision < self.floor() {
             self.report(format!("a snapshot of {revision}, from before it was asked for"));
         }
         if let Some(held) = records.iter().find(|held| !held.key.starts_with(prefix)) {
@@ -297,7 +310,7 @@ impl<'a> Follower<'a, '_> {
             }
             Some("FUTURE_REVISION") => {
                 self.counts.future += 1;
-                let known = self.rules.floors.at(self.stream.asked_at);
+                let known = self.floor();
                 let first = self.stream.asked.start.first().unwrap_or_default();
                 if first <= known.next() {
                     let what = format!("{first} is said to be in the future, {known} was answered");

@@ -2,20 +2,17 @@
 //! never from before one that had arrived when its call began, a write's is later than all those,
 //! and no two writes share a revision.
 
-use std::collections::BTreeMap;
-
+use quorate_check::order::{Access, Floors, duplicate_revisions};
 use quorate_node::core::Revision;
 
 use crate::simulation::story::{Asked, CallStory, End, Told};
 
 pub(super) fn check(told: &Told) -> Vec<String> {
     let mut found = real_time(&told.calls);
-    let mut writers: BTreeMap<Revision, &CallStory> = BTreeMap::new();
-    for call in &told.calls {
-        let Some(revision) = changed(call) else { continue };
-        if let Some(other) = writers.insert(revision, call)
-            && other.asked != call.asked
-        {
+    let writes = told.calls.iter().filter_map(|call| Some((changed(call)?, call)));
+    for (_, [other, call]) in duplicate_revisions(writes) {
+        // Retries of one request share its revision.
+        if other.asked != call.asked {
             found.push(format!("one revision for two writes: {other:?} and {call:?}"));
         }
     }
@@ -35,24 +32,22 @@ fn changed(call: &CallStory) -> Option<Revision> {
 }
 
 fn real_time(calls: &[CallStory]) -> Vec<String> {
-    let mut found = Vec::new();
-    // Calls are in the order of their ends; the highest revision up to each.
-    let mut highest: Vec<(&CallStory, Revision)> = Vec::new();
-    for call in calls {
-        let End::Done { revision, .. } = call.end else { continue };
-        let before = highest.partition_point(|(other, _)| other.ended < call.began);
-        if let Some((_, seen)) = before.checked_sub(1).map(|at| highest[at]) {
-            // A repeat is answered as the first time, however old that is.
-            let again = matches!(call.asked, Asked::Once { .. });
-            let late = if changed(call).is_some() { revision <= seen } else { revision < seen };
-            if late && !again {
-                found.push(format!("revision {seen} was answered before this began: {call:?}"));
-            }
-        }
-        let top = highest.last().map_or(revision, |(_, top)| revision.max(*top));
-        highest.push((call, top));
-    }
-    found
+    let answered = calls.iter().filter_map(|call| match call.end {
+        End::Done { revision, .. } => Some((call, revision)),
+        End::Refused | End::Unknown => None,
+    });
+    let floors: Floors<_, _> =
+        answered.clone().map(|(call, revision)| (call.ended, revision)).collect();
+    // A retry gets the original response, however old that is.
+    let fresh = answered.filter(|(call, _)| !matches!(call.asked, Asked::Once { .. }));
+    let stale = fresh.filter_map(|(call, revision)| {
+        let floor = floors.before(call.began)?;
+        let access = if changed(call).is_some() { Access::Write } else { Access::Read };
+        access
+            .is_stale(revision, floor)
+            .then(|| format!("revision {floor} was answered before this began: {call:?}"))
+    });
+    stale.collect()
 }
 
 #[cfg(test)]

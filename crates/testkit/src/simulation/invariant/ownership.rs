@@ -5,42 +5,65 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::core::{Epoch, Key, Kind, PartitionState, Record, SessionId};
+use quorate_check::ownership::Grants;
+use quorate_node::core::{Key, PartitionId, PartitionState, Record, SessionId};
 
-use crate::simulation::story::{Asked, At, Told};
+use crate::simulation::story::{Asked, Told};
 
-/// One grant, and when the first coordinator had applied it.
-struct Grant {
-    session: SessionId,
-    epoch: Epoch,
-    at: At,
-}
+type Partitions = BTreeMap<PartitionId, Grants<SessionId>>;
 
 pub(super) fn check(told: &Told) -> Vec<String> {
-    let mut found = Vec::new();
-    for (key, grants) in grants(told) {
-        let Some(id) = key.as_partition() else {
-            continue;
-        };
-        for (before, after) in grants.iter().zip(grants.iter().skip(1)) {
-            if after.epoch <= before.epoch {
-                found.push(format!("{id}: epoch {} after {}", after.epoch, before.epoch));
-            }
-            let released = told.releases.get(&(id.clone(), before.epoch)).copied();
-            let holder = told.holders.get(&before.session);
-            let valid_until = holder.map(|holder| holder.valid_until).unwrap_or_default();
-            let acted_until = released.map_or(valid_until, |at| at.min(valid_until));
-            if before.session != after.session && after.at < acted_until {
-                found.push(format!(
-                    "{id} was granted to session {} at {:?}, while session {} could act for it \
-                     until {acted_until:?}",
-                    after.session, after.at, before.session
-                ));
+    let (partitions, mut found) = grants(told);
+    for (id, grants) in &partitions {
+        found.extend(premature(told, id, grants));
+    }
+    found.extend(fenced(told));
+    found.extend(guarded(told, &partitions));
+    found
+}
+
+/// The grants of each partition, and the epochs among them that did not increase.
+fn grants(told: &Told) -> (Partitions, Vec<String>) {
+    let (mut partitions, mut found) = (Partitions::new(), Vec::new());
+    for (revision, applied) in &told.events {
+        for change in &applied.event.changes {
+            let Some(id) = change.key.as_partition() else { continue };
+            let owner = match change.current.as_ref().map(|record| &record.value) {
+                Some(Record::Partition(partition)) => {
+                    partition.owner.as_ref().map(|owner| owner.session).zip(partition.epoch)
+                }
+                _ => None,
+            };
+            if let Some(new) = partitions.entry(id.clone()).or_default().record(*revision, owner)
+                && let Some(highest) = new.not_above
+            {
+                found.push(format!("{id}: epoch {} after {highest}", new.epoch));
             }
         }
     }
-    found.extend(fenced(told));
-    found.extend(guarded(told));
+    (partitions, found)
+}
+
+/// Grants that were applied while the previous owner could still act.
+///
+/// Only consecutive grants are compared: a network change can give an owner a new epoch, and the
+/// owner then releases only that one.
+fn premature(told: &Told, id: &PartitionId, grants: &Grants<SessionId>) -> Vec<String> {
+    let mut found = Vec::new();
+    for (before, after) in grants.all().iter().zip(grants.all().iter().skip(1)) {
+        let released = told.releases.get(&(id.clone(), before.epoch)).copied();
+        let holder = told.holders.get(&before.owner);
+        let valid_until = holder.map(|holder| holder.valid_until).unwrap_or_default();
+        let acted_until = released.map_or(valid_until, |at| at.min(valid_until));
+        let granted_at = told.events[&after.from].at;
+        if before.owner != after.owner && granted_at < acted_until {
+            found.push(format!(
+                "{id} was granted to session {} at {granted_at:?}, while session {} could act for \
+                 it until {acted_until:?}",
+                after.owner, before.owner
+            ));
+        }
+    }
     found
 }
 
@@ -68,66 +91,41 @@ fn fenced(told: &Told) -> Vec<String> {
 }
 
 /// The writes that were accepted under a grant that was none, any more or yet.
-fn guarded(told: &Told) -> Vec<String> {
+fn guarded(told: &Told, partitions: &Partitions) -> Vec<String> {
     let mut asked = BTreeMap::new();
     for call in &told.calls {
         if let Asked::Guarded { partition, epoch, key, value } = &call.asked {
-            asked.insert((key, value), (Key::partition(partition), *epoch));
+            asked.insert((key, value), (partition, *epoch));
         }
     }
-    let mut owned: BTreeMap<&Key, Option<Epoch>> = BTreeMap::new();
     let mut found = Vec::new();
     let changes = told.events.iter().flat_map(|(revision, applied)| {
         applied.event.changes.iter().map(move |change| (revision, change))
     });
     for (revision, change) in changes {
-        match change.current.as_ref().map(|record| &record.value) {
-            Some(Record::Partition(partition)) => {
-                let epoch = partition.owner.as_ref().and(partition.epoch);
-                owned.insert(&change.key, epoch);
-            }
-            Some(Record::Entry(entry)) => {
-                let Some((partition, epoch)) = asked.get(&(&change.key, &entry.value)) else {
-                    continue;
-                };
-                let now = owned.get(partition).copied().flatten();
-                if now != Some(*epoch) {
-                    found.push(format!(
-                        "revision {revision} was accepted under epoch {epoch} of {partition:?}, \
-                         which was owned in {now:?}"
-                    ));
-                }
-            }
-            _ => _ = owned.remove(&change.key),
+        let Some(Record::Entry(entry)) = change.current.as_ref().map(|it| &it.value) else {
+            continue;
+        };
+        let Some(&(partition, epoch)) = asked.get(&(&change.key, &entry.value)) else { continue };
+        let now = partitions.get(partition).and_then(|grants| grants.writable_epoch(*revision));
+        if now != Some(epoch) {
+            found.push(format!(
+                "revision {revision} was accepted under epoch {epoch} of {:?}, which was owned in \
+                 {now:?}",
+                Key::partition(partition)
+            ));
         }
     }
     found
 }
 
-/// The grants of each partition, in their order.
-fn grants(told: &Told) -> BTreeMap<&Key, Vec<Grant>> {
-    let mut grants: BTreeMap<&Key, Vec<Grant>> = BTreeMap::new();
-    for applied in told.events.values() {
-        for change in applied.event.changes.iter().filter(|it| it.key.kind == Kind::Partition) {
-            let Some(record) = &change.current else { continue };
-            let Record::Partition(partition) = &record.value else { continue };
-            let (Some(owner), Some(epoch)) = (&partition.owner, partition.epoch) else { continue };
-            let known = grants.entry(&change.key).or_default();
-            if known.last().is_none_or(|last| last.epoch != epoch) {
-                known.push(Grant { session: owner.session, epoch, at: applied.at });
-            }
-        }
-    }
-    grants
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::samples::{done, event, granted, guarded, runs, session, told_sessions};
-    use quorate_node::core::PartitionId;
+    use quorate_node::core::Epoch;
 
     use super::*;
-    use crate::simulation::story::End;
+    use crate::simulation::story::{At, End};
 
     #[test]
     fn an_overlap_and_an_old_epoch_are_found() {

@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
+use quorate_check::stream::{Advance, Violation};
 use quorate_node::{
     core::{Change, Filter, Key, Record, Revision, Versioned},
     proto::convert::{WatchEvent, WatchedChange},
@@ -48,7 +49,7 @@ impl Reader<'_> {
     fn wrong(&mut self, event: &WatchEvent) -> Option<String> {
         match event {
             WatchEvent::Changes { revision, changes, .. } => self.changes(*revision, changes),
-            WatchEvent::Progress { revision } => self.pass(*revision, "progress"),
+            WatchEvent::Progress { revision } => self.advance(Advance::Progress(*revision)),
             WatchEvent::Resync { .. } => {
                 (self.at, self.snapshot) = (None, None);
                 None
@@ -72,11 +73,10 @@ impl Reader<'_> {
     }
 
     fn changes(&mut self, revision: Revision, changes: &[WatchedChange]) -> Option<String> {
-        let skipped = self.pass(Revision(revision.get() - 1), "a change");
+        let skipped = self.advance(Advance::Changes(revision));
         if skipped.is_some() {
             return skipped;
         }
-        self.at = Some(revision);
         let Some(applied) = self.told.events.get(&revision) else {
             return Some(format!("revision {revision} was told and never applied"));
         };
@@ -87,17 +87,25 @@ impl Reader<'_> {
         (!same).then(|| format!("revision {revision} was told as {changes:?}, not {wanted:?}"))
     }
 
-    /// Everything up to here was told, whatever comes: nothing that matches may have been left out.
-    fn pass(&mut self, to: Revision, what: &str) -> Option<String> {
-        let from = self.at.replace(to)?;
-        if to < from {
-            return Some(format!("{what} at {to} after {from}"));
-        }
-        let between = self.told.events.range((Bound::Excluded(from), Bound::Unbounded));
-        let between = between.take_while(|(revision, _)| **revision <= to);
+    /// Moves the position, and reports a message that is out of order or skips a matching change.
+    fn advance(&mut self, advance: Advance) -> Option<String> {
+        // The stream claims to have delivered everything up to `to` before this message.
+        let (what, to, position) = match advance {
+            Advance::Changes(revision) => ("a change", Revision(revision.get() - 1), revision),
+            Advance::Progress(revision) => ("progress", revision, revision),
+        };
+        let from = self.at.replace(position)?;
+        Some(match advance.violation(from, |after, until| self.first_change(after, until))? {
+            Violation::OutOfOrder => format!("{what} at {to} after {from}"),
+            Violation::Gap(missed) => format!("{what} at {to} came after {from}, without {missed}"),
+        })
+    }
+
+    /// The first revision above `after` and at most `until` that has a matching change.
+    fn first_change(&self, after: Revision, until: Revision) -> Option<Revision> {
+        let mut between = self.told.events.range((Bound::Excluded(after), Bound::Included(until)));
         let matching = |changes: &[Change]| changes.iter().any(|it| self.filter.matches(it));
-        let missed = { between }.find(|(_, applied)| matching(&applied.event.changes));
-        missed.map(|(missed, _)| format!("{what} at {to} came after {from}, without {missed}"))
+        between.find(|(_, applied)| matching(&applied.event.changes)).map(|(revision, _)| *revision)
     }
 
     /// What is wrong with a snapshot that ended at a revision.
