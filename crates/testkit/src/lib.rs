@@ -55,6 +55,8 @@ mod cluster;
 mod connection;
 mod course;
 mod disk;
+#[doc(hidden)]
+pub mod internal;
 mod network;
 mod peer;
 mod proxy;

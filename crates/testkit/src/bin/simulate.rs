@@ -15,8 +15,9 @@ use std::{
 
 use clap::{Parser, ValueEnum as _};
 use quorate_testkit::{
+    internal::{FaultKind, run_apart_with},
     repeats,
-    simulation::{FaultKind, Report, Simulation, run_apart_with},
+    simulation::{Report, Simulation},
 };
 
 /// Simulates clusters under faults in simulated time, and checks what clients saw.

@@ -18,7 +18,7 @@
 //! What it does not do: paused processes, full disks, real time. `quorate-jepsen` does.
 
 mod callers;
-mod faults;
+pub(crate) mod faults;
 mod holders;
 mod invariant;
 mod links;
@@ -30,7 +30,7 @@ mod report;
 mod story;
 mod subscribers;
 
-use std::{io, thread, time::Duration};
+use std::{io, time::Duration};
 
 use quorate_node::{
     config::Raft,
@@ -46,15 +46,17 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{Conditions, SimCluster, SimOptions, put, simulate};
+use crate::{
+    Conditions, SimCluster, SimOptions,
+    internal::{FaultKind, run_apart_with},
+    put, simulate,
+};
 use callers::{Caller, Guesses};
 use faults::Faults;
 use holders::{Holder, TTL};
 use story::Story;
 use subscribers::Subscriber;
 
-#[doc(hidden)]
-pub use faults::Kind as FaultKind;
 pub use invariant::Invariant;
 pub use report::{Report, Violation};
 
@@ -100,19 +102,7 @@ pub fn run_apart(simulation: Simulation) -> Result<Report, String> {
     run_apart_with(simulation, None)
 }
 
-/// The same, with faults of one kind only. For the `simulate` command.
-///
-/// # Errors
-/// What ended it badly.
-#[doc(hidden)]
-pub fn run_apart_with(simulation: Simulation, only: Option<FaultKind>) -> Result<Report, String> {
-    let thread = thread::Builder::new().name(format!("seed {}", simulation.seed));
-    let running = thread.spawn(move || simulate(simulation.seed, course(simulation, only)));
-    let ended = running.map_err(|error| format!("no thread: {error}"))?.join();
-    ended.map_err(|_| "it panicked".to_owned())?.map_err(|error| format!("no runtime: {error}"))
-}
-
-async fn course(simulation: Simulation, only: Option<FaultKind>) -> Report {
+pub(crate) async fn course(simulation: Simulation, only: Option<FaultKind>) -> Report {
     let mut random = StdRng::seed_from_u64(simulation.seed);
     let story = Story::begin();
     let options = options(simulation, &mut random);
