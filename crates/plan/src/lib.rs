@@ -20,6 +20,7 @@ pub mod allocate;
 mod assignment;
 pub mod cluster;
 mod compat;
+mod constrained;
 pub mod drawing;
 mod facts;
 #[doc(hidden)]
@@ -30,13 +31,13 @@ mod multilevel;
 mod registry;
 mod round_robin;
 mod scale;
-mod seating;
 mod strategy;
 mod tags;
 mod topology;
 mod view;
 
 pub use assignment::{Assignment, MalformedAssignment};
+pub use constrained::NoPlace;
 pub use facts::{COARSE_PPM, PartitionFacts, PlanFacts, imbalance_of_shares_ppm, imbalance_ppm};
 pub use load_based::LoadBased;
 pub use multilevel::{Multilevel, Tolerance};
@@ -47,7 +48,6 @@ pub use scale::{
     ObservedProcess, ScaleDecision, ScaleError, ScaleHistory, ScalePolicy, ScaleRequest, ScaleRule,
     Scaling, UpLimit, scale, scale_to,
 };
-pub use seating::NoPlace;
 pub use strategy::{
     BalanceStrategy, PartitionPlan, PartitionRequest, PlanError, Seed, StrategyFailure, partition,
 };

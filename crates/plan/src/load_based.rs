@@ -9,8 +9,8 @@
 use std::cmp::Reverse;
 
 use crate::{
+    constrained::{ConstrainedAssigner, PartialAssignment},
     loads::{Loads, targets},
-    seating::{Seating, Seats},
     strategy::{BalanceStrategy, PartitionRequest, StrategyFailure},
 };
 
@@ -45,8 +45,8 @@ impl BalanceStrategy for LoadBased {
         };
         if request.view.has_conflicts() {
             let targets = targets(request.partitions, request.shares);
-            let seating = Seating::of(request, order, largest, &targets);
-            return Ok(seating.seat(&filled)?.of_process);
+            let assigner = ConstrainedAssigner::of(request, order, largest, &targets);
+            return Ok(assigner.assign(&filled)?.of_process);
         }
         for process in order {
             let best = (0..request.partitions).max_by_key(|place| filled.rank(process, *place));
@@ -85,7 +85,7 @@ impl PartitionSums<'_> {
     }
 }
 
-impl Seats for PartitionSums<'_> {
+impl PartialAssignment for PartitionSums<'_> {
     type Rank = (bool, Reverse<i128>, Reverse<i128>, Reverse<u32>);
 
     /// Prefers the partition with the lowest resulting load. Empty partitions win if all remaining

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 
 use crate::{
-    seating::{Seating, Seats},
+    constrained::{ConstrainedAssigner, PartialAssignment},
     strategy::{BalanceStrategy, PartitionRequest, StrategyFailure},
     topology::topological_order,
 };
@@ -37,7 +37,7 @@ impl BalanceStrategy for RoundRobin {
         if request.view.has_conflicts() {
             let each = i64::from(request.view.len() / request.partitions.max(1));
             let targets = vec![each; deal.members.len()];
-            let deal = Seating::of(request, order, |_| 1, &targets).seat(&deal)?;
+            let deal = ConstrainedAssigner::of(request, order, |_| 1, &targets).assign(&deal)?;
             return Ok(deal.of_process);
         }
         let turns = (0..request.partitions).cycle();
@@ -57,7 +57,7 @@ struct Deal {
     turn: u32,
 }
 
-impl Seats for Deal {
+impl PartialAssignment for Deal {
     type Rank = (Reverse<u32>, Reverse<u32>);
 
     /// Prefers the partition with the fewest processes, then the next in turn.

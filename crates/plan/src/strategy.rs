@@ -47,9 +47,9 @@ use quorate_core::{
 use crate::{
     affinity_units::AffinityUnits,
     assignment::{Assignment, MalformedAssignment},
+    constrained::NoPlace,
     facts::PlanFacts,
     registry::UnknownStrategy,
-    seating::NoPlace,
     view::{NetworkView, ViewError},
 };
 

@@ -144,38 +144,38 @@ impl Tags {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PartitionTags {
     /// For each (partition, key): the value, and the number of processes that have it.
-    said: BTreeMap<(u32, u32), (u32, u32)>,
+    values: BTreeMap<(u32, u32), (u32, u32)>,
 }
 
 impl PartitionTags {
     /// Returns the first key that excludes a process with `tags` from a partition.
-    pub(crate) fn against(&self, tags: &[Tag], partition: u32) -> Option<u32> {
+    pub(crate) fn conflicting_key(&self, tags: &[Tag], partition: u32) -> Option<u32> {
         let differs = |tag: &&Tag| {
-            let said = self.said.get(&(partition, tag.key));
-            said.is_some_and(|(value, _)| *value != tag.value)
+            let values = self.values.get(&(partition, tag.key));
+            values.is_some_and(|(value, _)| *value != tag.value)
         };
         tags.iter().find(differs).map(|tag| tag.key)
     }
 
     pub(crate) fn fits(&self, tags: &[Tag], partition: u32) -> bool {
-        self.against(tags, partition).is_none()
+        self.conflicting_key(tags, partition).is_none()
     }
 
     /// Adds a process's tags to a partition. They must not conflict with it.
     pub(crate) fn put(&mut self, tags: &[Tag], partition: u32) {
         for tag in tags {
-            let said = self.said.entry((partition, tag.key)).or_insert((tag.value, 0));
-            said.1 += 1;
+            let values = self.values.entry((partition, tag.key)).or_insert((tag.value, 0));
+            values.1 += 1;
         }
     }
 
     /// Removes a process's tags from its partition.
     pub(crate) fn take(&mut self, tags: &[Tag], partition: u32) {
         for tag in tags {
-            if let Some((_, count)) = self.said.get_mut(&(partition, tag.key)) {
+            if let Some((_, count)) = self.values.get_mut(&(partition, tag.key)) {
                 *count -= 1;
                 if *count == 0 {
-                    self.said.remove(&(partition, tag.key));
+                    self.values.remove(&(partition, tag.key));
                 }
             }
         }

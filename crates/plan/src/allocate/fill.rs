@@ -44,7 +44,7 @@ impl<'a> Turns<'a> {
     }
 
     /// Requeues a tenant with its updated share, if it has requests left.
-    fn again(&mut self, ledger: &Ledger<'_>, account: usize) {
+    fn requeue(&mut self, ledger: &Ledger<'_>, account: usize) {
         if !self.queues[account].is_empty() {
             self.heap.push(turn(ledger, account));
         }
@@ -53,12 +53,12 @@ impl<'a> Turns<'a> {
 
 fn turn(ledger: &Ledger<'_>, account: usize) -> Turn {
     let of = &ledger.accounts[account];
-    Reverse((Reverse(of.tenant.priority), ledger.level(account, &of.used), account))
+    Reverse((Reverse(of.tenant.priority), ledger.weighted_share(account, &of.used), account))
 }
 
 /// Removes the requests that can never fit in the pool from the queues, and records them as
 /// waiting.
-pub(super) fn turn_away<'a>(
+pub(super) fn defer_unsatisfiable<'a>(
     ledger: &Ledger<'_>,
     mut queues: Queues<'a>,
     decisions: &mut Decisions,
@@ -110,7 +110,7 @@ pub(super) fn serve_guarantees<'a>(
         } else {
             decisions.grant(ledger, &queued, GrantBasis::Guarantee);
         }
-        turns.again(ledger, account);
+        turns.requeue(ledger, account);
     }
     (blocked, others)
 }
@@ -159,12 +159,12 @@ pub(super) fn serve_fairly(
                 );
                 let mut holds = Resources::default();
                 if !reserved && !limited && view.starves(queued.request) {
-                    holds = ledger.hold(&queued);
+                    holds = ledger.reserve(&queued);
                     reserved = true;
                 }
                 decisions.wait(&queued, reason, holds);
             }
         }
-        turns.again(ledger, queued.account);
+        turns.requeue(ledger, queued.account);
     }
 }

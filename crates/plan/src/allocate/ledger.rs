@@ -23,7 +23,7 @@ pub(super) struct Ledger<'a> {
     pub(super) names: Vec<&'a Name>,
     pub(super) capacity: Vec<u64>,
     pub(super) free: Vec<u64>,
-    held: Vec<u64>,
+    reserved: Vec<u64>,
     /// For each resource, the first request that holds a reservation of it.
     holder: Vec<Option<RequestId>>,
     pub(super) accounts: Vec<Account<'a>>,
@@ -63,7 +63,7 @@ impl<'a> Ledger<'a> {
             names: capacity.iter().map(|(name, _)| name).collect(),
             capacity: capacity.iter().map(|(_, amount)| amount).collect(),
             free: capacity.iter().map(|(_, amount)| amount).collect(),
-            held: vec![0; capacity.len()],
+            reserved: vec![0; capacity.len()],
             holder: vec![None; capacity.len()],
             accounts: Vec::new(),
         };
@@ -170,11 +170,11 @@ impl<'a> Ledger<'a> {
 
     /// Returns the amount of `resource` that is free and not reserved.
     pub(super) fn available(&self, resource: usize) -> u64 {
-        self.free[resource].saturating_sub(self.held[resource])
+        self.free[resource].saturating_sub(self.reserved[resource])
     }
 
     /// Returns a tenant's dominant share divided by its weight, for the usage `used`.
-    pub(super) fn level(&self, account: usize, used: &[u64]) -> Share {
+    pub(super) fn weighted_share(&self, account: usize, used: &[u64]) -> Share {
         Share::dominant(used, &self.capacity, self.accounts[account].tenant.weight)
     }
 
@@ -241,12 +241,12 @@ impl<'a> Ledger<'a> {
     }
 
     /// Reserves as much of the request's amount as is available, and returns the reserved amount.
-    pub(super) fn hold(&mut self, queued: &QueuedRequest<'_>) -> Resources {
+    pub(super) fn reserve(&mut self, queued: &QueuedRequest<'_>) -> Resources {
         let mut holds = vec![0; self.names.len()];
-        for (at, held) in holds.iter_mut().enumerate() {
-            *held = queued.amount[at].min(self.available(at));
-            self.held[at] = self.held[at].saturating_add(*held);
-            if *held > 0 && self.holder[at].is_none() {
+        for (at, reserved) in holds.iter_mut().enumerate() {
+            *reserved = queued.amount[at].min(self.available(at));
+            self.reserved[at] = self.reserved[at].saturating_add(*reserved);
+            if *reserved > 0 && self.holder[at].is_none() {
                 self.holder[at] = Some(queued.request.id);
             }
         }

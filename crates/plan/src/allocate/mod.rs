@@ -73,9 +73,9 @@ pub fn allocate(view: &PoolView<'_>) -> Result<AllocationPlan, AllocationError> 
     let (mut ledger, queues) = Ledger::open(view)?;
     let before: Vec<_> = ledger.accounts.iter().map(|account| account.used.clone()).collect();
     let mut decisions = Decisions::default();
-    let queues = fill::turn_away(&ledger, queues, &mut decisions);
+    let queues = fill::defer_unsatisfiable(&ledger, queues, &mut decisions);
     let (blocked, queues) = fill::serve_guarantees(&mut ledger, queues, &mut decisions);
-    let back = preempt::make_room(&mut ledger, blocked, view, &mut decisions);
+    let back = preempt::preempt(&mut ledger, blocked, view, &mut decisions);
     fill::serve_fairly(&mut ledger, fill::merge(queues, back), view, &mut decisions);
     Ok(decisions.finish(&ledger, &before))
 }

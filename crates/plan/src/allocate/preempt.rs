@@ -29,15 +29,15 @@ struct Candidate<'a> {
     amount: Vec<u64>,
     /// If preempted: the part of the grant above its tenant's guarantee. Only that part counts as
     /// freed for requests.
-    serves: Vec<u64>,
+    freed: Vec<u64>,
     /// Why the grant is preempted, or `None` if it is spared.
-    taken: Option<Ground>,
+    taken: Option<VictimClass>,
 }
 
 /// Why a grant may be preempted, in order of preference. All candidates are tried on one ground
 /// before the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Ground {
+enum VictimClass {
     /// The tenant is above its fair share, and still has its guarantee without the grant.
     AboveFairShare,
     /// The tenant still has its guarantee without the grant.
@@ -46,7 +46,7 @@ enum Ground {
     PartlyGuaranteed,
 }
 
-impl Ground {
+impl VictimClass {
     const ALL: [Self; 3] = [Self::AboveFairShare, Self::AboveGuarantee, Self::PartlyGuaranteed];
 }
 
@@ -65,18 +65,18 @@ struct Preemption<'a> {
     /// The total weight of the tenants with grants or requests.
     weights: u128,
     /// The capacity that revocations will free, less what is already promised to requests.
-    coming: Vec<u64>,
+    pending_free: Vec<u64>,
     victims: Vec<Victim>,
-    /// The values of `kept` and `coming` before any victim was chosen.
+    /// The values of `kept` and `pending_free` before any victim was chosen.
     before: (Vec<Vec<u64>>, Vec<u64>),
     /// The total shortfall of the requests that preemption serves.
-    lacked: Vec<u64>,
+    shortfall: Vec<u64>,
 }
 
 /// Handles requests that are within a guarantee but do not fit. Reserves free capacity for those
 /// that preemption can serve, and for starving ones. Returns those that are now beyond the
 /// guarantee because other requests of their tenant used it up.
-pub(super) fn make_room<'a>(
+pub(super) fn preempt<'a>(
     ledger: &mut Ledger<'_>,
     blocked: Vec<QueuedRequest<'a>>,
     view: &PoolView<'_>,
@@ -96,13 +96,13 @@ pub(super) fn make_room<'a>(
         }
         add(&mut promised[queued.account], &queued.amount);
         if preemption.serve(ledger, &queued) {
-            let holds = ledger.hold(&queued);
+            let holds = ledger.reserve(&queued);
             ledger.promise(&queued);
             served.push((queued, holds));
         } else if let Some(reason) = ledger.shortage(&queued) {
             let mut holds = Resources::default();
             if view.starves(queued.request) {
-                holds = ledger.hold(&queued);
+                holds = ledger.reserve(&queued);
                 ledger.promise(&queued);
             }
             decisions.wait(&queued, reason, holds);
@@ -122,7 +122,7 @@ pub(super) fn make_room<'a>(
 impl<'a> Preemption<'a> {
     fn new(ledger: &Ledger<'_>, view: &PoolView<'a>) -> Self {
         let mut kept: Vec<Vec<u64>> = ledger.accounts.iter().map(|one| one.used.clone()).collect();
-        let mut coming = vec![0; ledger.names.len()];
+        let mut pending_free = vec![0; ledger.names.len()];
         let mut active = vec![false; ledger.accounts.len()];
         let mut candidates = Vec::new();
         let account = |name| ledger.accounts.binary_search_by(|one| one.tenant.name.cmp(name)).ok();
@@ -134,11 +134,11 @@ impl<'a> Preemption<'a> {
             active[account] = true;
             let amount = ledger.dense(&grant.amount);
             if grant.grace_end_ms.is_some() {
-                add(&mut coming, &amount);
+                add(&mut pending_free, &amount);
                 subtract(&mut kept[account], &amount);
             } else {
-                let serves = vec![0; amount.len()];
-                candidates.push(Candidate { grant, account, amount, serves, taken: None });
+                let freed = vec![0; amount.len()];
+                candidates.push(Candidate { grant, account, amount, freed, taken: None });
             }
         }
         candidates.sort_by_key(|candidate| {
@@ -147,8 +147,9 @@ impl<'a> Preemption<'a> {
         });
         let weights = ledger.accounts.iter().zip(active).filter(|(_, active)| *active);
         let weights = weights.map(|(one, _)| u128::from(one.tenant.weight)).sum();
-        let (before, lacked) = ((kept.clone(), coming.clone()), vec![0; coming.len()]);
-        Self { candidates, kept, weights, coming, victims: Vec::new(), before, lacked }
+        let (before, shortfall) =
+            ((kept.clone(), pending_free.clone()), vec![0; pending_free.len()]);
+        Self { candidates, kept, weights, pending_free, victims: Vec::new(), before, shortfall }
     }
 
     /// Tries to cover a request from available capacity and revocations, choosing victims as
@@ -159,16 +160,16 @@ impl<'a> Preemption<'a> {
             .map(|at| queued.amount[at].saturating_sub(ledger.available(at)))
             .collect();
         let mut missing = lacks.clone();
-        subtract(&mut missing, &self.coming);
+        subtract(&mut missing, &self.pending_free);
         let (victims_before, kept_before) = (self.victims.len(), self.kept.clone());
         let count = self.candidates.len();
-        let tries = Ground::ALL.into_iter();
-        let tries = tries.flat_map(|ground| (0..count).map(move |at| (ground, at)));
-        for (ground, at) in tries {
+        let tries = VictimClass::ALL.into_iter();
+        let tries = tries.flat_map(|class| (0..count).map(move |at| (class, at)));
+        for (class, at) in tries {
             if missing.iter().all(|missing| *missing == 0) {
                 break;
             }
-            self.consider(ledger, queued, (ground, at), &mut missing);
+            self.consider(ledger, queued, (class, at), &mut missing);
         }
         if missing.iter().any(|missing| *missing > 0) {
             for victim in self.victims.drain(victims_before..) {
@@ -178,19 +179,19 @@ impl<'a> Preemption<'a> {
             return false;
         }
         for victim in &self.victims[victims_before..] {
-            add(&mut self.coming, &self.candidates[victim.candidate].serves);
+            add(&mut self.pending_free, &self.candidates[victim.candidate].freed);
         }
-        subtract(&mut self.coming, &lacks);
-        add(&mut self.lacked, &lacks);
+        subtract(&mut self.pending_free, &lacks);
+        add(&mut self.shortfall, &lacks);
         true
     }
 
-    /// Makes a candidate a victim if it frees a missing resource and qualifies on `ground`.
+    /// Makes a candidate a victim if it frees a missing resource and qualifies on `class`.
     fn consider(
         &mut self,
         ledger: &Ledger<'_>,
         queued: &QueuedRequest<'_>,
-        (ground, at): (Ground, usize),
+        (class, at): (VictimClass, usize),
         missing: &mut [u64],
     ) {
         let Candidate { account, amount, taken, .. } = &self.candidates[at];
@@ -201,25 +202,26 @@ impl<'a> Preemption<'a> {
         let guarantee = &ledger.accounts[account].guarantee;
         let mut left = kept.clone();
         subtract(&mut left, amount);
-        let serves = serves(kept, &left, guarantee);
+        let freed = freed(kept, &left, guarantee);
         let needed = (0..amount.len()).filter(|at| amount[*at] > 0 && missing[*at] > 0);
         let needed: Vec<usize> = needed.collect();
-        let Some(first) = needed.iter().copied().find(|at| serves[*at] > 0) else { return };
+        let Some(first) = needed.iter().copied().find(|at| freed[*at] > 0) else { return };
         let has_guarantee = || needed.iter().all(|at| left[*at] >= guarantee[*at]);
-        let holds = match ground {
-            Ground::AboveFairShare => {
-                has_guarantee() && ledger.level(account, kept) > Share::new(1, self.weights)
+        let holds = match class {
+            VictimClass::AboveFairShare => {
+                has_guarantee()
+                    && ledger.weighted_share(account, kept) > Share::new(1, self.weights)
             }
-            Ground::AboveGuarantee => has_guarantee(),
-            Ground::PartlyGuaranteed => true,
+            VictimClass::AboveGuarantee => has_guarantee(),
+            VictimClass::PartlyGuaranteed => true,
         };
         if !holds {
             return;
         }
-        subtract(missing, &serves);
+        subtract(missing, &freed);
         self.kept[account] = left;
-        self.candidates[at].taken = Some(ground);
-        self.candidates[at].serves = serves;
+        self.candidates[at].taken = Some(class);
+        self.candidates[at].freed = freed;
         let (request, tenant) = (queued.request.id, queued.request.tenant.clone());
         let resource = ledger.names[first].clone();
         let reason = RevocationReason::Preempted { request, tenant, resource };
@@ -237,8 +239,8 @@ impl<'a> Preemption<'a> {
             let before = order.len();
             for candidate in &order {
                 let candidate = &mut self.candidates[*candidate];
-                if candidate.serves.iter().zip(&surplus).all(|(serves, spare)| serves <= spare) {
-                    subtract(&mut surplus, &candidate.serves);
+                if candidate.freed.iter().zip(&surplus).all(|(freed, spare)| freed <= spare) {
+                    subtract(&mut surplus, &candidate.freed);
                     candidate.taken = None;
                 }
             }
@@ -251,19 +253,19 @@ impl<'a> Preemption<'a> {
         }
     }
 
-    /// Recomputes `serves` for each victim in order, and returns the surplus that no request needs.
+    /// Recomputes `freed` for each victim in order, and returns the surplus that no request needs.
     fn count(&mut self, ledger: &Ledger<'_>) -> Vec<u64> {
-        let (mut kept, mut coming) = self.before.clone();
+        let (mut kept, mut pending_free) = self.before.clone();
         for victim in &self.victims {
-            let Candidate { account, amount, serves: counts, .. } =
+            let Candidate { account, amount, freed: counts, .. } =
                 &mut self.candidates[victim.candidate];
             let before = kept[*account].clone();
             subtract(&mut kept[*account], amount);
-            *counts = serves(&before, &kept[*account], &ledger.accounts[*account].guarantee);
-            add(&mut coming, counts);
+            *counts = freed(&before, &kept[*account], &ledger.accounts[*account].guarantee);
+            add(&mut pending_free, counts);
         }
-        subtract(&mut coming, &self.lacked);
-        coming
+        subtract(&mut pending_free, &self.shortfall);
+        pending_free
     }
 
     fn until_ms(&self, view: &PoolView<'_>) -> u64 {
@@ -288,7 +290,7 @@ impl<'a> Preemption<'a> {
 
 /// Returns what other tenants gain when a tenant's usage drops from `kept` to `left`: only the part
 /// above its guarantee.
-fn serves(kept: &[u64], left: &[u64], guarantee: &[u64]) -> Vec<u64> {
+fn freed(kept: &[u64], left: &[u64], guarantee: &[u64]) -> Vec<u64> {
     let parts = kept.iter().zip(left).zip(guarantee);
     parts.map(|((kept, left), guarantee)| kept.saturating_sub(*left.max(guarantee))).collect()
 }

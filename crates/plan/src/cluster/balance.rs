@@ -9,16 +9,16 @@ use std::{
 
 use quorate_core::plan::MoveReason;
 
-use super::rebalance::{Draft, part};
+use super::rebalance::{Draft, mul_ppm};
 
 /// Number of least loaded workers that are tried as targets for an overloaded one.
-const TAKERS: usize = 8;
+const TARGETS_MAX: usize = 8;
 /// Number of most loaded workers that are tried as sources for an underloaded one.
-const GIVERS: usize = 8;
+const SOURCES_MAX: usize = 8;
 
 /// Number of a worker's partitions that are considered for a move. If it has more, those with the
 /// least worker-local traffic relative to their size are considered.
-const MEMBERS: usize = 256;
+const CANDIDATES_MAX: usize = 256;
 
 /// The remaining move budget: a number of moves, and a load in parts per million.
 pub(super) struct Budget {
@@ -40,7 +40,7 @@ impl Budget {
             load += step.cost.unsigned_abs();
         }
         Self {
-            moves: part(count, draft.policy.moved_ppm_max.into()).max(1).saturating_sub(moves),
+            moves: mul_ppm(count, draft.policy.moved_ppm_max.into()).max(1).saturating_sub(moves),
             load: u64::from(draft.policy.moved_load_ppm_max).saturating_sub(load),
         }
     }
@@ -69,46 +69,46 @@ fn balance_fleet(draft: &mut Draft<'_>, budget: &mut Budget) {
     if is_balanced(draft, 5) {
         return;
     }
-    let mut givers = Givers::default();
+    let mut cache = CandidateCache::default();
     while !is_balanced(draft, 4) {
-        let Some((partition, to)) = next(draft, &mut givers) else { return };
+        let Some((partition, to)) = next(draft, &mut cache) else { return };
         let size = draft.usage.size(partition, &draft.totals);
         if !budget.take(size, draft.moves.is_empty()) {
             return;
         }
         draft.shift(partition, to, MoveReason::Balance);
-        givers.left(draft, partition);
+        cache.left(draft, partition);
     }
 }
 
-/// Cached move candidates of the workers that have more than `MEMBERS` partitions.
+/// Cached move candidates of the workers that have more than `CANDIDATES_MAX` partitions.
 #[derive(Debug, Default)]
-pub(super) struct Givers(BTreeMap<u32, Giver>);
+pub(super) struct CandidateCache(BTreeMap<u32, Candidates>);
 
 /// The move candidates of one worker.
 #[derive(Debug)]
-struct Giver {
+struct Candidates {
     /// The movable partitions, with the least local traffic relative to size last.
-    loose: Vec<u32>,
+    movable: Vec<u32>,
     /// Partitions that have lost a neighbor to another worker. Bounded, so it may be incomplete.
     left_behind: BTreeSet<u32>,
 }
 
-impl Givers {
+impl CandidateCache {
     /// Returns the partitions of `worker` to consider for a move.
     fn of(&mut self, draft: &Draft<'_>, worker: u32) -> Vec<u32> {
         let members = draft.usage.members(worker);
-        if members.len() <= MEMBERS {
-            return members.iter().copied().filter(|it| draft.is_free(*it)).collect();
+        if members.len() <= CANDIDATES_MAX {
+            return members.iter().copied().filter(|it| draft.is_movable(*it)).collect();
         }
-        let giver = self.0.entry(worker).or_insert_with(|| Giver::new(draft, worker));
-        let is_there = |it: &u32| draft.usage.of(*it) == Some(worker) && draft.is_free(*it);
-        while giver.loose.last().is_some_and(|last| !is_there(last)) {
-            giver.loose.pop();
+        let candidates = self.0.entry(worker).or_insert_with(|| Candidates::new(draft, worker));
+        let is_there = |it: &u32| draft.usage.of(*it) == Some(worker) && draft.is_movable(*it);
+        while candidates.movable.last().is_some_and(|last| !is_there(last)) {
+            candidates.movable.pop();
         }
-        let loose = giver.loose.iter().rev().take(MEMBERS);
-        let behind = giver.left_behind.iter();
-        loose.chain(behind).copied().filter(is_there).collect()
+        let movable = candidates.movable.iter().rev().take(CANDIDATES_MAX);
+        let behind = candidates.left_behind.iter();
+        movable.chain(behind).copied().filter(is_there).collect()
     }
 
     /// Records that `partition` has moved, which makes its neighbors candidates.
@@ -116,32 +116,32 @@ impl Givers {
         if self.0.is_empty() {
             return;
         }
-        for (neighbor, _) in draft.usage.view.neighbors(partition).iter().take(MEMBERS) {
+        for (neighbor, _) in draft.usage.view.neighbors(partition).iter().take(CANDIDATES_MAX) {
             let home = draft.usage.of(*neighbor);
-            if let Some(giver) = home.and_then(|home| self.0.get_mut(&home)) {
-                giver.left_behind.insert(*neighbor);
-                if giver.left_behind.len() > MEMBERS {
-                    giver.left_behind.pop_first();
+            if let Some(candidates) = home.and_then(|home| self.0.get_mut(&home)) {
+                candidates.left_behind.insert(*neighbor);
+                if candidates.left_behind.len() > CANDIDATES_MAX {
+                    candidates.left_behind.pop_first();
                 }
             }
         }
     }
 }
 
-impl Giver {
+impl Candidates {
     fn new(draft: &Draft<'_>, worker: u32) -> Self {
         let usage = &draft.usage;
-        let free = usage.members(worker).iter().copied().filter(|it| draft.is_free(*it));
+        let free = usage.members(worker).iter().copied().filter(|it| draft.is_movable(*it));
         let hold = |partition: u32| {
             let there = |(other, _): &&(u32, i64)| usage.of(*other) == Some(worker);
             let neighbors = usage.view.neighbors(partition).iter().filter(there);
             let held: i128 = neighbors.map(|(_, rate)| i128::from(*rate)).sum();
             (held << 20) / i128::from(usage.size(partition, &draft.totals).max(1))
         };
-        let mut loose: Vec<(i128, u32)> = free.map(|it| (hold(it), it)).collect();
-        loose.sort_unstable_by_key(|it| Reverse(*it));
-        let loose = loose.into_iter().map(|(_, partition)| partition).collect();
-        Self { loose, left_behind: BTreeSet::new() }
+        let mut movable: Vec<(i128, u32)> = free.map(|it| (hold(it), it)).collect();
+        movable.sort_unstable_by_key(|it| Reverse(*it));
+        let movable = movable.into_iter().map(|(_, partition)| partition).collect();
+        Self { movable, left_behind: BTreeSet::new() }
     }
 }
 
@@ -152,23 +152,28 @@ pub(super) fn is_balanced(draft: &Draft<'_>, fifths: u64) -> bool {
     let below = u64::from(tolerance.below_ppm).min(1_000_000) * fifths / 5;
     let load = |worker: Option<u32>| worker.map_or(fair, |worker| draft.usage.load(worker));
     let (lowest, highest) = (load(draft.by_load().next()), load(draft.by_load().next_back()));
-    highest <= part(fair, 1_000_000 + above) && lowest >= part(fair, 1_000_000 - below)
+    highest <= mul_ppm(fair, 1_000_000 + above) && lowest >= mul_ppm(fair, 1_000_000 - below)
 }
 
 /// Returns the next move: from the most loaded worker to a lightly loaded one, or else from a
 /// heavily loaded one to the least loaded.
-fn next(draft: &Draft<'_>, givers: &mut Givers) -> Option<(u32, u32)> {
+fn next(draft: &Draft<'_>, cache: &mut CandidateCache) -> Option<(u32, u32)> {
     let most = draft.by_load().next_back()?;
     let least = draft.by_load().next()?;
-    let down = draft.by_load().take(TAKERS).map(|to| (most, to));
-    let up = draft.by_load().rev().take(GIVERS).map(|from| (from, least));
+    let down = draft.by_load().take(TARGETS_MAX).map(|to| (most, to));
+    let up = draft.by_load().rev().take(SOURCES_MAX).map(|from| (from, least));
     down.chain(up)
-        .find_map(|(from, to)| between(draft, givers, from, to).map(|partition| (partition, to)))
+        .find_map(|(from, to)| between(draft, cache, from, to).map(|partition| (partition, to)))
 }
 
 /// Returns the best partition to move from `from` to `to`: first by how far the larger load stays
 /// above the ceiling, then by the smallest increase in traffic cost.
-pub(super) fn between(draft: &Draft<'_>, givers: &mut Givers, from: u32, to: u32) -> Option<u32> {
+pub(super) fn between(
+    draft: &Draft<'_>,
+    cache: &mut CandidateCache,
+    from: u32,
+    to: u32,
+) -> Option<u32> {
     if from == to {
         return None;
     }
@@ -177,7 +182,10 @@ pub(super) fn between(draft: &Draft<'_>, givers: &mut Givers, from: u32, to: u32
     let rank = |partition: u32| {
         let (gets, keeps) = (usage.load_with(to, partition), usage.load_without(from, partition));
         let larger = gets.max(keeps);
-        if larger >= had || !usage.fits(partition, to) || usage.crowds(partition, from, to) {
+        if larger >= had
+            || !usage.fits(partition, to)
+            || usage.colocates_siblings(partition, from, to)
+        {
             return None;
         }
         let loses = usage.traffic(partition, to).saturating_sub(usage.traffic(partition, from));
@@ -188,6 +196,6 @@ pub(super) fn between(draft: &Draft<'_>, givers: &mut Givers, from: u32, to: u32
         let price = (i128::from(loses) << 20) / i128::from(brings);
         Some((over, price, Reverse(brings), partition))
     };
-    let given = givers.of(draft, from);
+    let given = cache.of(draft, from);
     given.into_iter().filter_map(rank).min().map(|(.., partition)| partition)
 }

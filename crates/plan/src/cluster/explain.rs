@@ -7,7 +7,7 @@ use quorate_core::{
 
 use super::{
     policy::{BalancePolicy, MoveScope},
-    rebalance::{part, rebalance},
+    rebalance::{mul_ppm, rebalance},
     usage::Usage,
     view::ClusterView,
 };
@@ -69,7 +69,7 @@ fn verdict(usage: &Usage<'_>, policy: &BalancePolicy, partition: u32, worker: u3
     }
     let here = usage.of(partition).map_or(0, |home| usage.traffic(partition, home));
     let load_ppm = usage.load_with(worker, partition);
-    let ceiling = part(usage.fair(), 1_000_000 + u64::from(policy.tolerance.above_ppm));
+    let ceiling = mul_ppm(usage.fair(), 1_000_000 + u64::from(policy.tolerance.above_ppm));
     Verdict::Possible {
         traffic: usage.traffic(partition, worker).saturating_sub(here),
         load_ppm,

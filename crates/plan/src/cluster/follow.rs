@@ -9,7 +9,7 @@ use quorate_core::{
 
 use super::{
     from_state::{Implied, observed, partition_spec, rate},
-    view::{ClusterView, busy, uses},
+    view::{ClusterView, effective_usage, uses},
 };
 
 impl ClusterView {
@@ -63,7 +63,7 @@ impl ClusterView {
             let back = ConnectionId { from: there.to, to: there.from, ..there.clone() };
             let rates = [rate_of(&there), rate_of(&back)].into_iter().flatten();
             let [from, to] = there.ends().map(|id| self.partition(&id));
-            from.zip(to).is_some_and(|ends| self.exchange(ends, rates))
+            from.zip(to).is_some_and(|ends| self.set_rate(ends, rates))
         })
     }
 
@@ -87,7 +87,7 @@ impl ClusterView {
             return false;
         }
         self.change(number, |view| {
-            view.home[number as usize] =
+            view.worker_of[number as usize] =
                 spec.worker.as_ref().and_then(|worker| view.worker(worker));
             view.partitions[number as usize] = spec;
             view.observe(number);
@@ -95,16 +95,16 @@ impl ClusterView {
         true
     }
 
-    /// Updates `busy` from a partition's observed load.
+    /// Updates `effective_usage` from a partition's observed load.
     fn observe(&mut self, partition: u32) {
         let (at, count) = (partition as usize, self.resources.len());
         let row = at * count..(at + 1) * count;
-        match &mut self.busy {
+        match &mut self.effective_usage {
             None if self.partitions[at].observed_ppm.is_none() => {}
-            None => self.busy = busy(&self.partitions, &self.needs),
-            Some(busy) => {
+            None => self.effective_usage = effective_usage(&self.partitions, &self.needs),
+            Some(effective_usage) => {
                 let uses = uses(&self.partitions[at], &self.needs[row.clone()]);
-                busy[row].iter_mut().zip(uses).for_each(|(known, now)| *known = now);
+                effective_usage[row].iter_mut().zip(uses).for_each(|(known, now)| *known = now);
             }
         }
     }

@@ -27,8 +27,8 @@ impl ClusterView {
         partitions.retain(|it| it.id.network == *network);
         // Hypothetical workers are of this release.
         partitions.iter_mut().for_each(|it| drop(it.requires.remove(PROTOCOL_LABEL.0)));
-        let homeless = |it| PartitionSpec { worker: None, leaving: None, rests: false, ..it };
-        let partitions = partitions.into_iter().map(homeless).collect();
+        let without_worker = |it| PartitionSpec { worker: None, leaving: None, rests: false, ..it };
+        let partitions = partitions.into_iter().map(without_worker).collect();
         let mut traffic = traffic(state);
         traffic.retain(|it| it.from.network == *network);
         Self::new(workers, partitions, &traffic)

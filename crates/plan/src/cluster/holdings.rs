@@ -14,7 +14,7 @@ pub(super) struct Holdings {
     /// Declared demand, by worker, then by resource.
     pub(super) used: Vec<u128>,
     /// Observed usage (the demand where none was observed), by worker, then by resource.
-    pub(super) busy: Vec<u128>,
+    pub(super) effective_usage: Vec<u128>,
 }
 
 impl Holdings {
@@ -25,7 +25,7 @@ impl Holdings {
             members: vec![Vec::new(); view.workers.len()],
             place: vec![0; view.partitions.len()],
             used: nothing.clone(),
-            busy: nothing,
+            effective_usage: nothing,
         }
     }
 
@@ -35,7 +35,7 @@ impl Holdings {
         members.push(partition);
         let start = worker as usize * view.resources.len();
         add(&mut self.used[start..], view.needs(partition));
-        add(&mut self.busy[start..], view.busy(partition));
+        add(&mut self.effective_usage[start..], view.effective_usage(partition));
     }
 
     /// Removes a partition from the worker that it was last added to.
@@ -47,7 +47,7 @@ impl Holdings {
         }
         let start = worker as usize * view.resources.len();
         subtract(&mut self.used[start..], view.needs(partition));
-        subtract(&mut self.busy[start..], view.busy(partition));
+        subtract(&mut self.effective_usage[start..], view.effective_usage(partition));
     }
 }
 
@@ -55,7 +55,11 @@ impl Holdings {
 impl fmt::Debug for Holdings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let members: Vec<_> = self.members.iter().map(BTreeSet::from_iter).collect();
-        f.debug_tuple("Holdings").field(&members).field(&self.used).field(&self.busy).finish()
+        f.debug_tuple("Holdings")
+            .field(&members)
+            .field(&self.used)
+            .field(&self.effective_usage)
+            .finish()
     }
 }
 

@@ -16,11 +16,11 @@ use quorate_core::{
 };
 
 use super::{
-    balance::{Givers, between},
+    balance::{CandidateCache, between},
     fleets::Fleets,
     from_state, order,
     policy::BalancePolicy,
-    rebalance::{Draft, part, rebalance},
+    rebalance::{Draft, mul_ppm, rebalance},
     view::{COUNTED, ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, WorkerSpec},
 };
 
@@ -69,7 +69,7 @@ pub fn rebalance_without(
     workers: &BTreeSet<Name>,
 ) -> Plan {
     let known = workers.iter().filter_map(|name| view.worker(name));
-    let active: Vec<u32> = known.filter(|worker| view.takes(*worker)).collect();
+    let active: Vec<u32> = known.filter(|worker| view.is_active(*worker)).collect();
     active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Joining);
     let plan = rebalance(view, policy);
     active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Active);
@@ -186,35 +186,35 @@ impl Thresholds {
     /// Equal partitions are spread exactly. Others get the policy's tolerance, because loads fluctuate.
     fn of(draft: &Draft<'_>) -> Self {
         let (view, fair, tolerance) = (draft.usage.view, draft.fair, draft.policy.tolerance);
-        if view.partition_numbers().all(|it| view.busy(it) == view.busy(0)) {
+        if view.partition_numbers().all(|it| view.effective_usage(it) == view.effective_usage(0)) {
             return Self { start: fair, stop: fair, excess: fair };
         }
         let (above, below) = (tolerance.above_ppm.into(), PPM.min(tolerance.below_ppm.into()));
         Self {
-            start: part(fair, PPM - below),
-            stop: part(fair, PPM - below / 5),
-            excess: part(fair, (PPM + below).saturating_add(above)),
+            start: mul_ppm(fair, PPM - below),
+            stop: mul_ppm(fair, PPM - below / 5),
+            excess: mul_ppm(fair, (PPM + below).saturating_add(above)),
         }
     }
 }
 
 fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> Vec<Move> {
     let mut draft = Draft::new(view, policy);
-    draft.give_homes();
+    draft.place_unowned();
     let thresholds = Thresholds::of(&draft);
     let numbers = |names: &BTreeSet<Name>| -> BTreeSet<u32> {
-        names.iter().filter_map(|name| view.worker(name)).filter(|it| view.takes(*it)).collect()
+        names.iter().filter_map(|name| view.worker(name)).filter(|it| view.is_active(*it)).collect()
     };
     let (due, expected) = (numbers(&joiners.due), numbers(&joiners.expected));
     draft.spread(|worker| due.contains(&worker) || expected.contains(&worker), None);
     let takers = due.union(&expected).filter(|it| draft.usage.load(**it) < thresholds.start);
     let takers = takers.copied().collect();
-    let mut givers = Givers::default();
-    take(&mut draft, &mut givers, takers, thresholds.stop);
+    let mut cache = CandidateCache::default();
+    take(&mut draft, &mut cache, takers, thresholds.stop);
     let unstable = numbers(&joiners.unstable);
     for &joiner in &due {
         if draft.usage.load(joiner) > thresholds.excess {
-            give_back(&mut draft, &mut givers, joiner, &unstable);
+            give_back(&mut draft, &mut cache, joiner, &unstable);
         }
     }
     let mut steps = draft.moves;
@@ -223,7 +223,7 @@ fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> Vec<Mov
 }
 
 /// The least loaded taker repeatedly takes from the most loaded worker that has something for it.
-fn take(draft: &mut Draft<'_>, givers: &mut Givers, takers: Vec<u32>, stop: u64) {
+fn take(draft: &mut Draft<'_>, cache: &mut CandidateCache, takers: Vec<u32>, stop: u64) {
     let misses_max = MISSES_MIN.max(MISSES_MAX / takers.len().max(1));
     let mut missed: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
     let mut queue: BTreeSet<_> = takers.into_iter().map(|it| (draft.usage.load(it), it)).collect();
@@ -235,13 +235,13 @@ fn take(draft: &mut Draft<'_>, givers: &mut Givers, takers: Vec<u32>, stop: u64)
                 break;
             }
             if !missed.contains(&from) {
-                found = between(draft, givers, from, to);
+                found = between(draft, cache, from, to);
                 missed.extend(found.is_none().then_some(from));
             }
         }
         if let Some(partition) = found {
             draft.shift(partition, to, MoveReason::Balance);
-            givers.left(draft, partition);
+            cache.left(draft, partition);
             queue.insert((draft.usage.load(to), to));
         }
     }
@@ -249,14 +249,19 @@ fn take(draft: &mut Draft<'_>, givers: &mut Givers, takers: Vec<u32>, stop: u64)
 
 /// Moves a joiner's excess to other workers. An excess arises when the joiner was granted the
 /// partitions of a departing worker while its share was in flight.
-fn give_back(draft: &mut Draft<'_>, givers: &mut Givers, from: u32, unstable: &BTreeSet<u32>) {
+fn give_back(
+    draft: &mut Draft<'_>,
+    cache: &mut CandidateCache,
+    from: u32,
+    unstable: &BTreeSet<u32>,
+) {
     loop {
         let takers = draft.by_load().filter(|it| !unstable.contains(it)).take(MISSES_MIN);
-        let mut moves = takers.filter_map(|to| Some((between(draft, givers, from, to)?, to)));
+        let mut moves = takers.filter_map(|to| Some((between(draft, cache, from, to)?, to)));
         let found = moves.find(|(it, _)| draft.usage.load_without(from, *it) >= draft.fair);
         drop(moves);
         let Some((partition, to)) = found else { return };
         draft.shift(partition, to, MoveReason::Balance);
-        givers.left(draft, partition);
+        cache.left(draft, partition);
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn waves(view: &ClusterView, steps: Vec<Step>) -> Vec<Vec<Move>> {
     let staying = still_there(view, &mut arrived);
     for (at, step) in steps.iter().enumerate() {
         let mut planned = to_move(view, step);
-        let fits = arrived.adds_up(step.partition, step.to);
+        let fits = arrived.add_without_removing(step.partition, step.to);
         let waits: &[usize] = if fits { &[] } else { &leaves[step.to as usize] };
         let staying: &[u32] = if fits { &[] } else { &staying[step.to as usize] };
         let least = usize::from(!staying.is_empty());
@@ -51,7 +51,7 @@ fn still_there(view: &ClusterView, arrived: &mut Usage<'_>) -> Vec<Vec<u32>> {
     for partition in view.partition_numbers() {
         let leaving = view.partitions[partition as usize].leaving.as_ref();
         if let Some(worker) = leaving.and_then(|name| view.worker(name)) {
-            arrived.adds_up(partition, worker);
+            arrived.add_without_removing(partition, worker);
             there[worker as usize].push(partition);
         }
     }

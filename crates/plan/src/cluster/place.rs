@@ -65,7 +65,7 @@ pub fn grant(
     view.bytes = bytes(state, view, &numbers, candidates);
     let policy = BalancePolicy { moves: MoveScope::Grants, ..BalancePolicy::of(state.settings()) };
     let mut draft = Draft::new(view, policy);
-    draft.give_homes();
+    draft.place_unowned();
     let grants = draft.moves.iter().filter_map(|step| {
         let worker = view.workers[step.to as usize].name.clone();
         let session = candidates.get(&worker)?.session;

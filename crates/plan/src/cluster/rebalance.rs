@@ -22,7 +22,7 @@ use quorate_core::{
 
 use super::{
     balance, basis,
-    misses::Misses,
+    no_fit::NoFitCache,
     order,
     policy::{BalancePolicy, MoveScope},
     rejected, traffic,
@@ -48,20 +48,20 @@ type ByLoad = BTreeSet<(u64, usize, u32)>;
 pub fn rebalance(view: &ClusterView, policy: &BalancePolicy) -> Plan {
     let mut draft = Draft::new(view, *policy);
     let before = draft.usage.standing();
-    draft.give_homes();
+    draft.place_unowned();
     if policy.moves != MoveScope::Grants {
-        draft.mend_labels();
-        draft.mend_groups();
-        draft.mend_overload();
-        draft.settle();
+        draft.repair_labels();
+        draft.repair_anti_affinity();
+        draft.repair_overload();
+        draft.retry_unplaced();
     }
     if policy.moves == MoveScope::Worthwhile {
         let budget = balance::Budget::of(&draft);
         draft.spread(|_| true, Some(budget));
         balance::balance(&mut draft);
         let all = if draft.moves.is_empty() { before.traffic } else { draft.usage.all_traffic() };
-        traffic::bring_together(&mut draft, all);
-        draft.settle();
+        traffic::colocate(&mut draft, all);
+        draft.retry_unplaced();
     }
     let moved = (!draft.moves.is_empty()).then(|| draft.usage.standing());
     let after = moved.unwrap_or_else(|| before.clone());
@@ -99,20 +99,20 @@ pub(super) struct Draft<'a> {
     /// The active workers.
     by_load: ByLoad,
     /// The active workers that match a set of required labels, for up to `COMBINATIONS` sets.
-    having: BTreeMap<&'a BTreeMap<String, String>, ByLoad>,
+    by_labels: BTreeMap<&'a BTreeMap<String, String>, ByLoad>,
     /// The partitions that need a worker but have fit nowhere so far.
-    pub(super) open: Vec<(u32, MoveReason)>,
-    is_open: Vec<bool>,
-    misses: Misses<'a>,
+    pub(super) unplaced: Vec<(u32, MoveReason)>,
+    is_unplaced: Vec<bool>,
+    no_fit: NoFitCache<'a>,
 }
 
 impl<'a> Draft<'a> {
     pub(super) fn new(view: &'a ClusterView, policy: BalancePolicy) -> Self {
         let usage = Usage::new(view);
-        let takers = view.worker_numbers().filter(|worker| view.takes(*worker));
+        let takers = view.worker_numbers().filter(|worker| view.is_active(*worker));
         let by_load = takers.map(|worker| by_load(&usage, worker)).collect();
         let fair = usage.fair();
-        let ceiling = part(fair, 1_000_000 + u64::from(policy.tolerance.above_ppm));
+        let ceiling = mul_ppm(fair, 1_000_000 + u64::from(policy.tolerance.above_ppm));
         Self {
             policy,
             moves: Vec::new(),
@@ -121,10 +121,10 @@ impl<'a> Draft<'a> {
             fair,
             ceiling,
             by_load,
-            having: BTreeMap::new(),
-            open: Vec::new(),
-            is_open: vec![false; view.partitions.len()],
-            misses: Misses::default(),
+            by_labels: BTreeMap::new(),
+            unplaced: Vec::new(),
+            is_unplaced: vec![false; view.partitions.len()],
+            no_fit: NoFitCache::default(),
             usage,
         }
     }
@@ -139,14 +139,14 @@ impl<'a> Draft<'a> {
         });
         let size = from.map_or(0, |_| self.usage.size(partition, &self.totals));
         let cost = i64::try_from(size).unwrap_or(i64::MAX);
-        let workers = || from.into_iter().chain([to]).filter(|it| self.usage.view.takes(*it));
+        let workers = || from.into_iter().chain([to]).filter(|it| self.usage.view.is_active(*it));
         let before: Vec<_> = workers().map(|worker| by_load(&self.usage, worker)).collect();
         self.usage.shift(partition, to);
-        if from.is_some_and(|from| self.usage.view.takes(from)) {
-            self.misses.clear();
+        if from.is_some_and(|from| self.usage.view.is_active(from)) {
+            self.no_fit.clear();
         }
         for old in before {
-            for set in self.having.values_mut().chain([&mut self.by_load]) {
+            for set in self.by_labels.values_mut().chain([&mut self.by_load]) {
                 if set.remove(&old) {
                     set.insert(by_load(&self.usage, old.2));
                 }
@@ -174,7 +174,8 @@ impl<'a> Draft<'a> {
         for workers in fleets.values() {
             self.by_load = workers.iter().map(|worker| by_load(&self.usage, *worker)).collect();
             self.fair = self.usage.fair_among(workers);
-            self.ceiling = part(self.fair, 1_000_000 + u64::from(self.policy.tolerance.above_ppm));
+            self.ceiling =
+                mul_ppm(self.fair, 1_000_000 + u64::from(self.policy.tolerance.above_ppm));
             step(self);
             all.extend(&self.by_load);
         }
@@ -184,10 +185,10 @@ impl<'a> Draft<'a> {
     /// Chooses a worker for a partition: its preferred target if it fits there, or else the best
     /// one.
     pub(super) fn choose(&mut self, partition: u32) -> Option<u32> {
-        if self.misses.has(&self.usage, partition) {
+        if self.no_fit.has(&self.usage, partition) {
             return None;
         }
-        self.look_for_labels(partition);
+        self.index_labels(partition);
         let view = self.usage.view;
         let Wish { target, avoid } = &view.partitions[partition as usize].wish;
         let number = |name: &Option<Name>| name.as_ref().and_then(|name| view.worker(name));
@@ -198,19 +199,19 @@ impl<'a> Draft<'a> {
         let place = target.filter(fits).or_else(|| self.best(partition, avoid));
         let place = place.or_else(|| avoid.filter(fits));
         if place.is_none() {
-            self.misses.add(&self.usage, partition);
+            self.no_fit.add(&self.usage, partition);
         }
         place
     }
 
     /// Indexes the workers that have a partition's required labels, if the index has space.
-    fn look_for_labels(&mut self, partition: u32) {
+    fn index_labels(&mut self, partition: u32) {
         let view = self.usage.view;
         let requires = &view.partitions[partition as usize].requires;
-        let known = requires.is_empty() || self.having.contains_key(requires);
-        if !known && self.having.len() < COMBINATIONS {
+        let known = requires.is_empty() || self.by_labels.contains_key(requires);
+        if !known && self.by_labels.len() < COMBINATIONS {
             let have = self.by_load.iter().filter(|it| view.lacks(partition, it.2).is_none());
-            self.having.insert(requires, have.copied().collect());
+            self.by_labels.insert(requires, have.copied().collect());
         }
     }
 
@@ -220,7 +221,7 @@ impl<'a> Draft<'a> {
         let home = self.usage.of(partition);
         let may = |worker: &u32| avoid != Some(*worker) && home != Some(*worker);
         let requires = &self.usage.view.partitions[partition as usize].requires;
-        let by_load = self.having.get(requires).unwrap_or(&self.by_load);
+        let by_load = self.by_labels.get(requires).unwrap_or(&self.by_load);
         let mut near = self.usage.near(partition);
         near.extend(by_load.iter().take(LEAST_LOADED).map(|(.., worker)| *worker));
         let near = near.into_iter().filter(may);
@@ -265,69 +266,69 @@ impl<'a> Draft<'a> {
     }
 
     /// Places the unowned partitions and those of draining or down workers, largest first.
-    pub(super) fn give_homes(&mut self) {
+    pub(super) fn place_unowned(&mut self) {
         let view = self.usage.view;
-        let closed = view.worker_numbers().filter(|worker| !view.takes(*worker));
+        let closed = view.worker_numbers().filter(|worker| !view.is_active(*worker));
         let unsure =
-            closed.flat_map(|worker| self.usage.members(worker)).chain(&view.sums.homeless);
-        let homeless = unsure.copied().filter_map(|it| Some((it, self.homeless(it)?)));
+            closed.flat_map(|worker| self.usage.members(worker)).chain(&view.sums.unplaced);
+        let pending = unsure.copied().filter_map(|it| Some((it, self.needs_worker(it)?)));
         let grants = self.policy.moves == MoveScope::Grants;
-        let homeless = homeless.filter(|(_, why)| !grants || *why == MoveReason::Place);
-        let sized = homeless.map(|(it, why)| (self.usage.size(it, &self.totals), it, why));
-        let mut homeless: Vec<_> = sized.collect();
-        homeless.sort_by(|a, b| (b.0, a.1).cmp(&(a.0, b.1)));
+        let pending = pending.filter(|(_, why)| !grants || *why == MoveReason::Place);
+        let sized = pending.map(|(it, why)| (self.usage.size(it, &self.totals), it, why));
+        let mut pending: Vec<_> = sized.collect();
+        pending.sort_by(|a, b| (b.0, a.1).cmp(&(a.0, b.1)));
         // Evacuated partitions go before unowned ones.
-        homeless.sort_by_key(|(_, _, why)| *why == MoveReason::Place);
-        for (_, partition, why) in homeless {
-            self.give(partition, why);
+        pending.sort_by_key(|(_, _, why)| *why == MoveReason::Place);
+        for (_, partition, why) in pending {
+            self.place(partition, why);
         }
     }
 
     /// Moves a partition to the best worker, or queues it for a retry if it fits nowhere.
-    pub(super) fn give(&mut self, partition: u32, why: MoveReason) {
+    pub(super) fn place(&mut self, partition: u32, why: MoveReason) {
         match self.choose(partition) {
             Some(to) => self.shift(partition, to, why),
             None => {
-                self.is_open[partition as usize] = true;
-                self.open.push((partition, why));
+                self.is_unplaced[partition as usize] = true;
+                self.unplaced.push((partition, why));
             }
         }
     }
 
     /// Returns whether a partition is eligible for an optional move.
-    pub(super) fn is_free(&self, partition: u32) -> bool {
+    pub(super) fn is_movable(&self, partition: u32) -> bool {
         let at = partition as usize;
-        !self.moved[at] && !self.is_open[at] && !self.usage.view.partitions[at].rests
+        !self.moved[at] && !self.is_unplaced[at] && !self.usage.view.partitions[at].rests
     }
 
     /// Returns whether a partition needs a worker but has fit nowhere so far.
-    pub(super) fn is_waiting(&self, partition: u32) -> bool {
-        self.is_open[partition as usize]
+    pub(super) fn is_unplaced(&self, partition: u32) -> bool {
+        self.is_unplaced[partition as usize]
     }
 
     /// Retries the unplaced partitions, since later moves may have freed capacity. Repeats while
     /// that makes progress.
-    fn settle(&mut self) {
+    fn retry_unplaced(&mut self) {
         let mut before = usize::MAX;
-        while self.open.len() < before {
-            before = self.open.len();
-            for (partition, why) in std::mem::take(&mut self.open) {
+        while self.unplaced.len() < before {
+            before = self.unplaced.len();
+            for (partition, why) in std::mem::take(&mut self.unplaced) {
                 // The partition may have moved off an overloaded worker since, or the other member
                 // of its group may have left.
                 let at = partition as usize;
                 let shares = !matches!(why, MoveReason::AntiAffinity { .. })
                     || self.shares(partition).is_some();
                 if !self.moved[at] && shares {
-                    self.give(partition, why);
+                    self.place(partition, why);
                 } else {
-                    self.is_open[at] = false;
+                    self.is_unplaced[at] = false;
                 }
             }
         }
     }
 
     /// Returns why a partition needs a new worker, or `None` if it can stay.
-    fn homeless(&self, partition: u32) -> Option<MoveReason> {
+    fn needs_worker(&self, partition: u32) -> Option<MoveReason> {
         let view = self.usage.view;
         match self.usage.of(partition) {
             Some(worker) => match view.workers[worker as usize].state {
@@ -349,7 +350,7 @@ fn by_load(usage: &Usage<'_>, worker: u32) -> (u64, usize, u32) {
 }
 
 /// Returns `ppm` parts per million of `load`.
-pub(super) fn part(load: u64, ppm: u64) -> u64 {
+pub(super) fn mul_ppm(load: u64, ppm: u64) -> u64 {
     let product = u128::from(load) * u128::from(ppm) / 1_000_000;
     u64::try_from(product).unwrap_or(u64::MAX)
 }

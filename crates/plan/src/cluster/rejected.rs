@@ -9,14 +9,14 @@ use super::{rebalance::Draft, rules::Rule};
 /// Returns the unplaced partitions, sorted by id.
 pub(super) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
     let view = draft.usage.view;
-    let mut open: Vec<u32> = draft.open.iter().map(|(partition, _)| *partition).collect();
-    open.sort_unstable();
+    let mut unplaced: Vec<u32> = draft.unplaced.iter().map(|(partition, _)| *partition).collect();
+    unplaced.sort_unstable();
     // Partitions that are equal in everything that the rules check have the same obstacle.
     let mut known = BTreeMap::new();
-    let rejected = open.into_iter().map(|it| {
+    let rejected = unplaced.into_iter().map(|it| {
         let requires = &view.partitions[it as usize].requires;
         let alike = (requires, view.groups.of(it), view.needs(it), draft.usage.of(it));
-        let blocked = known.entry(alike).or_insert_with(|| why_nowhere(draft, it));
+        let blocked = known.entry(alike).or_insert_with(|| dominant_obstacle(draft, it));
         RejectedPartition {
             partition: view.partitions[it as usize].id.clone(),
             blocked: blocked.clone(),
@@ -26,7 +26,7 @@ pub(super) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
 }
 
 /// Returns the rule that blocks a partition on the most workers, with its smallest violation.
-fn why_nowhere(draft: &Draft<'_>, partition: u32) -> Obstacle {
+fn dominant_obstacle(draft: &Draft<'_>, partition: u32) -> Obstacle {
     let mut rules: Vec<(Rule<'_>, u32)> = Vec::new();
     let takers = draft.by_load().filter(|worker| draft.usage.of(partition) != Some(*worker));
     for blocked in takers.filter_map(|worker| draft.usage.rule(partition, worker)) {
@@ -39,5 +39,5 @@ fn why_nowhere(draft: &Draft<'_>, partition: u32) -> Obstacle {
         }
     }
     let most = rules.into_iter().max_by(|a, b| (a.1, b.0).cmp(&(b.1, a.0)));
-    most.map_or(Obstacle::NoWorker, |(rule, _)| draft.usage.named(rule))
+    most.map_or(Obstacle::NoWorker, |(rule, _)| draft.usage.to_obstacle(rule))
 }

@@ -31,7 +31,7 @@ impl Rule<'_> {
 impl<'a> Usage<'a> {
     /// Returns the first rule that blocks a partition from a worker that it is not on.
     pub(super) fn rule(&self, partition: u32, worker: u32) -> Option<Rule<'a>> {
-        if let Some(rule) = self.rule_beside_amounts(partition, worker) {
+        if let Some(rule) = self.rule_ignoring_capacity(partition, worker) {
             return Some(rule);
         }
         let view = self.view;
@@ -46,9 +46,9 @@ impl<'a> Usage<'a> {
     }
 
     /// Like `rule`, but ignores resource capacities.
-    pub(super) fn rule_beside_amounts(&self, partition: u32, worker: u32) -> Option<Rule<'a>> {
+    pub(super) fn rule_ignoring_capacity(&self, partition: u32, worker: u32) -> Option<Rule<'a>> {
         let view = self.view;
-        if !view.takes(worker) {
+        if !view.is_active(worker) {
             return Some(Rule::NotActive);
         }
         if let Some((name, value)) = view.lacks(partition, worker) {
@@ -71,11 +71,11 @@ impl<'a> Usage<'a> {
 
     /// Like `rule`, but returns an `Obstacle` with names.
     pub(super) fn blocked(&self, partition: u32, worker: u32) -> Option<Obstacle> {
-        self.rule(partition, worker).map(|rule| self.named(rule))
+        self.rule(partition, worker).map(|rule| self.to_obstacle(rule))
     }
 
     /// Resolves a rule's indexes to names.
-    pub(super) fn named(&self, rule: Rule<'_>) -> Obstacle {
+    pub(super) fn to_obstacle(&self, rule: Rule<'_>) -> Obstacle {
         match rule {
             Rule::NotActive => Obstacle::NotActive,
             Rule::Label(name, value) => Obstacle::Label { label: format!("{name}={value}") },

@@ -15,7 +15,7 @@ impl Draft<'_> {
         for partition in self.usage.view.groups.members().into_iter().rev() {
             let usage = &self.usage;
             let here = usage.of(partition).map_or(0, |home| usage.siblings(partition, home));
-            if here == 0 || !self.is_free(partition) {
+            if here == 0 || !self.is_movable(partition) {
                 continue;
             }
             let takers = self.by_load().filter(|to| takers(*to) && usage.fits(partition, *to));

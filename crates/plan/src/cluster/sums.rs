@@ -13,19 +13,19 @@ use super::{
 
 /// A partition with more neighbors than this is a hub: its traffic cost is maintained incrementally
 /// instead of recomputed.
-pub(super) const FEW: usize = 32;
+pub(super) const HUB_DEGREE: usize = 32;
 
 /// Sums over all partitions, at their current workers.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sums {
     pub(super) holdings: Holdings,
     /// The total usage of all partitions, with or without a worker, by resource.
-    pub(super) busy: Vec<u128>,
+    pub(super) effective_usage: Vec<u128>,
     /// The partitions without a known worker.
-    pub(super) homeless: BTreeSet<u32>,
+    pub(super) unplaced: BTreeSet<u32>,
     /// The partitions whose worker lacks a label that they require.
     pub(super) mislabelled: BTreeSet<u32>,
-    /// The partitions with more than [`FEW`] neighbors.
+    /// The partitions with more than [`HUB_DEGREE`] neighbors.
     pub(super) hubs: Vec<u32>,
     /// The number of connected pairs of partitions.
     pub(super) edges: u128,
@@ -41,8 +41,11 @@ impl Sums {
     pub(super) fn of(view: &ClusterView) -> Self {
         let mut sums = Self {
             holdings: Holdings::empty(view),
-            busy: vec![0; view.resources.len()],
-            hubs: view.partition_numbers().filter(|it| view.neighbors(*it).len() > FEW).collect(),
+            effective_usage: vec![0; view.resources.len()],
+            hubs: view
+                .partition_numbers()
+                .filter(|it| view.neighbors(*it).len() > HUB_DEGREE)
+                .collect(),
             costs: vec![0; view.partitions.len()],
             ..Self::default()
         };
@@ -55,9 +58,9 @@ impl Sums {
     }
 
     fn add(&mut self, view: &ClusterView, partition: u32) {
-        add(&mut self.busy, view.busy(partition));
-        let Some(worker) = view.home[partition as usize] else {
-            self.homeless.insert(partition);
+        add(&mut self.effective_usage, view.effective_usage(partition));
+        let Some(worker) = view.worker_of[partition as usize] else {
+            self.unplaced.insert(partition);
             return;
         };
         self.holdings.add(view, partition, worker);
@@ -67,10 +70,10 @@ impl Sums {
     }
 
     fn remove(&mut self, view: &ClusterView, partition: u32) {
-        subtract(&mut self.busy, view.busy(partition));
-        self.homeless.remove(&partition);
+        subtract(&mut self.effective_usage, view.effective_usage(partition));
+        self.unplaced.remove(&partition);
         self.mislabelled.remove(&partition);
-        if let Some(worker) = view.home[partition as usize] {
+        if let Some(worker) = view.worker_of[partition as usize] {
             self.holdings.remove(view, partition, worker);
         }
     }
@@ -98,7 +101,7 @@ impl Sums {
 
 /// Returns the distance between the workers of two partitions, or 0 if either has none.
 fn distance(view: &ClusterView, one: u32, other: u32) -> u128 {
-    let homes = view.home[one as usize].zip(view.home[other as usize]);
+    let homes = view.worker_of[one as usize].zip(view.worker_of[other as usize]);
     homes.map_or(0, |(one, other)| view.distance(one, other).into())
 }
 
@@ -163,8 +166,8 @@ mod tests {
         ) {
             let mut view = ring();
             for (moved, home, rate) in steps {
-                view.change(moved, |view| view.home[moved as usize] = home);
-                prop_assert!(view.exchange((moved, (moved + 1) % 6), [rate].into_iter()));
+                view.change(moved, |view| view.worker_of[moved as usize] = home);
+                prop_assert!(view.set_rate((moved, (moved + 1) % 6), [rate].into_iter()));
                 prop_assert_eq!(format!("{:?}", view.sums), format!("{:?}", Sums::of(&view)));
                 let usage = Usage::new(&view);
                 let cost = |it| usage.of(it).map_or(0, |home| usage.traffic(it, home).unsigned_abs());

@@ -22,8 +22,8 @@ use quorate_core::plan::MoveReason;
 
 use super::{
     balance::{Budget, is_balanced},
-    rebalance::{Draft, part},
-    sums::FEW,
+    rebalance::{Draft, mul_ppm},
+    sums::HUB_DEGREE,
 };
 
 /// The values of lambda to try, in units of 1/4.
@@ -31,10 +31,10 @@ const LAMBDAS: [i64; 4] = [1, 4, 16, 64];
 /// A hub is re-evaluated once `1 / MOVED_PART` of its neighbors have moved.
 const MOVED_PART: usize = 16;
 /// Bounds the rounds in which stale hubs are re-evaluated after the heap has run empty.
-const LAST_LOOKS: u32 = 4;
+const FINAL_ROUNDS: u32 = 4;
 
 /// Makes the profitable moves for locality. `all` is the current total traffic cost.
-pub(super) fn bring_together(draft: &mut Draft<'_>, all: u64) {
+pub(super) fn colocate(draft: &mut Draft<'_>, all: u64) {
     if all == 0 {
         return;
     }
@@ -76,7 +76,7 @@ struct Search {
     heap: BinaryHeap<(i64, Reverse<u32>, u32)>,
     /// Hubs that need re-evaluation, and how many of their neighbors have moved.
     stale: BTreeMap<u32, usize>,
-    last_looks: u32,
+    final_rounds: u32,
 }
 
 impl Search {
@@ -86,29 +86,29 @@ impl Search {
             prices,
             heap: BinaryHeap::new(),
             stale: BTreeMap::new(),
-            last_looks: LAST_LOOKS,
+            final_rounds: FINAL_ROUNDS,
         };
         // A move gains at most the partition's traffic cost. The cached costs are valid until the
         // first move.
         let gain_min = u128::from(search.prices.gain_min.unsigned_abs());
         for (partition, cost) in (0..).zip(&draft.usage.view.sums.costs) {
             if *cost >= gain_min || !draft.moves.is_empty() {
-                search.look(draft, partition);
+                search.evaluate(draft, partition);
             }
         }
         search
     }
 
     /// Evaluates a partition's possible targets, and queues its best move.
-    fn look(&mut self, draft: &Draft<'_>, partition: u32) {
-        if let Some((worth, to)) = self.prices.best(draft, partition) {
-            self.heap.push((worth, Reverse(partition), to));
+    fn evaluate(&mut self, draft: &Draft<'_>, partition: u32) {
+        if let Some((profit, to)) = self.prices.best(draft, partition) {
+            self.heap.push((profit, Reverse(partition), to));
         }
     }
 
     fn neighbor_moved(&mut self, draft: &Draft<'_>, partition: u32) {
         let neighbors = draft.usage.view.neighbors(partition).len();
-        if neighbors > FEW {
+        if neighbors > HUB_DEGREE {
             let moved = self.stale.entry(partition).or_default();
             *moved += 1;
             if *moved * MOVED_PART < neighbors {
@@ -116,35 +116,35 @@ impl Search {
             }
             self.stale.remove(&partition);
         }
-        self.look(draft, partition);
+        self.evaluate(draft, partition);
     }
 
     /// Returns the most profitable remaining move, as (partition, target).
     fn next(&mut self, draft: &Draft<'_>) -> Option<(u32, u32)> {
         loop {
-            while let Some((worth, Reverse(partition), to)) = self.heap.pop() {
-                match self.again(draft, partition, to) {
-                    Some((now, to)) if now >= worth => return Some((partition, to)),
+            while let Some((profit, Reverse(partition), to)) = self.heap.pop() {
+                match self.reevaluate(draft, partition, to) {
+                    Some((now, to)) if now >= profit => return Some((partition, to)),
                     Some((now, to)) => self.heap.push((now, Reverse(partition), to)),
                     None => {}
                 }
             }
-            self.last_looks = self.last_looks.checked_sub(1)?;
+            self.final_rounds = self.final_rounds.checked_sub(1)?;
             let stale = std::mem::take(&mut self.stale);
-            stale.into_keys().for_each(|it| self.look(draft, it));
+            stale.into_keys().for_each(|it| self.evaluate(draft, it));
         }
     }
 
     /// Re-evaluates a queued move. For a hub, only the target `to` is evaluated.
-    fn again(&mut self, draft: &Draft<'_>, partition: u32, to: u32) -> Option<(i64, u32)> {
-        if draft.usage.view.neighbors(partition).len() <= FEW {
+    fn reevaluate(&mut self, draft: &Draft<'_>, partition: u32, to: u32) -> Option<(i64, u32)> {
+        if draft.usage.view.neighbors(partition).len() <= HUB_DEGREE {
             return self.prices.best(draft, partition);
         }
         let known = self.prices.one(draft, partition, to);
         if known.is_none() {
             self.stale.entry(partition).or_default();
         }
-        known.map(|worth| (worth, to))
+        known.map(|profit| (profit, to))
     }
 }
 
@@ -167,9 +167,9 @@ impl Prices {
             lambda,
             mean_rate: i64::try_from(view.sums.rates / view.sums.edges.max(1)).unwrap_or(i64::MAX),
             mean_size: (1_000_000 / view.partitions.len().max(1) as u64).max(1),
-            gain_min: i64::try_from(part(all, draft.policy.gain_ppm_min.into()).max(1))
+            gain_min: i64::try_from(mul_ppm(all, draft.policy.gain_ppm_min.into()).max(1))
                 .unwrap_or(i64::MAX),
-            floor: part(draft.fair, 1_000_000 - below),
+            floor: mul_ppm(draft.fair, 1_000_000 - below),
             balanced: is_balanced(draft, 5),
         }
     }
@@ -185,28 +185,28 @@ impl Prices {
             if gain >= self.gain_min
                 && found.0 > 0
                 && best.is_none_or(|best| found > best)
-                && self.may(draft, partition, from, to)
+                && self.is_allowed(draft, partition, from, to)
             {
                 best = Some(found);
             }
         }
-        best.map(|(worth, Reverse(to))| (worth, to))
+        best.map(|(profit, Reverse(to))| (profit, to))
     }
 
     /// Returns the profit of moving a partition to `to`, if that is allowed and profitable.
     fn one(&self, draft: &Draft<'_>, partition: u32, to: u32) -> Option<i64> {
         let (from, now, price) = self.of(draft, partition)?;
         let gain = now.saturating_sub(draft.usage.traffic(partition, to));
-        let worth = gain.saturating_sub(price);
-        let is_worth = from != to && gain >= self.gain_min && worth > 0;
-        (is_worth && self.may(draft, partition, from, to)).then_some(worth)
+        let profit = gain.saturating_sub(price);
+        let is_profitable = from != to && gain >= self.gain_min && profit > 0;
+        (is_profitable && self.is_allowed(draft, partition, from, to)).then_some(profit)
     }
 
     /// Returns a movable partition's worker, its traffic cost there, and the price of moving it.
     fn of(&self, draft: &Draft<'_>, partition: u32) -> Option<(u32, i64, i64)> {
         let from = draft.usage.of(partition)?;
         let now = draft.usage.traffic(partition, from);
-        if now < self.gain_min || !draft.is_free(partition) {
+        if now < self.gain_min || !draft.is_movable(partition) {
             return None;
         }
         let size = draft.usage.size(partition, &draft.totals);
@@ -215,10 +215,10 @@ impl Prices {
         Some((from, now, i64::try_from(price).unwrap_or(i64::MAX)))
     }
 
-    fn may(&self, draft: &Draft<'_>, partition: u32, from: u32, to: u32) -> bool {
+    fn is_allowed(&self, draft: &Draft<'_>, partition: u32, from: u32, to: u32) -> bool {
         self.allows(draft, partition, from, to)
             && draft.usage.fits(partition, to)
-            && !draft.usage.crowds(partition, from, to)
+            && !draft.usage.colocates_siblings(partition, from, to)
     }
 
     /// Returns whether the resulting loads allow a move.

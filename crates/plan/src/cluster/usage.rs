@@ -15,8 +15,8 @@ use quorate_core::plan::{Standing, WorkerStanding};
 use super::{
     groups::GroupPlaces,
     holdings::Holdings,
-    nearness::Pull,
-    sums::FEW,
+    sums::HUB_DEGREE,
+    topology::TrafficByNode,
     view::{ClusterView, UNLIMITED},
 };
 use crate::facts::imbalance_ppm;
@@ -33,7 +33,7 @@ pub(super) struct Usage<'a> {
     weight: Vec<u128>,
     spread: GroupPlaces,
     /// The aggregated traffic of each hub.
-    pulls: BTreeMap<u32, Pull>,
+    hub_traffic: BTreeMap<u32, TrafficByNode>,
     /// The record bytes of the partitions that were moved to each worker. Empty if the view has no
     /// byte limits.
     bytes: Vec<u64>,
@@ -44,17 +44,17 @@ const PPM: u128 = 1_000_000;
 impl<'a> Usage<'a> {
     /// Starts with every partition on its current worker.
     pub(super) fn new(view: &'a ClusterView) -> Self {
-        let pull = |hub: u32| {
-            let mut pull = Pull::default();
+        let by_node = |hub: u32| {
+            let mut by_node = TrafficByNode::default();
             for (neighbor, rate) in view.neighbors(hub) {
-                if let Some(worker) = view.home[*neighbor as usize] {
-                    pull.add(&view.nearness, worker, *rate);
+                if let Some(worker) = view.worker_of[*neighbor as usize] {
+                    by_node.add(&view.topology, worker, *rate);
                 }
             }
-            (hub, pull)
+            (hub, by_node)
         };
         Self {
-            pulls: view.sums.hubs.iter().copied().map(pull).collect(),
+            hub_traffic: view.sums.hubs.iter().copied().map(by_node).collect(),
             ..Self::without_traffic(view)
         }
     }
@@ -63,17 +63,17 @@ impl<'a> Usage<'a> {
     pub(super) fn without_traffic(view: &'a ClusterView) -> Self {
         let mut spread = GroupPlaces::default();
         for partition in view.groups.members() {
-            if let Some(worker) = view.home[partition as usize] {
+            if let Some(worker) = view.worker_of[partition as usize] {
                 spread.put(&view.groups, partition, worker);
             }
         }
         Self {
             view,
-            of: view.home.clone(),
+            of: view.worker_of.clone(),
             holdings: view.sums.holdings.clone(),
             weight: weights(view),
             spread,
-            pulls: BTreeMap::new(),
+            hub_traffic: BTreeMap::new(),
             bytes: view.bytes.as_ref().map_or_else(Vec::new, |_| vec![0; view.workers.len()]),
         }
     }
@@ -94,7 +94,7 @@ impl<'a> Usage<'a> {
             let view = self.view;
             self.holdings.remove(view, partition, from);
             self.spread.take(&view.groups, partition, from);
-            self.pulled(partition, |pull, rate| pull.remove(&view.nearness, from, rate));
+            self.update_hubs(partition, |by_node, rate| by_node.remove(&view.topology, from, rate));
         }
         self.put(partition, to);
         if !self.bytes.is_empty() {
@@ -108,17 +108,17 @@ impl<'a> Usage<'a> {
         let view = self.view;
         self.holdings.add(view, partition, to);
         self.spread.put(&view.groups, partition, to);
-        self.pulled(partition, |pull, rate| pull.add(&view.nearness, to, rate));
+        self.update_hubs(partition, |by_node, rate| by_node.add(&view.topology, to, rate));
     }
 
-    /// Applies `tell` to the aggregated traffic of each hub among a partition's neighbors.
-    fn pulled(&mut self, partition: u32, tell: impl Fn(&mut Pull, i64)) {
-        if self.pulls.is_empty() {
+    /// Applies `update` to the aggregated traffic of each hub among a partition's neighbors.
+    fn update_hubs(&mut self, partition: u32, update: impl Fn(&mut TrafficByNode, i64)) {
+        if self.hub_traffic.is_empty() {
             return;
         }
         for (neighbor, rate) in self.view.neighbors(partition) {
-            if let Some(pull) = self.pulls.get_mut(neighbor) {
-                tell(pull, *rate);
+            if let Some(by_node) = self.hub_traffic.get_mut(neighbor) {
+                update(by_node, *rate);
             }
         }
     }
@@ -135,7 +135,7 @@ impl<'a> Usage<'a> {
     }
 
     /// Returns whether a move would co-locate a shard with more of its siblings.
-    pub(super) fn crowds(&self, partition: u32, from: u32, to: u32) -> bool {
+    pub(super) fn colocates_siblings(&self, partition: u32, from: u32, to: u32) -> bool {
         self.siblings(partition, to) > self.siblings(partition, from)
     }
 
@@ -160,7 +160,7 @@ impl<'a> Usage<'a> {
 
     /// Adds a partition to a worker without removing it from its current one. Returns whether it
     /// fit.
-    pub(super) fn adds_up(&mut self, partition: u32, to: u32) -> bool {
+    pub(super) fn add_without_removing(&mut self, partition: u32, to: u32) -> bool {
         let fits = self.fits(partition, to);
         self.put(partition, to);
         fits
@@ -183,27 +183,35 @@ impl<'a> Usage<'a> {
     }
 
     /// Returns the usage of a worker's partitions, by resource.
-    fn busy(&self, worker: u32) -> &[u128] {
+    fn effective_usage(&self, worker: u32) -> &[u128] {
         let count = self.view.resources.len();
-        &self.holdings.busy[worker as usize * count..(worker as usize + 1) * count]
+        &self.holdings.effective_usage[worker as usize * count..(worker as usize + 1) * count]
     }
 
     /// Returns a worker's load, in parts per million.
     pub(super) fn load(&self, worker: u32) -> u64 {
-        share(self.busy(worker).iter().copied().zip(self.weight(worker)))
+        share(self.effective_usage(worker).iter().copied().zip(self.weight(worker)))
     }
 
     /// Returns the load that a worker would have with `partition` added.
     pub(super) fn load_with(&self, worker: u32, partition: u32) -> u64 {
-        let uses = self.view.busy(partition).iter().map(|it| u128::from(*it));
-        let sums = self.busy(worker).iter().zip(uses).map(|(busy, uses)| busy + uses);
+        let uses = self.view.effective_usage(partition).iter().map(|it| u128::from(*it));
+        let sums = self
+            .effective_usage(worker)
+            .iter()
+            .zip(uses)
+            .map(|(effective_usage, uses)| effective_usage + uses);
         share(sums.zip(self.weight(worker)))
     }
 
     /// Returns the load that a worker would have without `partition`, which must be on it.
     pub(super) fn load_without(&self, worker: u32, partition: u32) -> u64 {
-        let uses = self.view.busy(partition).iter().map(|it| u128::from(*it));
-        let rests = self.busy(worker).iter().zip(uses).map(|(busy, uses)| busy - uses);
+        let uses = self.view.effective_usage(partition).iter().map(|it| u128::from(*it));
+        let rests = self
+            .effective_usage(worker)
+            .iter()
+            .zip(uses)
+            .map(|(effective_usage, uses)| effective_usage - uses);
         share(rests.zip(self.weight(worker)))
     }
 
@@ -212,9 +220,9 @@ impl<'a> Usage<'a> {
     pub(super) fn fair(&self) -> u64 {
         let count = self.view.resources.len();
         let shares = (0..count).map(|resource| {
-            let takers = self.view.worker_numbers().filter(|worker| self.view.takes(*worker));
+            let takers = self.view.worker_numbers().filter(|worker| self.view.is_active(*worker));
             let gives = takers.map(|worker| self.weight(worker)[resource]);
-            (self.view.sums.busy[resource], gives.fold(0, u128::saturating_add).max(1))
+            (self.view.sums.effective_usage[resource], gives.fold(0, u128::saturating_add).max(1))
         });
         let shares: Vec<(u128, u128)> = shares.collect();
         share(shares.iter().map(|(need, gives)| (*need, gives)))
@@ -226,7 +234,7 @@ impl<'a> Usage<'a> {
             workers.iter().map(|worker| of(*worker)).fold(0, u128::saturating_add)
         };
         let shares = (0..self.view.resources.len())
-            .map(|at| (sum(&|it| self.busy(it)[at]), sum(&|it| self.weight(it)[at])));
+            .map(|at| (sum(&|it| self.effective_usage(it)[at]), sum(&|it| self.weight(it)[at])));
         let shares: Vec<(u128, u128)> = shares.collect();
         share(shares.iter().map(|(need, gives)| (*need, gives)))
     }
@@ -234,8 +242,8 @@ impl<'a> Usage<'a> {
     /// Returns a partition's traffic cost on `worker`: the sum of rate times distance over its
     /// neighbors. Unplaced neighbors are ignored.
     pub(super) fn traffic(&self, partition: u32, worker: u32) -> i64 {
-        if let Some(pull) = self.pull(partition) {
-            return pull.cost(&self.view.nearness, worker);
+        if let Some(by_node) = self.traffic_by_node(partition) {
+            return by_node.cost(&self.view.topology, worker);
         }
         let mut sum = 0_i64;
         for (neighbor, rate) in self.view.neighbors(partition) {
@@ -247,15 +255,15 @@ impl<'a> Usage<'a> {
         sum
     }
 
-    fn pull(&self, partition: u32) -> Option<&Pull> {
-        let many = self.view.neighbors(partition).len() > FEW;
-        many.then(|| self.pulls.get(&partition)).flatten()
+    fn traffic_by_node(&self, partition: u32) -> Option<&TrafficByNode> {
+        let many = self.view.neighbors(partition).len() > HUB_DEGREE;
+        many.then(|| self.hub_traffic.get(&partition)).flatten()
     }
 
     /// Returns the workers that host a neighbor of `partition`.
     pub(super) fn near(&self, partition: u32) -> BTreeSet<u32> {
-        if let Some(pull) = self.pull(partition) {
-            return pull.workers(&self.view.nearness).collect();
+        if let Some(by_node) = self.traffic_by_node(partition) {
+            return by_node.workers(&self.view.topology).collect();
         }
         let neighbors = self.view.neighbors(partition).iter();
         neighbors.filter_map(|(neighbor, _)| self.of(*neighbor)).collect()
@@ -263,7 +271,7 @@ impl<'a> Usage<'a> {
 
     /// Returns the total traffic cost, counting each pair once.
     pub(super) fn all_traffic(&self) -> u64 {
-        if self.of == self.view.home {
+        if self.of == self.view.worker_of {
             return u64::try_from(self.view.sums.traffic).unwrap_or(u64::MAX);
         }
         let placed = self.view.partition_numbers().filter_map(|it| Some((it, self.of(it)?)));
@@ -274,17 +282,17 @@ impl<'a> Usage<'a> {
 
     /// Returns a partition's dominant share of the total usage, in parts per million.
     pub(super) fn size(&self, partition: u32, totals: &[u128]) -> u64 {
-        let uses = self.view.busy(partition).iter().map(|it| u128::from(*it));
+        let uses = self.view.effective_usage(partition).iter().map(|it| u128::from(*it));
         share(uses.zip(totals))
     }
 
     /// Returns the total usage of all partitions by resource, each at least 1.
     pub(super) fn totals(&self) -> Vec<u128> {
-        self.view.sums.busy.iter().map(|total| (*total).max(1)).collect()
+        self.view.sums.effective_usage.iter().map(|total| (*total).max(1)).collect()
     }
 
     pub(super) fn standing(&self) -> Standing {
-        let takers = self.view.worker_numbers().filter(|worker| self.view.takes(*worker));
+        let takers = self.view.worker_numbers().filter(|worker| self.view.is_active(*worker));
         let workers: Vec<WorkerStanding> = takers
             .map(|worker| WorkerStanding {
                 worker: self.view.workers[worker as usize].name.clone(),
@@ -306,7 +314,7 @@ fn share<'b>(of: impl Iterator<Item = (u128, &'b u128)>) -> u64 {
 
 fn weights(view: &ClusterView) -> Vec<u128> {
     let count = view.resources.len();
-    let takers: Vec<u32> = view.worker_numbers().filter(|worker| view.takes(*worker)).collect();
+    let takers: Vec<u32> = view.worker_numbers().filter(|worker| view.is_active(*worker)).collect();
     let limits = |resource: usize| -> Vec<u128> {
         let gives = takers.iter().map(|worker| view.capacity(*worker)[resource]);
         gives.filter(|it| *it != UNLIMITED).collect()
@@ -315,7 +323,7 @@ fn weights(view: &ClusterView) -> Vec<u128> {
     let any = limits.iter().any(|limits| !limits.is_empty());
     let usual = |resource: usize| match limits[resource].as_slice() {
         [] if any => UNLIMITED,
-        [] => view.sums.busy[resource] / (takers.len().max(1) as u128),
+        [] => view.sums.effective_usage[resource] / (takers.len().max(1) as u128),
         limits => limits.iter().sum::<u128>() / (limits.len() as u128),
     };
     let usual: Vec<u128> = (0..count).map(usual).collect();

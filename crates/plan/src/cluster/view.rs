@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Key, Name, PartitionId, Resources, Revision, WorkerState};
 
-use super::{fleets::Fleets, groups::Groups, nearness::Nearness, sums::Sums};
+use super::{fleets::Fleets, groups::Groups, sums::Sums, topology::Topology};
 
 /// A worker as input for placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -145,17 +145,17 @@ pub struct ClusterView {
     pub(super) needs: Vec<u64>,
     /// Observed usage, by partition, then by resource. `None` if equal to `needs` because nothing
     /// was observed.
-    pub(super) busy: Option<Vec<u64>>,
+    pub(super) effective_usage: Option<Vec<u64>>,
     /// Capacity, by worker, then by resource. May be [`UNLIMITED`].
     pub(super) capacity: Vec<u128>,
     /// The worker of each partition. `None` if it is unowned or its worker is unknown.
-    pub(super) home: Vec<Option<u32>>,
+    pub(super) worker_of: Vec<Option<u32>>,
     /// Sorted adjacency lists of (neighbor, rate), with both directions summed.
     neighbors: Vec<(u32, i64)>,
     /// Each partition's offset in `neighbors`, plus the end.
     starts: Vec<usize>,
     /// The topology of the workers.
-    pub(super) nearness: Nearness,
+    pub(super) topology: Topology,
     /// The anti-affinity groups.
     pub(super) groups: Groups,
     /// The fleet of each worker.
@@ -222,17 +222,17 @@ impl ClusterView {
         let resources = if uncounted { resources } else { vec![counted] };
         let needs = partitions.iter().flat_map(|it| resources.iter().map(|r| need(it, r)));
         let needs: Vec<u64> = needs.collect();
-        let busy = busy(&partitions, &needs);
+        let effective_usage = effective_usage(&partitions, &needs);
         let gives = |worker: &WorkerSpec, resource: &Name| match worker.capacity.get(resource) {
             0 => UNLIMITED,
             amount => u128::from(amount),
         };
         let capacity = workers.iter().flat_map(|w| resources.iter().map(move |r| gives(w, r)));
         let capacity = capacity.collect();
-        let home = |name: &Name| workers.binary_search_by(|worker| worker.name.cmp(name)).ok();
-        let home = |it: &PartitionSpec| it.worker.as_ref().and_then(home).map(number);
-        let home = partitions.iter().map(home).collect();
-        let nearness = Nearness::new(&workers, &DISTANCE_LABELS.map(str::to_owned));
+        let index = |name: &Name| workers.binary_search_by(|worker| worker.name.cmp(name)).ok();
+        let owner = |it: &PartitionSpec| it.worker.as_ref().and_then(index).map(number);
+        let worker_of = partitions.iter().map(owner).collect();
+        let topology = Topology::new(&workers, &DISTANCE_LABELS.map(str::to_owned));
         let groups = Groups::new(&partitions);
         let fleets = Fleets::new(&workers, &partitions);
         let fleets = (0..workers.len()).map(|at| fleets.of_worker(at)).collect();
@@ -242,12 +242,12 @@ impl ClusterView {
             partitions,
             resources,
             needs,
-            busy,
+            effective_usage,
             capacity,
-            home,
+            worker_of,
             neighbors,
             starts,
-            nearness,
+            topology,
             groups,
             fleets,
             sums: Sums::default(),
@@ -261,7 +261,7 @@ impl ClusterView {
     /// Replaces the topology labels, which are ordered from coarsest to finest.
     #[must_use]
     pub fn with_distance(self, labels: Vec<String>) -> Self {
-        let view = Self { nearness: Nearness::new(&self.workers, &labels), ..self };
+        let view = Self { topology: Topology::new(&self.workers, &labels), ..self };
         Self { sums: Sums::of(&view), ..view }
     }
 
@@ -310,7 +310,7 @@ impl ClusterView {
     /// match, and one more for each level from the finest up to the coarsest label that differs.
     #[must_use]
     pub fn distance(&self, a: u32, b: u32) -> u32 {
-        self.nearness.distance(a, b)
+        self.topology.distance(a, b)
     }
 
     /// Returns a partition's neighbors, each with the rate of both directions.
@@ -321,7 +321,7 @@ impl ClusterView {
 
     /// Sets the rate between two partitions to the sum of `rates`. Returns false if they are not
     /// neighbors.
-    pub(super) fn exchange(
+    pub(super) fn set_rate(
         &mut self,
         (a, b): (u32, u32),
         rates: impl Iterator<Item = u64>,
@@ -338,9 +338,9 @@ impl ClusterView {
     }
 
     /// Returns a partition's observed usage by resource, or its demand if none was observed.
-    pub(super) fn busy(&self, partition: u32) -> &[u64] {
+    pub(super) fn effective_usage(&self, partition: u32) -> &[u64] {
         let (at, count) = (partition as usize, self.resources.len());
-        &self.busy.as_ref().unwrap_or(&self.needs)[at * count..(at + 1) * count]
+        &self.effective_usage.as_ref().unwrap_or(&self.needs)[at * count..(at + 1) * count]
     }
 
     /// Returns a partition's declared demand, by resource.
@@ -356,7 +356,7 @@ impl ClusterView {
     }
 
     /// Returns whether a worker is active, and so accepts partitions.
-    pub(super) fn takes(&self, worker: u32) -> bool {
+    pub(super) fn is_active(&self, worker: u32) -> bool {
         self.workers[worker as usize].state == WorkerState::Active
     }
 
@@ -383,7 +383,7 @@ fn number(at: usize) -> u32 {
 }
 
 /// Returns the usage of all partitions, or `None` if none has an observed load.
-pub(super) fn busy(partitions: &[PartitionSpec], needs: &[u64]) -> Option<Vec<u64>> {
+pub(super) fn effective_usage(partitions: &[PartitionSpec], needs: &[u64]) -> Option<Vec<u64>> {
     partitions.iter().any(|it| it.observed_ppm.is_some()).then(|| {
         let resources = needs.len() / partitions.len().max(1);
         let rows = partitions.iter().zip(needs.chunks(resources.max(1)));

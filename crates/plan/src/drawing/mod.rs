@@ -61,20 +61,20 @@ pub struct Drawing {
 #[must_use]
 pub fn draw(widths: &[i64], edges: &[(usize, usize)]) -> Drawing {
     let mut layers = Layers::new(widths.len(), edges);
-    order::untangle(&mut layers);
-    let middles = rows::middles(&layers);
+    order::minimize_crossings(&mut layers);
+    let centers = rows::centers(&layers);
     let columns = columns(&layers, widths);
     let sides = |item: usize| columns[layers.layer_of[item]];
     let boxes = (0..widths.len()).map(|process| {
         let (left, right) = sides(process);
-        let corner = Point { x: left, y: middles[process] - BOX_HEIGHT / 2 };
+        let corner = Point { x: left, y: centers[process] - BOX_HEIGHT / 2 };
         ProcessBox { corner, width: right - left, height: BOX_HEIGHT }
     });
     let line = |route: &Route| {
-        let at = |item: usize, x: i64| Point { x, y: middles[item] };
+        let at = |item: usize, x: i64| Point { x, y: centers[item] };
         let (from, to) = (route.from, route.to);
         if from == to {
-            let (x, y) = (sides(from).1, middles[from]);
+            let (x, y) = (sides(from).1, centers[from]);
             return vec![Point { x, y: y - BOX_HEIGHT / 4 }, Point { x, y: y + BOX_HEIGHT / 4 }];
         }
         // A backward edge leaves on the left and arrives on the right. Within a column, both ends
@@ -92,7 +92,7 @@ pub fn draw(widths: &[i64], edges: &[(usize, usize)]) -> Drawing {
     };
     let (boxes, lines) = (boxes.collect(), layers.routes.iter().map(line).collect());
     let width = columns.last().map_or(0, |(_, right)| *right) + MARGIN;
-    let height = middles.iter().max().map_or(0, |lowest| lowest + BOX_HEIGHT / 2) + MARGIN;
+    let height = centers.iter().max().map_or(0, |lowest| lowest + BOX_HEIGHT / 2) + MARGIN;
     Drawing { width, height, boxes, lines }
 }
 

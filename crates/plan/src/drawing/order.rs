@@ -5,11 +5,11 @@ use super::layers::Layers;
 /// Number of sweeps over all columns, in alternating directions.
 const SWEEPS: usize = 16;
 /// Fixed-point scale of the barycenters.
-const FINE: usize = 1 << 10;
+const BARYCENTER_SCALE: usize = 1 << 10;
 
 /// Repeatedly sorts each column by the barycenter of its items' neighbors, and keeps the order with
 /// the fewest crossings.
-pub(super) fn untangle(layers: &mut Layers) {
+pub(super) fn minimize_crossings(layers: &mut Layers) {
     let neighbors = layers.neighbors();
     let mut best = (crossings(layers), layers.layers.clone());
     for sweep in 0..SWEEPS {
@@ -20,8 +20,8 @@ pub(super) fn untangle(layers: &mut Layers) {
             let beside = &neighbors[usize::from(!forwards)];
             let wanted = |item: &usize| {
                 let beside = &beside[*item];
-                let sum: usize = beside.iter().map(|it| places[*it] * FINE).sum();
-                sum.checked_div(beside.len()).unwrap_or(places[*item] * FINE)
+                let sum: usize = beside.iter().map(|it| places[*it] * BARYCENTER_SCALE).sum();
+                sum.checked_div(beside.len()).unwrap_or(places[*item] * BARYCENTER_SCALE)
             };
             // The sort is stable, so items with equal barycenters keep their order.
             layers.layers[layer].sort_by_cached_key(wanted);
@@ -98,7 +98,7 @@ mod tests {
     fn a_tangle_is_undone() {
         let mut layers = Layers::new(6, &[(0, 5), (1, 4), (2, 3)]);
         assert_eq!(crossings(&layers), 3);
-        untangle(&mut layers);
+        minimize_crossings(&mut layers);
         assert_eq!(crossings(&layers), 0);
     }
 }

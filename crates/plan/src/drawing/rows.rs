@@ -10,9 +10,9 @@ const LINE: i64 = 12;
 const SWEEPS: usize = 12;
 
 /// Returns the y coordinate of each item's center.
-pub(super) fn middles(layers: &Layers) -> Vec<i64> {
+pub(super) fn centers(layers: &Layers) -> Vec<i64> {
     let [before, behind] = layers.neighbors();
-    let mut middles = vec![0; layers.layer_of.len()];
+    let mut centers = vec![0; layers.layer_of.len()];
     let distance = |one: usize, next: usize| match one.max(next) < layers.processes {
         true => ROW,
         // A line stays a little more than half a box's height away from the box's center.
@@ -25,10 +25,10 @@ pub(super) fn middles(layers: &Layers) -> Vec<i64> {
             let items = &layers.layers[layer];
             let wanted = items.iter().map(|item| {
                 let beside = || before[*item].iter().chain(&behind[*item]);
-                let sum: i64 = beside().map(|it| middles[*it]).sum();
+                let sum: i64 = beside().map(|it| centers[*it]).sum();
                 match i64::try_from(beside().count()) {
                     Ok(count @ 1..) => sum / count,
-                    _ => middles[*item],
+                    _ => centers[*item],
                 }
             });
             let mut offset = 0;
@@ -39,18 +39,18 @@ pub(super) fn middles(layers: &Layers) -> Vec<i64> {
             }
             let free: Vec<i64> =
                 wanted.zip(&offsets).map(|(wanted, offset)| wanted - offset).collect();
-            for ((item, at), offset) in items.iter().zip(ascending(&free)).zip(offsets) {
-                middles[*item] = at + offset;
+            for ((item, at), offset) in items.iter().zip(isotonic(&free)).zip(offsets) {
+                centers[*item] = at + offset;
             }
         }
     }
-    let highest = middles.iter().min().copied().unwrap_or(0);
-    middles.into_iter().map(|middle| middle - highest + MARGIN + BOX_HEIGHT / 2).collect()
+    let highest = centers.iter().min().copied().unwrap_or(0);
+    centers.into_iter().map(|center| center - highest + MARGIN + BOX_HEIGHT / 2).collect()
 }
 
 /// Returns the nearest non-decreasing sequence (isotonic regression): adjacent values that are out
 /// of order are replaced by their mean.
-fn ascending(numbers: &[i64]) -> Vec<i64> {
+fn isotonic(numbers: &[i64]) -> Vec<i64> {
     // Pooled blocks, as (sum, count).
     let mut blocks: Vec<(i64, i64)> = Vec::new();
     for number in numbers {
@@ -63,16 +63,16 @@ fn ascending(numbers: &[i64]) -> Vec<i64> {
         }
         blocks.push(block);
     }
-    let mut ascending = Vec::with_capacity(numbers.len());
+    let mut isotonic = Vec::with_capacity(numbers.len());
     for (sum, count) in blocks {
-        ascending.extend((0..count).map(|_| sum.div_euclid(count)));
+        isotonic.extend((0..count).map(|_| sum.div_euclid(count)));
     }
-    ascending
+    isotonic
 }
 
 #[test]
 fn what_is_out_of_order_gets_the_average() {
-    assert_eq!(ascending(&[1, 5, 3, 9]), [1, 4, 4, 9]);
-    assert_eq!(ascending(&[3, 2, 1]), [2, 2, 2]);
-    assert_eq!(ascending(&[]), [0_i64; 0]);
+    assert_eq!(isotonic(&[1, 5, 3, 9]), [1, 4, 4, 9]);
+    assert_eq!(isotonic(&[3, 2, 1]), [2, 2, 2]);
+    assert_eq!(isotonic(&[]), [0_i64; 0]);
 }

@@ -9,8 +9,8 @@
 //! graph partitioner", IPDPS 2010 (weight over the product of the sizes).
 
 use super::{
-    draw::Draw,
-    graph::{Graph, Sums},
+    graph::{Graph, SparseAccumulator},
+    rng::Rng,
 };
 use crate::loads::WHOLE;
 
@@ -46,7 +46,7 @@ impl Goal {
 impl Levels {
     /// Coarsens until the goal is reached or a level barely shrinks. If `parts` is given, no group
     /// spans two parts.
-    pub(super) fn of(graph: &Graph, parts: Option<&[u32]>, goal: Goal, draw: &mut Draw) -> Self {
+    pub(super) fn of(graph: &Graph, parts: Option<&[u32]>, goal: Goal, rng: &mut Rng) -> Self {
         let mut levels: Vec<Level> = Vec::new();
         let mut parts = parts.map(<[u32]>::to_vec);
         loop {
@@ -54,7 +54,7 @@ impl Levels {
             if finest.len() <= goal.vertices {
                 break;
             }
-            let (groups, count) = group(finest, parts.as_deref(), goal, draw);
+            let (groups, count) = group(finest, parts.as_deref(), goal, rng);
             // A level that removes less than 5% of the vertices is not worth keeping.
             if u64::from(count) * 20 > u64::from(finest.len()) * 19 {
                 break;
@@ -98,7 +98,7 @@ fn parts_of_groups(parts: &[u32], groups: &[u32], count: u32) -> Vec<u32> {
     of_group
 }
 
-const NOBODY: u32 = u32::MAX;
+const NONE: u32 = u32::MAX;
 
 /// The groups of one level while they are formed. Each is identified by its first vertex.
 struct Grouping<'a> {
@@ -107,27 +107,27 @@ struct Grouping<'a> {
     goal: Goal,
     group: Vec<u32>,
     loads: Vec<i64>,
-    alone: Vec<bool>,
+    unmatched: Vec<bool>,
     count: u32,
-    sums: Sums,
+    sums: SparseAccumulator,
 }
 
 /// Forms one level's groups. Returns the group of each vertex, numbered from 0, and the number of
 /// groups.
-fn group(graph: &Graph, parts: Option<&[u32]>, goal: Goal, draw: &mut Draw) -> (Vec<u32>, u32) {
+fn group(graph: &Graph, parts: Option<&[u32]>, goal: Goal, rng: &mut Rng) -> (Vec<u32>, u32) {
     let count = graph.len();
     let loads = (0..count).flat_map(|vertex| graph.loads(vertex).iter().copied()).collect();
-    let alone = vec![true; count as usize];
-    let (group, sums) = ((0..count).collect(), Sums::new(count));
-    let mut grouping = Grouping { graph, parts, goal, group, loads, alone, count, sums };
+    let unmatched = vec![true; count as usize];
+    let (group, sums) = ((0..count).collect(), SparseAccumulator::new(count));
+    let mut grouping = Grouping { graph, parts, goal, group, loads, unmatched, count, sums };
     // Shrink at most 2.5 times.
     let least = goal.vertices.max(count / 5 * 2);
-    let order = draw.order(count);
+    let order = rng.permutation(count);
     for &vertex in &order {
         if grouping.count <= least {
             break;
         }
-        if grouping.alone[vertex as usize] {
+        if grouping.unmatched[vertex as usize] {
             grouping.join_heaviest(vertex);
         }
     }
@@ -156,8 +156,8 @@ impl Grouping<'_> {
         let sums = &mut self.loads[start..start + resources];
         sums.iter_mut().zip(self.graph.loads(vertex)).for_each(|(sum, load)| *sum += load);
         self.group[vertex as usize] = group;
-        self.alone[vertex as usize] = false;
-        self.alone[group as usize] = false;
+        self.unmatched[vertex as usize] = false;
+        self.unmatched[group as usize] = false;
         self.count -= 1;
     }
 
@@ -187,24 +187,24 @@ impl Grouping<'_> {
     /// Merges unmatched vertices that share their heaviest neighbor (two-hop matching), and
     /// isolated vertices.
     fn join_left_over(&mut self, order: &[u32], least: u32) {
-        let mut waiting = vec![NOBODY; self.graph.len() as usize + 1];
+        let mut waiting = vec![NONE; self.graph.len() as usize + 1];
         for &vertex in order {
             if self.count <= least {
                 return;
             }
-            if !self.alone[vertex as usize] {
+            if !self.unmatched[vertex as usize] {
                 continue;
             }
             let heaviest = self.graph.neighbors(vertex).iter();
             let heaviest = heaviest.max_by_key(|(neighbor, weight)| (*weight, u32::MAX - neighbor));
             let place = heaviest.map_or(self.graph.len(), |(neighbor, _)| *neighbor) as usize;
             match waiting[place] {
-                NOBODY => waiting[place] = vertex,
+                NONE => waiting[place] = vertex,
                 group if self.fits(group, vertex) => {
                     self.join(group, vertex);
                     // Merge only pairs, except for isolated vertices.
                     if place < self.graph.len() as usize {
-                        waiting[place] = NOBODY;
+                        waiting[place] = NONE;
                     }
                 }
                 _ => waiting[place] = vertex,
@@ -213,11 +213,11 @@ impl Grouping<'_> {
     }
 
     fn numbered(self) -> (Vec<u32>, u32) {
-        let mut numbers = vec![NOBODY; self.group.len()];
+        let mut numbers = vec![NONE; self.group.len()];
         let mut count = 0;
         for &group in &self.group {
             let number = &mut numbers[group as usize];
-            if *number == NOBODY {
+            if *number == NONE {
                 *number = count;
                 count += 1;
             }

@@ -108,7 +108,7 @@ impl Graph {
         let members = Members::of(groups, count);
         let mut starts = Vec::with_capacity(count as usize + 1);
         let mut neighbors: Vec<(u32, i64)> = Vec::with_capacity(self.neighbors.len());
-        let mut sums = Sums::new(count);
+        let mut sums = SparseAccumulator::new(count);
         starts.push(0);
         for group in 0..count {
             for &vertex in members.of_group(group) {
@@ -126,7 +126,7 @@ impl Graph {
     }
 
     /// Returns the subgraph induced by `vertices`, numbered in their order.
-    pub(super) fn part(&self, vertices: &[u32]) -> Self {
+    pub(super) fn subgraph(&self, vertices: &[u32]) -> Self {
         const OUTSIDE: u32 = u32::MAX;
         let mut numbers = vec![OUTSIDE; self.count as usize];
         let mut count = 0;
@@ -170,7 +170,7 @@ fn pairs(view: &NetworkView<'_>) -> Vec<(u32, u32, i64)> {
 fn merge_rows(count: u32, starts: &[usize], rows: &[(u32, i64)]) -> (Vec<usize>, Vec<(u32, i64)>) {
     let mut merged = Vec::with_capacity(rows.len());
     let mut merged_starts = Vec::with_capacity(starts.len());
-    let mut sums = Sums::new(count);
+    let mut sums = SparseAccumulator::new(count);
     merged_starts.push(0);
     for row in starts.windows(2) {
         for &(neighbor, weight) in &rows[row[0]..row[1]] {
@@ -183,12 +183,12 @@ fn merge_rows(count: u32, starts: &[usize], rows: &[(u32, i64)]) -> (Vec<usize>,
 }
 
 /// A sparse accumulator: sums by index, of which few are nonzero at a time.
-pub(super) struct Sums {
+pub(super) struct SparseAccumulator {
     of: Vec<i64>,
     used: Vec<u32>,
 }
 
-impl Sums {
+impl SparseAccumulator {
     pub(super) fn new(count: u32) -> Self {
         Self { of: vec![0; count as usize], used: Vec::new() }
     }

@@ -10,12 +10,12 @@ use std::collections::BinaryHeap;
 
 use super::{
     coarsen::{Goal, Levels},
-    draw::Draw,
     graph::Graph,
     limits::{Limits, PPM, Tolerance, ratio},
     parts::Parts,
     refine::{Effort, refine},
     repair::repair,
+    rng::Rng,
 };
 
 /// The vertex count to coarsen to before a bisection is grown.
@@ -29,7 +29,8 @@ const SPLIT_EDGES: usize = 40_000;
 /// Minimum imbalance allowed in each bisection, in parts per million.
 const SLACK_MIN_PPM: i64 = 2_000;
 
-const EFFORT: Effort = Effort { rounds: 6, seeds: usize::MAX, patience: 120, worth: 1_000 };
+const EFFORT: Effort =
+    Effort { rounds: 6, seeds: usize::MAX, moves_without_gain_max: 120, min_gain_divisor: 1_000 };
 
 /// A subset of the vertices, and the range of parts to divide it into.
 struct Task {
@@ -43,7 +44,7 @@ pub(super) fn split_all(
     graph: &Graph,
     limits: &Limits,
     tolerance: Tolerance,
-    draw: &mut Draw,
+    rng: &mut Rng,
 ) -> Vec<u32> {
     let mut of = vec![0; graph.len() as usize];
     let parts = u32::try_from(limits.target.len()).unwrap_or(u32::MAX);
@@ -53,9 +54,9 @@ pub(super) fn split_all(
             task.vertices.iter().for_each(|vertex| of[*vertex as usize] = task.first);
             continue;
         }
-        let part = graph.part(&task.vertices);
+        let part = graph.subgraph(&task.vertices);
         let left = task.parts / 2;
-        let sides = split(&part, &side_limits(&part, limits, &task, left, tolerance), draw);
+        let sides = split(&part, &side_limits(&part, limits, &task, left, tolerance), rng);
         let side = |wanted: u32| {
             let both = task.vertices.iter().zip(&sides);
             both.filter(|(_, side)| **side == wanted).map(|(vertex, _)| *vertex).collect()
@@ -91,20 +92,20 @@ fn side_limits(
 }
 
 /// Returns the side of each vertex, from the best of several bisections.
-fn split(graph: &Graph, limits: &Limits, draw: &mut Draw) -> Vec<u32> {
+fn split(graph: &Graph, limits: &Limits, rng: &mut Rng) -> Vec<u32> {
     let tries = if graph.edges() > SPLIT_EDGES { 1 } else { SPLITS };
-    let split = |_| split_once(graph, limits, &mut draw.split());
+    let split = |_| split_once(graph, limits, &mut rng.split());
     let splits = (0..tries).map(split);
     let best = splits.min_by_key(|(excess, cut, _)| (*excess, *cut));
     best.map_or_else(Vec::new, |(_, _, sides)| sides)
 }
 
-fn split_once(graph: &Graph, limits: &Limits, draw: &mut Draw) -> (i64, i64, Vec<u32>) {
-    let levels = Levels::of(graph, None, Goal::vertices(graph, GROWN_AT), draw);
+fn split_once(graph: &Graph, limits: &Limits, rng: &mut Rng) -> (i64, i64, Vec<u32>) {
+    let levels = Levels::of(graph, None, Goal::vertices(graph, GROWN_AT), rng);
     let coarsest = levels.coarsest(graph);
     let grow = |_| {
-        let mut sides = Parts::new(coarsest, limits, grow(coarsest, limits, draw));
-        improve(&mut sides, draw);
+        let mut sides = Parts::new(coarsest, limits, grow(coarsest, limits, rng));
+        improve(&mut sides, rng);
         (sides.excess(), sides.cut(), sides.into_of())
     };
     let best = (0..GROWN_TIMES).map(grow).min_by_key(|(excess, cut, _)| (*excess, *cut));
@@ -112,26 +113,26 @@ fn split_once(graph: &Graph, limits: &Limits, draw: &mut Draw) -> (i64, i64, Vec
     for (below, groups) in levels.down(graph) {
         let fine = groups.iter().map(|group| of[*group as usize]).collect();
         let mut sides = Parts::new(below, limits, fine);
-        improve(&mut sides, draw);
+        improve(&mut sides, rng);
         of = sides.into_of();
     }
     let sides = Parts::new(graph, limits, of);
     (sides.excess(), sides.cut(), sides.into_of())
 }
 
-fn improve(sides: &mut Parts<'_>, draw: &mut Draw) {
+fn improve(sides: &mut Parts<'_>, rng: &mut Rng) {
     repair(sides);
-    refine(sides, EFFORT, draw);
+    refine(sides, EFFORT, rng);
 }
 
 /// Grows side 0 from a random vertex by adding the best connected vertex, until it reaches its
 /// target load.
-fn grow(graph: &Graph, limits: &Limits, draw: &mut Draw) -> Vec<u32> {
+fn grow(graph: &Graph, limits: &Limits, rng: &mut Rng) -> Vec<u32> {
     let mut sides = Parts::new(graph, limits, vec![1; graph.len() as usize]);
     let resources = i64::try_from(graph.resources()).unwrap_or(i64::MAX);
     let enough = limits.target[0].saturating_mul(resources);
     let mut heap = BinaryHeap::new();
-    let mut order = draw.order(graph.len()).into_iter();
+    let mut order = rng.permutation(graph.len()).into_iter();
     let sum = |sides: &Parts<'_>| sides.loads(0).iter().sum::<i64>();
     while sum(&sides) < enough && sides.members(1) > 1 {
         let (gain, vertex) = match heap.pop() {

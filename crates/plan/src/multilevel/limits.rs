@@ -1,7 +1,7 @@
 //! The balance constraints: lower and upper load limits of each part.
 //!
-//! Invariant: `least <= target <= most`, for every part. All resources have the same scale, so one
-//! limit applies to all: none may exceed `most`, and the largest should not be below `least`.
+//! Invariant: `min <= target <= max`, for every part. All resources have the same scale, so one
+//! limit applies to all: none may exceed `max`, and the largest should not be below `min`.
 //! Within both limits, the standard deviation of the parts' loads, relative to their mean, is at
 //! most the square root of the product of the two tolerances.
 
@@ -38,17 +38,17 @@ impl Tolerance {
     /// achieved loads, in parts per million of their targets. A bound that was violated is applied
     /// relative to that load instead of the target, the upper one with at least [`COARSE_PPM`]. The
     /// result is never tighter than this tolerance.
-    pub(super) fn beyond(self, smallest: i64, largest: i64) -> Self {
+    pub(super) fn relaxed(self, smallest: i64, largest: i64) -> Self {
         let above = i64::from(self.above_ppm.max(COARSE_PPM));
         let to_ppm = |share: i64| u32::try_from(share.max(0)).unwrap_or(u32::MAX);
-        let (mut beyond, below) = (self, (PPM - i64::from(self.below_ppm)).max(0));
+        let (mut relaxed, below) = (self, (PPM - i64::from(self.below_ppm)).max(0));
         if largest > PPM + i64::from(self.above_ppm) {
-            beyond.above_ppm = to_ppm(mul_ppm(largest, PPM + above) - PPM);
+            relaxed.above_ppm = to_ppm(mul_ppm(largest, PPM + above) - PPM);
         }
         if smallest < below {
-            beyond.below_ppm = to_ppm(PPM - mul_ppm(smallest, below));
+            relaxed.below_ppm = to_ppm(PPM - mul_ppm(smallest, below));
         }
-        beyond
+        relaxed
     }
 }
 
@@ -56,8 +56,8 @@ impl Tolerance {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) target: Vec<i64>,
-    pub(super) least: Vec<i64>,
-    pub(super) most: Vec<i64>,
+    pub(super) min: Vec<i64>,
+    pub(super) max: Vec<i64>,
 }
 
 impl Limits {
@@ -68,20 +68,20 @@ impl Limits {
         let part = |target: i64, ppm: u32| mul_ppm(target, i64::from(ppm));
         let below = |target: &i64| target - part(*target, tolerance.below_ppm.min(1_000_000));
         let above = |target: &i64| target + part(*target, tolerance.above_ppm);
-        let least = target.iter().map(below).collect();
-        let most = target.iter().map(above).collect();
-        Self { target, least, most }
+        let min = target.iter().map(below).collect();
+        let max = target.iter().map(above).collect();
+        Self { target, min, max }
     }
 
     /// Appends a part with all limits 0, the limbo that holds unassigned vertices.
     pub(super) fn with_limbo(&self) -> Self {
         let with = |of: &[i64]| of.iter().copied().chain([0]).collect();
-        Self { target: with(&self.target), least: with(&self.least), most: with(&self.most) }
+        Self { target: with(&self.target), min: with(&self.min), max: with(&self.max) }
     }
 
     /// Returns the limits of a bisection, which has no lower bounds.
-    pub(super) fn sides(target: [i64; 2], most: [i64; 2]) -> Self {
-        Self { target: target.to_vec(), least: vec![0; 2], most: most.to_vec() }
+    pub(super) fn sides(target: [i64; 2], max: [i64; 2]) -> Self {
+        Self { target: target.to_vec(), min: vec![0; 2], max: max.to_vec() }
     }
 }
 

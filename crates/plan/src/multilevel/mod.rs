@@ -21,29 +21,29 @@
 //! 1998; P. Sanders, C. Schulz, "Engineering multilevel graph partitioning algorithms", ESA 2011.
 
 mod coarsen;
-mod draw;
 mod graph;
 mod initial;
 mod limits;
 mod parts;
+mod perturb;
 mod refine;
 mod repair;
 mod replan;
+mod rng;
 mod rules;
-mod shake;
 #[cfg(test)]
 mod tests;
 
 pub use self::limits::Tolerance;
 use self::{
     coarsen::{Goal, Levels},
-    draw::Draw,
     graph::Graph,
     limits::{Limits, PPM, mul_ppm, ratio},
     parts::Parts,
+    perturb::perturb,
     refine::{Effort, refine},
     repair::repair,
-    shake::shake,
+    rng::Rng,
 };
 use crate::facts::COARSE_PPM;
 use crate::strategy::{BalanceStrategy, PartitionRequest, StrategyFailure};
@@ -74,9 +74,13 @@ const CYCLED_PER_PART: u32 = 20;
 /// Returns the refinement effort. Larger graphs get fewer and shorter searches.
 fn effort(graph: &Graph) -> Effort {
     match graph.edges() {
-        0..60_000 => Effort { rounds: 8, seeds: SEEDS, patience: 30, worth: 1_000 },
-        60_000..200_000 => Effort { rounds: 5, seeds: SEEDS, patience: 30, worth: 500 },
-        _ => Effort { rounds: 3, seeds: SEEDS, patience: 4, worth: 200 },
+        0..60_000 => {
+            Effort { rounds: 8, seeds: SEEDS, moves_without_gain_max: 30, min_gain_divisor: 1_000 }
+        }
+        60_000..200_000 => {
+            Effort { rounds: 5, seeds: SEEDS, moves_without_gain_max: 30, min_gain_divisor: 500 }
+        }
+        _ => Effort { rounds: 3, seeds: SEEDS, moves_without_gain_max: 4, min_gain_divisor: 200 },
     }
 }
 
@@ -99,18 +103,18 @@ impl BalanceStrategy for Multilevel {
     fn assign(&self, request: &PartitionRequest<'_>) -> Result<Vec<u32>, StrategyFailure> {
         let (view, count) = (request.view, request.partitions);
         let graph = Graph::of(view);
-        let mut draw = Draw::new(request.seed.0);
+        let mut rng = Rng::new(request.seed.0);
         let limits = Limits::of(count, request.shares, self.tolerance);
         let of = match request.current {
             _ if count == 1 || graph.len() <= 1 => vec![0; graph.len() as usize],
             Some(current) => {
                 let limits = Limits::of(count, request.shares, self.tolerance.widened());
-                return Ok(replan::replan(&graph, &limits, view, current, &mut draw)?);
+                return Ok(replan::replan(&graph, &limits, view, current, &mut rng)?);
             }
-            None => self.fresh(&graph, &limits, request, &mut draw)?,
+            None => self.fresh(&graph, &limits, request, &mut rng)?,
         };
         if view.has_conflicts() {
-            return Ok(rules::keep(&graph, &limits, view, of, &mut draw)?);
+            return Ok(rules::enforce_constraints(&graph, &limits, view, of, &mut rng)?);
         }
         Ok(of)
     }
@@ -127,37 +131,37 @@ impl Multilevel {
         graph: &Graph,
         limits: &Limits,
         request: &PartitionRequest<'_>,
-        draw: &mut Draw,
+        rng: &mut Rng,
     ) -> Result<Vec<u32>, StrategyFailure> {
-        let strict = self.best(graph, limits, draw).ok_or_else(nothing)?;
+        let strict = self.best(graph, limits, rng).ok_or_else(nothing)?;
         let Some(loosened) = self.loosened(&strict) else { return Ok(strict.into_of()) };
         let limits = Limits::of(request.partitions, request.shares, loosened.tolerance);
         let strict = Parts::new(graph, &limits, strict.into_of());
-        let loose = loosened.best(graph, &limits, draw).ok_or_else(nothing)?;
+        let loose = loosened.best(graph, &limits, rng).ok_or_else(nothing)?;
         let better = (loose.excess(), loose.cut()) < (strict.excess(), strict.cut());
         Ok(if better { loose } else { strict }.into_of())
     }
 
     /// Returns the best of several attempts, improved by perturbation.
-    fn best<'a>(&self, graph: &'a Graph, limits: &'a Limits, draw: &mut Draw) -> Option<Parts<'a>> {
+    fn best<'a>(&self, graph: &'a Graph, limits: &'a Limits, rng: &mut Rng) -> Option<Parts<'a>> {
         let tries = (TRIED_VERTICES / graph.len()).clamp(1, TRIES_MAX);
         let tries = (0..tries).map(|_| {
-            let mut parts = self.once(graph, limits, &mut draw.split());
+            let mut parts = self.once(graph, limits, &mut rng.split());
             fill_empty(&mut parts);
             (parts.excess(), parts.cut(), parts)
         });
         let (_, _, mut best) = tries.min_by_key(|(excess, cut, _)| (*excess, *cut))?;
-        shake(&mut best, draw);
+        perturb(&mut best, rng);
         Some(best)
     }
 
-    fn once<'a>(&self, graph: &'a Graph, limits: &'a Limits, draw: &mut Draw) -> Parts<'a> {
+    fn once<'a>(&self, graph: &'a Graph, limits: &'a Limits, rng: &mut Rng) -> Parts<'a> {
         let parts = u32::try_from(limits.target.len()).unwrap_or(u32::MAX);
         let coarsest = parts.saturating_mul(COARSEST_PER_PART).max(COARSEST_MIN);
         let goal = Goal::vertices(graph, coarsest);
-        let levels = Levels::of(graph, None, goal, draw);
-        let of = initial::split_all(levels.coarsest(graph), limits, self.tolerance, draw);
-        let mut of = uncoarsen(graph, &levels, limits, of, SEEDS, draw);
+        let levels = Levels::of(graph, None, goal, rng);
+        let of = initial::split_all(levels.coarsest(graph), limits, self.tolerance, rng);
+        let mut of = uncoarsen(graph, &levels, limits, of, SEEDS, rng);
         let small = graph.len() < TRIED_VERTICES && graph.edges() < CYCLED_EDGES;
         let (cycles, goal) = if small {
             let coarsest = parts.saturating_mul(CYCLED_PER_PART).max(CYCLED_MIN);
@@ -166,9 +170,9 @@ impl Multilevel {
             (&CYCLES[..1], goal)
         };
         for &seeds in cycles {
-            let levels = Levels::of(graph, Some(&of), goal, draw);
+            let levels = Levels::of(graph, Some(&of), goal, rng);
             let coarse = levels.parts_of_coarsest(&of);
-            of = uncoarsen(graph, &levels, limits, coarse, seeds, draw);
+            of = uncoarsen(graph, &levels, limits, coarse, seeds, rng);
         }
         Parts::new(graph, limits, of)
     }
@@ -192,10 +196,10 @@ impl Multilevel {
         // Skip parts with a process that alone exceeds the limit: they say nothing about the other
         // parts.
         let counts = (0..).zip(&largest);
-        let counts = counts.filter(|(part, size)| **size <= limits.most[*part as usize]);
+        let counts = counts.filter(|(part, size)| **size <= limits.max[*part as usize]);
         let share = |part| ratio(best.load(part), PPM, limits.target[part as usize]);
         let shares: Vec<i64> = counts.map(|(part, _)| share(part)).collect();
-        let tolerance = self.tolerance.beyond(*shares.iter().min()?, *shares.iter().max()?);
+        let tolerance = self.tolerance.relaxed(*shares.iter().min()?, *shares.iter().max()?);
         (coarse && tolerance != self.tolerance).then_some(Self { tolerance })
     }
 }
@@ -207,17 +211,17 @@ fn uncoarsen(
     limits: &Limits,
     of: Vec<u32>,
     seeds: usize,
-    draw: &mut Draw,
+    rng: &mut Rng,
 ) -> Vec<u32> {
-    let improve = |graph: &Graph, of: Vec<u32>, draw: &mut Draw| {
+    let improve = |graph: &Graph, of: Vec<u32>, rng: &mut Rng| {
         let mut parts = Parts::new(graph, limits, of);
         repair(&mut parts);
-        refine(&mut parts, Effort { seeds, ..effort(graph) }, draw);
+        refine(&mut parts, Effort { seeds, ..effort(graph) }, rng);
         parts.into_of()
     };
-    let mut of = improve(levels.coarsest(graph), of, draw);
+    let mut of = improve(levels.coarsest(graph), of, rng);
     for (below, groups) in levels.down(graph) {
-        of = improve(below, groups.iter().map(|group| of[*group as usize]).collect(), draw);
+        of = improve(below, groups.iter().map(|group| of[*group as usize]).collect(), rng);
     }
     of
 }

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 
 use super::{
-    graph::{Graph, Sums},
+    graph::{Graph, SparseAccumulator},
     limits::Limits,
 };
 use crate::{tags::PartitionTags, view::NetworkView};
@@ -31,7 +31,7 @@ pub(super) struct Parts<'a> {
 #[derive(Debug, Clone)]
 struct Rules<'a> {
     view: &'a NetworkView<'a>,
-    held: PartitionTags,
+    partition_tags: PartitionTags,
 }
 
 /// The cached edge weight from each hub to each part, which avoids rescanning its neighbors.
@@ -126,18 +126,21 @@ impl<'a> Parts<'a> {
 
     /// Makes [`Parts::may`] enforce the network's conflict constraints. The current assignment must
     /// satisfy them.
-    pub(super) fn keeping(mut self, view: &'a NetworkView<'a>) -> Self {
+    pub(super) fn with_constraints(mut self, view: &'a NetworkView<'a>) -> Self {
         if view.has_conflicts() {
-            let mut held = PartitionTags::default();
-            view.numbers().for_each(|vertex| held.put(view.tags(vertex), self.of(vertex)));
-            self.rules = Some(Rules { view, held });
+            let mut partition_tags = PartitionTags::default();
+            view.numbers()
+                .for_each(|vertex| partition_tags.put(view.tags(vertex), self.of(vertex)));
+            self.rules = Some(Rules { view, partition_tags });
         }
         self
     }
 
     /// Returns whether the conflict constraints let a vertex move to a part.
-    pub(super) fn may(&self, vertex: u32, to: u32) -> bool {
-        self.rules.as_ref().is_none_or(|rules| rules.held.fits(rules.view.tags(vertex), to))
+    pub(super) fn is_allowed(&self, vertex: u32, to: u32) -> bool {
+        self.rules
+            .as_ref()
+            .is_none_or(|rules| rules.partition_tags.fits(rules.view.tags(vertex), to))
     }
 
     /// Returns the number of parts.
@@ -195,13 +198,13 @@ impl<'a> Parts<'a> {
     }
 
     fn excess_of(&self, part: u32, loads: impl Iterator<Item = i64>) -> i64 {
-        let (least, most) = (self.limits.least[part as usize], self.limits.most[part as usize]);
+        let (min, max) = (self.limits.min[part as usize], self.limits.max[part as usize]);
         let (mut above, mut largest) = (0, 0);
         for load in loads {
-            above += (load - most).max(0);
+            above += (load - max).max(0);
             largest = load.max(largest);
         }
-        above + (least - largest).max(0)
+        above + (min - largest).max(0)
     }
 
     /// Returns whether any neighbor of a vertex is in another part.
@@ -222,7 +225,7 @@ impl<'a> Parts<'a> {
 
     /// Returns the best move of a vertex to an adjacent part that does not increase the excess.
     /// Ties go to the part that is further below its target, then to the lower number.
-    pub(super) fn best_move(&self, vertex: u32, sums: &mut Sums) -> Option<Move> {
+    pub(super) fn best_move(&self, vertex: u32, sums: &mut SparseAccumulator) -> Option<Move> {
         let from = self.of(vertex);
         if self.members(from) == 1 {
             return None;
@@ -257,13 +260,13 @@ impl<'a> Parts<'a> {
                 LoadEffect::Harmful if may_leave => continue,
                 _ => self.excess_of_move(vertex, to),
             };
-            if excess > 0 || !self.may(vertex, to) {
+            if excess > 0 || !self.is_allowed(vertex, to) {
                 continue;
             }
-            let room = self.limits.target[to as usize] - self.load(to);
-            let rank = (gain, room, Reverse(to));
+            let headroom = self.limits.target[to as usize] - self.load(to);
+            let rank = (gain, headroom, Reverse(to));
             if best.is_none_or(|(best, other)| rank > (best.gain, other, Reverse(best.to))) {
-                best = Some((Move { to, gain, excess }, room));
+                best = Some((Move { to, gain, excess }, headroom));
             }
         }
         best.map(|(found, _)| found)
@@ -272,27 +275,27 @@ impl<'a> Parts<'a> {
     /// Returns whether a part is within its limits both before and after losing `loads`.
     #[inline]
     fn may_leave(&self, part: u32, loads: &[i64]) -> bool {
-        let (least, most) = (self.limits.least[part as usize], self.limits.most[part as usize]);
+        let (min, max) = (self.limits.min[part as usize], self.limits.max[part as usize]);
         let mut rest = 0;
         for (sum, load) in self.loads(part).iter().zip(loads) {
-            if *sum > most {
+            if *sum > max {
                 return false;
             }
             rest = rest.max(sum - load);
         }
-        rest >= least
+        rest >= min
     }
 
     /// Classifies the effect of adding `loads` to a part.
     #[inline]
     fn joining(&self, part: u32, loads: &[i64]) -> LoadEffect {
-        let (least, most) = (self.limits.least[part as usize], self.limits.most[part as usize]);
+        let (min, max) = (self.limits.min[part as usize], self.limits.max[part as usize]);
         let (mut had, mut fits) = (0, true);
         for (sum, load) in self.loads(part).iter().zip(loads) {
-            fits &= sum + load <= most || *load == 0;
+            fits &= sum + load <= max || *load == 0;
             had = had.max(*sum);
         }
-        match (had >= least, fits) {
+        match (had >= min, fits) {
             (true, true) => LoadEffect::Harmless,
             (true, false) => LoadEffect::Harmful,
             (false, _) => LoadEffect::Depends,
@@ -300,7 +303,7 @@ impl<'a> Parts<'a> {
     }
 
     /// Adds the vertex's edge weight to each part into `sums`.
-    pub(super) fn sum_connections(&self, vertex: u32, sums: &mut Sums) {
+    pub(super) fn sum_connections(&self, vertex: u32, sums: &mut SparseAccumulator) {
         if let Some(row) = self.hubs.row(vertex, self.members.len()) {
             for (part, &weight) in (0..).zip(row).filter(|(_, weight)| **weight > 0) {
                 sums.add(part, weight);
@@ -340,9 +343,9 @@ impl<'a> Parts<'a> {
             .zip(loads)
             .for_each(|(sum, load)| *sum -= load);
         self.members[from as usize] -= 1;
-        if let Some(Rules { view, held }) = &mut self.rules {
-            held.take(view.tags(vertex), from);
-            held.put(view.tags(vertex), to);
+        if let Some(Rules { view, partition_tags }) = &mut self.rules {
+            partition_tags.take(view.tags(vertex), from);
+            partition_tags.put(view.tags(vertex), to);
         }
         self.put(vertex, to);
         self.hubs.follow(self.graph, vertex, from, to, self.members.len());

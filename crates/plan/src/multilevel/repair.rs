@@ -3,7 +3,7 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
-use super::{graph::Sums, parts::Parts};
+use super::{graph::SparseAccumulator, parts::Parts};
 
 /// Maximum number of passes over all vertices.
 const ROUNDS: u32 = 6;
@@ -24,18 +24,18 @@ pub(super) fn repair(parts: &mut Parts<'_>) {
 
 /// A move that reduces the excess: its cut increase per unit of excess removed, and its target
 /// part.
-type Help = (i128, u32);
+type RepairMove = (i128, u32);
 
 fn round(parts: &mut Parts<'_>, mut excess: i64) {
-    let mut sums = Sums::new(parts.count());
+    let mut sums = SparseAccumulator::new(parts.count());
     let mut heap = BinaryHeap::new();
     for vertex in 0..parts.graph.len() {
-        if let Some((price, _)) = help(parts, vertex, &mut sums) {
+        if let Some((price, _)) = cheapest_repair(parts, vertex, &mut sums) {
             heap.push(Reverse((price, vertex)));
         }
     }
     while let Some(Reverse((price, vertex))) = heap.pop() {
-        let Some((now, to)) = help(parts, vertex, &mut sums) else { continue };
+        let Some((now, to)) = cheapest_repair(parts, vertex, &mut sums) else { continue };
         if now > price {
             heap.push(Reverse((now, vertex)));
             continue;
@@ -50,7 +50,11 @@ fn round(parts: &mut Parts<'_>, mut excess: i64) {
 
 /// Returns the cheapest move of a vertex that reduces the excess: to an adjacent part, or to the
 /// part that is furthest below its target.
-fn help(parts: &Parts<'_>, vertex: u32, sums: &mut Sums) -> Option<Help> {
+fn cheapest_repair(
+    parts: &Parts<'_>,
+    vertex: u32,
+    sums: &mut SparseAccumulator,
+) -> Option<RepairMove> {
     let from = parts.of(vertex);
     if parts.members(from) == 1 {
         return None;
@@ -58,12 +62,12 @@ fn help(parts: &Parts<'_>, vertex: u32, sums: &mut Sums) -> Option<Help> {
     parts.sum_connections(vertex, sums);
     let inside = sums.of(from);
     let limits = parts.limits();
-    let room = |part: u32| limits.target[part as usize] - parts.load(part);
-    let allowed = (0..parts.count()).filter(|part| parts.may(vertex, *part));
-    let roomiest = allowed.max_by_key(|part| (room(*part), Reverse(*part)));
-    let next_to = sums.iter().chain(roomiest.map(|part| (part, sums.of(part))));
+    let headroom = |part: u32| limits.target[part as usize] - parts.load(part);
+    let allowed = (0..parts.count()).filter(|part| parts.is_allowed(vertex, *part));
+    let emptiest = allowed.max_by_key(|part| (headroom(*part), Reverse(*part)));
+    let next_to = sums.iter().chain(emptiest.map(|part| (part, sums.of(part))));
     let price = |(to, outside): (u32, i64)| {
-        if to == from || !parts.may(vertex, to) {
+        if to == from || !parts.is_allowed(vertex, to) {
             return None;
         }
         let brings = -parts.excess_of_move(vertex, to);

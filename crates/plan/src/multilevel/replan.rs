@@ -8,16 +8,16 @@
 //! it now conflicts with another process, or a partition would be empty.
 
 use super::{
-    draw::Draw,
     effort, fill_empty,
     graph::Graph,
     limits::Limits,
     parts::Parts,
     refine::refine_some,
     repair::repair,
-    rules::{rank, settle},
+    rng::Rng,
+    rules::{assign_conflicting, rank},
 };
-use crate::{seating::NoPlace, view::NetworkView};
+use crate::{constrained::NoPlace, view::NetworkView};
 
 /// Assigns each vertex to a part, starting from the `current` assignment.
 pub(super) fn replan(
@@ -25,23 +25,23 @@ pub(super) fn replan(
     limits: &Limits,
     view: &NetworkView<'_>,
     current: &[Option<u32>],
-    draw: &mut Draw,
+    rng: &mut Rng,
 ) -> Result<Vec<u32>, NoPlace> {
     let count = u32::try_from(limits.target.len()).unwrap_or(u32::MAX);
     let home = |part: &Option<u32>| part.filter(|part| *part < count).unwrap_or(count);
     let with_limbo = limits.with_limbo();
     let homes: Vec<u32> = current.iter().map(home).collect();
     let begin = match view.has_conflicts() {
-        true => settle(graph, limits, view, current)?,
+        true => assign_conflicting(graph, limits, view, current)?,
         false => homes.clone(),
     };
-    let mut parts = Parts::new(graph, &with_limbo, begin).keeping(view);
+    let mut parts = Parts::new(graph, &with_limbo, begin).with_constraints(view);
     repair(&mut parts);
     leave_limbo(&mut parts, count);
-    let mut parts = Parts::new(graph, limits, parts.into_of()).keeping(view);
+    let mut parts = Parts::new(graph, limits, parts.into_of()).with_constraints(view);
     let moved: Vec<bool> =
         homes.iter().zip(0..).map(|(home, vertex)| *home != parts.of(vertex)).collect();
-    refine_some(&mut parts, effort(graph), draw, |vertex| moved[vertex as usize]);
+    refine_some(&mut parts, effort(graph), rng, |vertex| moved[vertex as usize]);
     fill_empty(&mut parts);
     Ok(parts.into_of())
 }
@@ -53,7 +53,7 @@ fn leave_limbo(parts: &mut Parts<'_>, limbo: u32) {
         if parts.of(vertex) != limbo {
             continue;
         }
-        let allowed = (0..limbo).filter(|part| parts.may(vertex, *part));
+        let allowed = (0..limbo).filter(|part| parts.is_allowed(vertex, *part));
         if let Some(part) = allowed.max_by_key(|part| rank(parts, vertex, *part)) {
             parts.shift(vertex, part);
         }

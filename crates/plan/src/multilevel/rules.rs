@@ -11,35 +11,35 @@ use std::{
 };
 
 use super::{
-    draw::Draw, effort, fill_empty, graph::Graph, limits::Limits, parts::Parts, refine::refine,
-    repair::repair,
+    effort, fill_empty, graph::Graph, limits::Limits, parts::Parts, refine::refine, repair::repair,
+    rng::Rng,
 };
 use crate::{
-    seating::{NoPlace, Seating, Seats},
+    constrained::{ConstrainedAssigner, NoPlace, PartialAssignment},
     tags::{Tag, TagKey},
     view::NetworkView,
 };
 
 /// Repairs a partitioning so that it satisfies the conflict constraints.
-pub(super) fn keep(
+pub(super) fn enforce_constraints(
     graph: &Graph,
     limits: &Limits,
     view: &NetworkView<'_>,
     of: Vec<u32>,
-    draw: &mut Draw,
+    rng: &mut Rng,
 ) -> Result<Vec<u32>, NoPlace> {
     let homes: Vec<Option<u32>> = of.into_iter().map(Some).collect();
-    let of = settle(graph, limits, view, &homes)?;
-    let mut parts = Parts::new(graph, limits, of).keeping(view);
+    let of = assign_conflicting(graph, limits, view, &homes)?;
+    let mut parts = Parts::new(graph, limits, of).with_constraints(view);
     repair(&mut parts);
-    refine(&mut parts, effort(graph), draw);
+    refine(&mut parts, effort(graph), rng);
     fill_empty(&mut parts);
     Ok(parts.into_of())
 }
 
 /// Assigns parts to the vertices with conflicts, keeping them in their `homes` where possible.
 /// Unassigned vertices without conflicts go to limbo, the part after the last.
-pub(super) fn settle(
+pub(super) fn assign_conflicting(
     graph: &Graph,
     limits: &Limits,
     view: &NetworkView<'_>,
@@ -51,18 +51,19 @@ pub(super) fn settle(
     let mut of: Vec<u32> = homes.iter().map(|it| home(it).unwrap_or(partitions)).collect();
     order.iter().for_each(|vertex| of[*vertex as usize] = partitions);
     let with_limbo = limits.with_limbo();
-    let seats = PartSeats(Parts::new(graph, &with_limbo, of));
+    let partial = PartialParts(Parts::new(graph, &with_limbo, of));
     let claims = claims(graph, limits, view, homes);
-    let own = order.clone();
-    let seated = Seating { view, partitions, own, order, homes, claims }.seat(&seats)?;
-    Ok(seated.0.into_of())
+    let first_order = order.clone();
+    let assigned = ConstrainedAssigner { view, partitions, first_order, order, homes, claims }
+        .assign(&partial)?;
+    Ok(assigned.0.into_of())
 }
 
 /// Parts with some vertices still in limbo.
 #[derive(Clone)]
-struct PartSeats<'a>(Parts<'a>);
+struct PartialParts<'a>(Parts<'a>);
 
-impl Seats for PartSeats<'_> {
+impl PartialAssignment for PartialParts<'_> {
     type Rank = Rank;
 
     fn rank(&self, vertex: u32, part: u32) -> Rank {
@@ -79,10 +80,10 @@ type Rank = (bool, i64, i64, Reverse<u32>);
 /// Ranks a part for an unassigned vertex: the best connected part with enough capacity wins, and
 /// ties go to the most free capacity.
 pub(super) fn rank(parts: &Parts<'_>, vertex: u32, part: u32) -> Rank {
-    let room = parts.limits().target[part as usize] - parts.load(part);
+    let headroom = parts.limits().target[part as usize] - parts.load(part);
     let (_, connection) = parts.connections(vertex, part);
-    let fits = room >= parts.graph.size(vertex);
-    (fits, if fits { connection } else { 0 }, room, Reverse(part))
+    let fits = headroom >= parts.graph.size(vertex);
+    (fits, if fits { connection } else { 0 }, headroom, Reverse(part))
 }
 
 /// Returns the label values that each part is claimed for.

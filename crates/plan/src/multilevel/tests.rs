@@ -2,7 +2,7 @@
 
 use proptest::{collection::vec, prelude::*};
 
-use super::*;
+use super::{rng::Rng, *};
 use crate::loads::WHOLE;
 
 /// A graph with loads of up to three resources, some of them 0, and edges of any weight.
@@ -23,8 +23,8 @@ fn graphs() -> impl Strategy<Value = Graph> {
 }
 
 fn drawn(graph: &Graph, parts: u32, seed: u64) -> Vec<u32> {
-    let mut draw = Draw::new(seed);
-    (0..graph.len()).map(|_| draw.below(parts)).collect()
+    let mut rng = Rng::new(seed);
+    (0..graph.len()).map(|_| rng.below(parts)).collect()
 }
 
 /// What all edges weigh.
@@ -63,7 +63,7 @@ proptest! {
     fn groups_keep_to_the_cap_and_to_parts(graph in graphs(), seed in any::<u64>()) {
         let parts = drawn(&graph, 3, seed);
         let goal = Goal::vertices(&graph, 4);
-        let levels = Levels::of(&graph, Some(&parts), goal, &mut Draw::new(seed));
+        let levels = Levels::of(&graph, Some(&parts), goal, &mut Rng::new(seed));
         let (coarsest, of) = (levels.coarsest(&graph), levels.parts_of_coarsest(&parts));
         let limits = Limits::of(3, &[], Tolerance::default());
         let (fine, coarse) = (Parts::new(&graph, &limits, parts), Parts::new(coarsest, &limits, of));
@@ -86,7 +86,7 @@ proptest! {
                 repair(&mut parts);
                 prop_assert!(parts.excess() <= before.0);
             } else {
-                refine(&mut parts, effort(&graph), &mut Draw::new(seed));
+                refine(&mut parts, effort(&graph), &mut Rng::new(seed));
                 prop_assert!((parts.excess(), parts.cut()) <= before);
             }
             let of: Vec<u32> = (0..graph.len()).map(|vertex| parts.of(vertex)).collect();
@@ -102,13 +102,13 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
     #[test]
-    fn shaking_makes_nothing_worse(graph in graphs(), seed in any::<u64>()) {
+    fn perturbation_makes_nothing_worse(graph in graphs(), seed in any::<u64>()) {
         let limits = Limits::of(4, &[], Tolerance::default());
         let mut parts = Parts::new(&graph, &limits, drawn(&graph, 4, seed));
         fill_empty(&mut parts);
         let before = (parts.excess(), parts.cut());
         let filled = (0..4).filter(|part| parts.members(*part) > 0).count();
-        shake(&mut parts, &mut Draw::new(seed));
+        perturb(&mut parts, &mut Rng::new(seed));
         prop_assert!((parts.excess(), parts.cut()) <= before);
         prop_assert_eq!((0..4).filter(|part| parts.members(*part) > 0).count(), filled);
     }
@@ -127,11 +127,11 @@ fn coarse_loads_do_not_tear_apart_what_talks_for_the_last_bit_of_balance() {
     // Of 200 in two parts: 107 and 93 with both pairs torn apart, 109 and 91 with none.
     let (graph, strict) = (pairs_of(&[55, 36, 57, 52]), Multilevel::default());
     let limits = Limits::of(2, &[], strict.tolerance);
-    let best = strict.best(&graph, &limits, &mut Draw::new(1)).unwrap();
+    let best = strict.best(&graph, &limits, &mut Rng::new(1)).unwrap();
     assert!(best.excess() > 0 && best.cut() == 2_000);
     let loosened = strict.loosened(&best).expect("single processes are large");
     let limits = Limits::of(2, &[], loosened.tolerance);
-    let best = loosened.best(&graph, &limits, &mut Draw::new(1)).unwrap();
+    let best = loosened.best(&graph, &limits, &mut Rng::new(1)).unwrap();
     assert_eq!((best.excess(), best.cut()), (0, 0));
 }
 
@@ -140,7 +140,7 @@ fn a_process_beyond_the_limit_by_itself_loosens_it_for_nobody() {
     let loads: Vec<i64> = std::iter::once(300).chain([1; 99]).collect();
     let (graph, strict) = (pairs_of(&loads), Multilevel::default());
     let limits = Limits::of(4, &[], strict.tolerance);
-    let best = strict.best(&graph, &limits, &mut Draw::new(1)).unwrap();
+    let best = strict.best(&graph, &limits, &mut Rng::new(1)).unwrap();
     assert!(best.excess() > 0);
     let loosened = strict.loosened(&best).map_or(strict.tolerance, |loosened| loosened.tolerance);
     assert_eq!(loosened.above_ppm, strict.tolerance.above_ppm);
@@ -152,9 +152,9 @@ fn a_hub_knows_what_it_is_connected_to() {
     let graph = Graph::build(200, 1, vec![WHOLE / 200; 200], &spokes);
     let limits = Limits::of(3, &[], Tolerance::default());
     let mut parts = Parts::new(&graph, &limits, (0..200).map(|vertex| vertex % 3).collect());
-    let mut draw = Draw::new(5);
+    let mut rng = Rng::new(5);
     for _ in 0..1_000 {
-        parts.shift(draw.below(200), draw.below(3));
+        parts.shift(rng.below(200), rng.below(3));
     }
     for to in 0..3 {
         let (inside, outside) = parts.connections(0, to);

@@ -59,7 +59,7 @@ impl Recommendation {
     }
 
     /// Records the current parallelism, and applies the scale-up limit.
-    pub(super) fn slow_down(
+    pub(super) fn apply_up_limit(
         &mut self,
         policy: &ScalePolicy,
         history: &mut ProcessHistory,

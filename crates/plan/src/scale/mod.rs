@@ -41,7 +41,7 @@ pub use policy::{Cycles, InvalidScalePolicy, ScalePolicy, ScaleRule, UpLimit};
 use crate::view::NetworkView;
 use history::{PastParallelism, ProcessHistory};
 use limits::Recommendation;
-use rules::{Judgement, by_demand, by_load};
+use rules::{RuleResult, by_demand, by_load};
 
 /// The input of [`scale`].
 #[derive(Debug, Clone, Copy)]
@@ -176,11 +176,11 @@ pub fn scale_to(
     for (at, seen) in recent.into_iter().enumerate() {
         let parallelism = request.observed[at].parallelism;
         let policy = &ScalePolicy { target_ppm: targets[at], ..*policy };
-        let judgement = match demands.get(at) {
+        let rule_result = match demands.get(at) {
             Some(demand) => by_demand(policy, parallelism, seen, demand),
             None => by_load(policy, parallelism, seen),
         };
-        let (decision, of_process) = decide(request, at, judgement);
+        let (decision, of_process) = decide(request, at, rule_result);
         history.of_process.insert(decision.process.clone(), of_process);
         decisions.push(decision);
     }
@@ -191,30 +191,30 @@ pub fn scale_to(
 fn decide(
     request: &ScaleRequest<'_>,
     at: usize,
-    judgement: Judgement,
+    rule_result: RuleResult,
 ) -> (ScaleDecision, ProcessHistory) {
     let process = &request.view.processes()[at];
     let bounds = process.parallelism;
     let parallelism = request.observed[at].parallelism;
     let now = PastParallelism { time_ms: request.now_ms, parallelism };
     let mut history = request.history.of(&process.id, now);
-    let mut recommendation = Recommendation::new(judgement.instances.unwrap_or(parallelism));
+    let mut recommendation = Recommendation::new(rule_result.instances.unwrap_or(parallelism));
     recommendation.bound(bounds);
     let recommended = recommendation.wanted;
-    if judgement.instances.is_some() {
+    if rule_result.instances.is_some() {
         recommendation.stabilise(request.policy, &mut history, now);
     }
-    recommendation.slow_down(request.policy, &mut history, now);
+    recommendation.apply_up_limit(request.policy, &mut history, now);
     recommendation.bound(bounds);
     let decision = ScaleDecision {
         process: process.id.clone(),
         parallelism,
         recommended,
         wanted: recommendation.wanted,
-        finding: judgement.finding,
-        fallback: judgement.fallback,
+        finding: rule_result.finding,
+        fallback: rule_result.fallback,
         limits: recommendation.limits,
-        rates: judgement.rates,
+        rates: rule_result.rates,
     };
     (decision, history)
 }

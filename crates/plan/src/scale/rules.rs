@@ -12,7 +12,7 @@ use super::{
 
 /// The result of a rule. `instances` is `None` if the rule has no recommendation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Judgement {
+pub(super) struct RuleResult {
     pub(super) finding: Finding,
     pub(super) fallback: Option<Fallback>,
     pub(super) instances: Option<u32>,
@@ -20,10 +20,10 @@ pub(super) struct Judgement {
 }
 
 /// Applies the default rule, which considers only load.
-pub(super) fn by_load(policy: &ScalePolicy, parallelism: u32, seen: &[Observation]) -> Judgement {
+pub(super) fn by_load(policy: &ScalePolicy, parallelism: u32, seen: &[Observation]) -> RuleResult {
     let Some(load_ppm) = mean_load_ppm(seen) else {
         let finding = Finding::NoObservation;
-        return Judgement { finding, fallback: None, instances: None, rates: None };
+        return RuleResult { finding, fallback: None, instances: None, rates: None };
     };
     let target_ppm = policy.target_ppm;
     let (load, target) = (u128::from(load_ppm), u128::from(target_ppm));
@@ -38,7 +38,7 @@ pub(super) fn by_load(policy: &ScalePolicy, parallelism: u32, seen: &[Observatio
     } else {
         (Finding::OnTarget { load_ppm, target_ppm }, parallelism)
     };
-    Judgement { finding, fallback: None, instances: Some(instances), rates: None }
+    RuleResult { finding, fallback: None, instances: Some(instances), rates: None }
 }
 
 /// Applies the true-rate rule, or the default rule if the rates are unknown. Without observations
@@ -48,13 +48,13 @@ pub(super) fn by_demand(
     parallelism: u32,
     seen: &[Observation],
     demand: &Demand,
-) -> Judgement {
+) -> RuleResult {
     let (instances, load_ppm, rates) = match demand {
         Demand::Needs { instances, load_ppm, rates } => (*instances, *load_ppm, *rates),
         Demand::Unknown(fallback) => {
-            let judgement = by_load(policy, parallelism, seen);
-            let fallback = judgement.instances.map(|_| fallback.clone());
-            return Judgement { fallback, ..judgement };
+            let rule_result = by_load(policy, parallelism, seen);
+            let fallback = rule_result.instances.map(|_| fallback.clone());
+            return RuleResult { fallback, ..rule_result };
         }
     };
     let target_ppm = policy.target_ppm;
@@ -62,10 +62,10 @@ pub(super) fn by_demand(
     let is_near = off <= u128::from(target_ppm) * u128::from(policy.tolerance_ppm);
     if is_near && instances != parallelism {
         let finding = Finding::WithinTolerance { load_ppm, target_ppm };
-        return Judgement { finding, fallback: None, instances: Some(parallelism), rates };
+        return RuleResult { finding, fallback: None, instances: Some(parallelism), rates };
     }
     let finding = Finding::Rate { load_ppm, target_ppm };
-    Judgement { finding, fallback: None, instances: Some(instances), rates }
+    RuleResult { finding, fallback: None, instances: Some(instances), rates }
 }
 
 pub(super) fn saturate(count: u128) -> u32 {

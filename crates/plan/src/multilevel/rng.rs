@@ -5,9 +5,9 @@
 
 /// A deterministic, seeded pseudorandom number generator.
 #[derive(Debug, Clone)]
-pub(super) struct Draw(u64);
+pub(super) struct Rng(u64);
 
-impl Draw {
+impl Rng {
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -32,7 +32,7 @@ impl Draw {
     }
 
     /// Returns a random permutation of `0..end`.
-    pub(super) fn order(&mut self, end: u32) -> Vec<u32> {
+    pub(super) fn permutation(&mut self, end: u32) -> Vec<u32> {
         let mut order: Vec<u32> = (0..end).collect();
         for last in (1..end).rev() {
             let other = self.below(last + 1);
@@ -48,9 +48,9 @@ mod tests {
 
     #[test]
     fn an_order_has_every_number_once_and_follows_from_the_seed() {
-        let order = Draw::new(7).order(1_000);
-        assert_eq!(order, Draw::new(7).order(1_000));
-        assert_ne!(order, Draw::new(8).order(1_000));
+        let order = Rng::new(7).permutation(1_000);
+        assert_eq!(order, Rng::new(7).permutation(1_000));
+        assert_ne!(order, Rng::new(8).permutation(1_000));
         let mut sorted = order;
         sorted.sort_unstable();
         assert!(sorted.into_iter().eq(0..1_000));
@@ -58,10 +58,10 @@ mod tests {
 
     #[test]
     fn numbers_are_below_the_end_and_spread() {
-        let mut draw = Draw::new(1);
+        let mut rng = Rng::new(1);
         let mut counts = [0; 5];
         for _ in 0..5_000 {
-            counts[draw.below(5) as usize] += 1;
+            counts[rng.below(5) as usize] += 1;
         }
         assert!(counts.iter().all(|count| (800..1_200).contains(count)), "{counts:?}");
     }

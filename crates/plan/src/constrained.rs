@@ -21,10 +21,10 @@ use crate::{
 
 /// Maximum number of attempts, and the approximate budget of processes assigned over all attempts.
 const ATTEMPTS: usize = 32;
-const SEATED: usize = 400_000;
+const ASSIGNED_MAX: usize = 400_000;
 
 /// A partial assignment, with a strategy's ranking of partitions.
-pub(crate) trait Seats: Clone {
+pub(crate) trait PartialAssignment: Clone {
     /// The rank of a partition. Greater is better.
     type Rank: Ord;
 
@@ -36,11 +36,11 @@ pub(crate) trait Seats: Clone {
 }
 
 /// A constrained assignment problem.
-pub(crate) struct Seating<'a> {
+pub(crate) struct ConstrainedAssigner<'a> {
     pub(crate) view: &'a NetworkView<'a>,
     pub(crate) partitions: u32,
     /// The order of processes in the first attempt.
-    pub(crate) own: Vec<u32>,
+    pub(crate) first_order: Vec<u32>,
     /// The order of the same processes in later attempts.
     pub(crate) order: Vec<u32>,
     /// Each process's current partition, which it keeps if possible. Empty if none has one.
@@ -60,42 +60,42 @@ pub struct NoPlace {
     pub constraints: Vec<String>,
 }
 
-impl<'a> Seating<'a> {
-    /// Creates the problem of assigning all processes from scratch, in the order `own`, to
+impl<'a> ConstrainedAssigner<'a> {
+    /// Creates the problem of assigning all processes from scratch, in the order `first_order`, to
     /// partitions with the sizes `targets`.
     pub(crate) fn of(
         request: &PartitionRequest<'a>,
-        own: Vec<u32>,
+        first_order: Vec<u32>,
         size: impl Fn(u32) -> i64,
         targets: &[i64],
     ) -> Self {
         let PartitionRequest { view, partitions, .. } = *request;
         let mut order = view.tagged();
-        order.extend(own.iter().filter(|process| view.tags(**process).is_empty()));
+        order.extend(first_order.iter().filter(|process| view.tags(**process).is_empty()));
         let claims = claims(view, size, targets);
-        Self { view, partitions, own, order, homes: &[], claims }
+        Self { view, partitions, first_order, order, homes: &[], claims }
     }
 
-    /// Assigns every process in `order`, starting from `seats`.
-    pub(crate) fn seat<S: Seats>(&self, seats: &S) -> Result<S, NoPlace> {
+    /// Assigns every process in `order`, starting from `partial`.
+    pub(crate) fn assign<S: PartialAssignment>(&self, partial: &S) -> Result<S, NoPlace> {
         let mut first: Vec<u32> = Vec::new();
         let mut answer = Err(self.no_place(0, &PartitionTags::default()));
-        let attempts = (SEATED / self.order.len().max(1)).clamp(4, ATTEMPTS);
+        let attempts = (ASSIGNED_MAX / self.order.len().max(1)).clamp(4, ATTEMPTS);
         for attempt in 0..attempts {
             let mut round = Round {
-                seating: self,
-                held: PartitionTags::default(),
-                seated: vec![false; self.view.len() as usize],
-                seats: seats.clone(),
+                assigner: self,
+                partition_tags: PartitionTags::default(),
+                assigned: vec![false; self.view.len() as usize],
+                partial: partial.clone(),
                 members: vec![0; self.partitions as usize],
-                begins: attempt == 0,
+                is_first_attempt: attempt == 0,
             };
             match round.run(&first, attempt < attempts / 2) {
                 // Claims can leave a partition empty; retry without them.
-                Ok(()) if round.begins && round.members.contains(&0) => {}
-                Ok(()) => return Ok(round.seats),
+                Ok(()) if round.is_first_attempt && round.members.contains(&0) => {}
+                Ok(()) => return Ok(round.partial),
                 Err(stuck) => {
-                    answer = Err(self.no_place(stuck, &round.held));
+                    answer = Err(self.no_place(stuck, &round.partition_tags));
                     // Retry without claims first, and after that with the stuck process at the
                     // front.
                     if attempt > 0 {
@@ -108,11 +108,12 @@ impl<'a> Seating<'a> {
         answer
     }
 
-    fn no_place(&self, process: u32, held: &PartitionTags) -> NoPlace {
+    fn no_place(&self, process: u32, partition_tags: &PartitionTags) -> NoPlace {
         let tags = self.view.tags(process);
-        let against = (0..self.partitions).filter_map(|partition| held.against(tags, partition));
-        let against: BTreeSet<u32> = against.collect();
-        let constraints = against
+        let conflicting_keys = (0..self.partitions)
+            .filter_map(|partition| partition_tags.conflicting_key(tags, partition));
+        let conflicting_keys: BTreeSet<u32> = conflicting_keys.collect();
+        let constraints = conflicting_keys
             .into_iter()
             .filter_map(|key| self.view.tag_keys().get(key as usize).map(ToString::to_string));
         let process = self.view.processes()[process as usize].id.clone();
@@ -121,64 +122,66 @@ impl<'a> Seating<'a> {
 }
 
 struct Round<'a, S> {
-    seating: &'a Seating<'a>,
-    held: PartitionTags,
-    seated: Vec<bool>,
-    seats: S,
+    assigner: &'a ConstrainedAssigner<'a>,
+    partition_tags: PartitionTags,
+    assigned: Vec<bool>,
+    partial: S,
     /// The number of processes in each partition.
     members: Vec<u32>,
     /// Whether this is the first attempt.
-    begins: bool,
+    is_first_attempt: bool,
 }
 
-impl<S: Seats> Round<'_, S> {
+impl<S: PartialAssignment> Round<'_, S> {
     /// Assigns all processes, or fails with the one that has no allowed partition.
     fn run(&mut self, first: &[u32], homes: bool) -> Result<(), u32> {
         first.iter().try_for_each(|process| self.choose(*process))?;
-        let seating = self.seating;
-        let order = if self.begins { &seating.own } else { &seating.order };
+        let assigner = self.assigner;
+        let order = if self.is_first_attempt { &assigner.first_order } else { &assigner.order };
         if homes {
             for &process in order {
-                let home = seating.homes.get(process as usize).copied().flatten();
-                let home = home.filter(|home| !self.is_seated(process) && self.may(process, *home));
+                let home = assigner.homes.get(process as usize).copied().flatten();
+                let home = home
+                    .filter(|home| !self.is_assigned(process) && self.is_allowed(process, *home));
                 home.into_iter().for_each(|home| self.put(process, home));
             }
         }
         order.iter().try_for_each(|process| self.choose(*process))
     }
 
-    fn is_seated(&self, process: u32) -> bool {
-        self.seated[process as usize]
+    fn is_assigned(&self, process: u32) -> bool {
+        self.assigned[process as usize]
     }
 
     fn choose(&mut self, process: u32) -> Result<(), u32> {
-        if self.is_seated(process) {
+        if self.is_assigned(process) {
             return Ok(());
         }
-        let left = (0..self.seating.partitions).filter(|place| self.may(process, *place));
-        let best = left.max_by_key(|place| self.seats.rank(process, *place));
+        let left = (0..self.assigner.partitions).filter(|place| self.is_allowed(process, *place));
+        let best = left.max_by_key(|place| self.partial.rank(process, *place));
         best.map(|place| self.put(process, place)).ok_or(process)
     }
 
-    fn may(&self, process: u32, partition: u32) -> bool {
-        let tags = self.seating.view.tags(process);
-        partition < self.seating.partitions
-            && self.held.fits(tags, partition)
-            && !(self.begins && tags.iter().any(|tag| self.is_anothers(partition, *tag)))
+    fn is_allowed(&self, process: u32, partition: u32) -> bool {
+        let tags = self.assigner.view.tags(process);
+        partition < self.assigner.partitions
+            && self.partition_tags.fits(tags, partition)
+            && !(self.is_first_attempt
+                && tags.iter().any(|tag| self.is_claimed_for_other(partition, *tag)))
     }
 
     /// Returns whether a partition is claimed for another value of the tag's key.
-    fn is_anothers(&self, partition: u32, tag: Tag) -> bool {
+    fn is_claimed_for_other(&self, partition: u32, tag: Tag) -> bool {
         let of = |value| (partition, Tag { value, ..tag });
-        let mut claims = self.seating.claims.range(of(0)..=of(u32::MAX));
+        let mut claims = self.assigner.claims.range(of(0)..=of(u32::MAX));
         claims.next().is_some_and(|(_, claim)| claim.value != tag.value)
     }
 
     fn put(&mut self, process: u32, partition: u32) {
-        self.held.put(self.seating.view.tags(process), partition);
-        self.seated[process as usize] = true;
+        self.partition_tags.put(self.assigner.view.tags(process), partition);
+        self.assigned[process as usize] = true;
         self.members[partition as usize] += 1;
-        self.seats.put(process, partition);
+        self.partial.put(process, partition);
     }
 }
 
@@ -220,8 +223,8 @@ fn claim(
     for (at, (target, partition)) in partitions.iter().enumerate() {
         // Every value gets at least one partition.
         let last = without.len() >= partitions.len() - at;
-        let may = left.iter_mut().filter(|(tag, _)| !last || without.contains(tag));
-        let Some((tag, left)) = may.max_by_key(|(tag, left)| (**left, Reverse(**tag))) else {
+        let eligible = left.iter_mut().filter(|(tag, _)| !last || without.contains(tag));
+        let Some((tag, left)) = eligible.max_by_key(|(tag, left)| (**left, Reverse(**tag))) else {
             return;
         };
         if *left >= *target - *left || without.contains(tag) {

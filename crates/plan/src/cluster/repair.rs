@@ -6,29 +6,29 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 
 use quorate_core::plan::MoveReason;
 
-use super::{rebalance::Draft, sums::FEW};
+use super::{rebalance::Draft, sums::HUB_DEGREE};
 
 impl Draft<'_> {
     /// Moves the partitions whose worker lacks a label that they require.
-    pub(super) fn mend_labels(&mut self) {
+    pub(super) fn repair_labels(&mut self) {
         let view = self.usage.view;
         for &partition in &view.sums.mislabelled {
             let Some(worker) = self.settled_on(partition) else { continue };
             let Some((name, value)) = view.lacks(partition, worker) else { continue };
-            self.give(partition, MoveReason::Label { label: format!("{name}={value}") });
+            self.place(partition, MoveReason::Label { label: format!("{name}={value}") });
         }
     }
 
     /// Moves partitions that share a worker with another of their anti-affinity group, highest
     /// index first, until one is left.
-    pub(super) fn mend_groups(&mut self) {
+    pub(super) fn repair_anti_affinity(&mut self) {
         let view = self.usage.view;
         for partition in view.groups.members().into_iter().rev() {
-            if !self.is_waiting(partition)
+            if !self.is_unplaced(partition)
                 && let Some(group) = self.shares(partition)
             {
                 let group = view.groups.name(group).clone();
-                self.give(partition, MoveReason::AntiAffinity { group });
+                self.place(partition, MoveReason::AntiAffinity { group });
             }
         }
     }
@@ -45,12 +45,12 @@ impl Draft<'_> {
     /// Returns a partition's worker, if that worker is active and the partition has not moved.
     fn settled_on(&self, partition: u32) -> Option<u32> {
         let worker = self.usage.of(partition)?;
-        (!self.moved[partition as usize] && self.usage.view.takes(worker)).then_some(worker)
+        (!self.moved[partition as usize] && self.usage.view.is_active(worker)).then_some(worker)
     }
 
     /// Moves partitions off the workers whose capacity is exceeded.
-    pub(super) fn mend_overload(&mut self) {
-        let takers = self.usage.view.worker_numbers().filter(|it| self.usage.view.takes(*it));
+    pub(super) fn repair_overload(&mut self) {
+        let takers = self.usage.view.worker_numbers().filter(|it| self.usage.view.is_active(*it));
         for worker in takers.collect::<Vec<_>>() {
             while let Some(resource) = self.usage.overloaded(worker) {
                 if !self.relieve(worker, resource) {
@@ -79,7 +79,7 @@ impl Draft<'_> {
             let name = view.resources[resource].clone();
             self.shift(partition, now.2, MoveReason::Overload { resource: name });
             for &(neighbor, _) in view.neighbors(partition) {
-                if view.neighbors(neighbor).len() <= FEW {
+                if view.neighbors(neighbor).len() <= HUB_DEGREE {
                     heap.extend(self.price(neighbor, worker, resource).map(Reverse));
                 }
             }

@@ -12,7 +12,7 @@ use super::view::WorkerSpec;
 
 /// Each worker's path in the topology tree.
 #[derive(Debug, Clone)]
-pub(super) struct Nearness {
+pub(super) struct Topology {
     /// The number of nodes in each path.
     length: usize,
     /// For each worker, the nodes from the coarsest label down to the worker, whose node id is its
@@ -21,7 +21,7 @@ pub(super) struct Nearness {
     workers: u32,
 }
 
-impl Nearness {
+impl Topology {
     /// Builds the tree from `labels`, ordered from coarsest to finest.
     pub(super) fn new(workers: &[WorkerSpec], labels: &[String]) -> Self {
         let mut nodes: BTreeMap<(u32, Option<&String>), u32> = BTreeMap::new();
@@ -53,17 +53,17 @@ impl Nearness {
 
 /// A partition's traffic, aggregated by topology node.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Pull {
+pub(super) struct TrafficByNode {
     total: i128,
     /// For each node, the traffic into its subtree and the number of neighbors there.
     below: BTreeMap<u32, (i128, u32)>,
 }
 
-impl Pull {
+impl TrafficByNode {
     /// Records that a neighbor was placed on `worker`.
-    pub(super) fn add(&mut self, nearness: &Nearness, worker: u32, rate: i64) {
+    pub(super) fn add(&mut self, topology: &Topology, worker: u32, rate: i64) {
         self.total += i128::from(rate);
-        for node in nearness.path(worker) {
+        for node in topology.path(worker) {
             let (sum, count) = self.below.entry(*node).or_default();
             *sum += i128::from(rate);
             *count += 1;
@@ -71,9 +71,9 @@ impl Pull {
     }
 
     /// Records that a neighbor left `worker`.
-    pub(super) fn remove(&mut self, nearness: &Nearness, worker: u32, rate: i64) {
+    pub(super) fn remove(&mut self, topology: &Topology, worker: u32, rate: i64) {
         self.total -= i128::from(rate);
-        for node in nearness.path(worker) {
+        for node in topology.path(worker) {
             let Some((sum, count)) = self.below.get_mut(node) else { continue };
             *sum -= i128::from(rate);
             *count -= 1;
@@ -84,14 +84,14 @@ impl Pull {
     }
 
     /// Returns the cost of the partition's traffic if it ran on `worker`.
-    pub(super) fn cost(&self, nearness: &Nearness, worker: u32) -> i64 {
+    pub(super) fn cost(&self, topology: &Topology, worker: u32) -> i64 {
         let below = |node: &u32| self.below.get(node).map_or(0, |(sum, _)| *sum);
-        let cost: i128 = nearness.path(worker).iter().map(|node| self.total - below(node)).sum();
+        let cost: i128 = topology.path(worker).iter().map(|node| self.total - below(node)).sum();
         i64::try_from(cost).unwrap_or(i64::MAX)
     }
 
     /// Returns the workers that host a neighbor.
-    pub(super) fn workers(&self, nearness: &Nearness) -> impl Iterator<Item = u32> {
-        self.below.range(..nearness.workers).map(|(worker, _)| *worker)
+    pub(super) fn workers(&self, topology: &Topology) -> impl Iterator<Item = u32> {
+        self.below.range(..topology.workers).map(|(worker, _)| *worker)
     }
 }

@@ -9,19 +9,19 @@ use std::collections::BTreeMap;
 use super::usage::Usage;
 
 /// Number of demand vectors cached for each class of partitions.
-const REMEMBERED: usize = 16;
+const CACHED_DEMANDS_MAX: usize = 16;
 
 /// The class of partitions that are eligible for the same workers: their required labels, their
 /// groups, and the worker that they must leave.
-type Likeness<'a> = (&'a BTreeMap<String, String>, &'a [u32], Option<u32>);
+type PlacementClass<'a> = (&'a BTreeMap<String, String>, &'a [u32], Option<u32>);
 
 /// The failed searches, by class.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Misses<'a>(BTreeMap<Likeness<'a>, Miss>);
+pub(super) struct NoFitCache<'a>(BTreeMap<PlacementClass<'a>, NoFitBounds>);
 
 /// The cached bounds for one class of partitions.
 #[derive(Debug, Clone, Default)]
-struct Miss {
+struct NoFitBounds {
     /// For each resource, the most free capacity on any eligible worker. Empty if no worker is
     /// eligible.
     most: Vec<u128>,
@@ -32,31 +32,31 @@ struct Miss {
     needs: Vec<(Vec<u64>, u64)>,
 }
 
-impl<'a> Misses<'a> {
+impl<'a> NoFitCache<'a> {
     /// Returns whether a partition is known to fit on no worker.
     pub(super) fn has(&self, usage: &Usage<'a>, partition: u32) -> bool {
         if self.0.is_empty() {
             return false;
         }
-        let Some(miss) = self.0.get(&likeness(usage, partition)) else { return false };
+        let Some(bounds) = self.0.get(&placement_class(usage, partition)) else { return false };
         let (needs, bytes) = (usage.view.needs(partition), usage.bytes_least(partition));
         let beyond = |(need, most): (&u64, &u128)| *need > 0 && u128::from(*need) > *most;
-        miss.most.is_empty()
-            || bytes > miss.bytes
-            || needs.iter().zip(&miss.most).any(beyond)
-            || miss.needs.iter().any(|(less, fewer)| {
+        bounds.most.is_empty()
+            || bytes > bounds.bytes
+            || needs.iter().zip(&bounds.most).any(beyond)
+            || bounds.needs.iter().any(|(less, fewer)| {
                 *fewer <= bytes && less.iter().zip(needs).all(|(less, need)| less <= need)
             })
     }
 
     /// Records that a partition fits on no worker.
     pub(super) fn add(&mut self, usage: &Usage<'a>, partition: u32) {
-        let key = likeness(usage, partition);
+        let key = placement_class(usage, partition);
         let view = usage.view;
         let (mut most, mut bytes) = (Vec::new(), 0);
         for worker in view.worker_numbers() {
             let home = usage.of(partition) == Some(worker);
-            if home || usage.rule_beside_amounts(partition, worker).is_some() {
+            if home || usage.rule_ignoring_capacity(partition, worker).is_some() {
                 continue;
             }
             most.resize(view.resources.len(), 0);
@@ -66,12 +66,12 @@ impl<'a> Misses<'a> {
             }
             bytes = bytes.max(usage.bytes_left(worker));
         }
-        let miss = self.0.entry(key).or_default();
-        (miss.most, miss.bytes) = (most, bytes);
-        if miss.needs.len() == REMEMBERED {
-            miss.needs.remove(0);
+        let bounds = self.0.entry(key).or_default();
+        (bounds.most, bounds.bytes) = (most, bytes);
+        if bounds.needs.len() == CACHED_DEMANDS_MAX {
+            bounds.needs.remove(0);
         }
-        miss.needs.push((view.needs(partition).to_vec(), usage.bytes_least(partition)));
+        bounds.needs.push((view.needs(partition).to_vec(), usage.bytes_least(partition)));
     }
 
     /// Invalidates the cache. Call it when a partition leaves an active worker.
@@ -80,8 +80,8 @@ impl<'a> Misses<'a> {
     }
 }
 
-fn likeness<'a>(usage: &Usage<'a>, partition: u32) -> Likeness<'a> {
+fn placement_class<'a>(usage: &Usage<'a>, partition: u32) -> PlacementClass<'a> {
     let view = usage.view;
-    let home = usage.of(partition).filter(|home| view.takes(*home));
+    let home = usage.of(partition).filter(|home| view.is_active(*home));
     (&view.partitions[partition as usize].requires, view.groups.of(partition), home)
 }
