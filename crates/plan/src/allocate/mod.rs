@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! PoolView { pool, grants, requests, policy, now_ms } -> allocate -> AllocationPlan
-//! Reclaim { grants, ended, idle_timeout_ms, now_ms }  -> reclaim  -> grants that fall away
+//! Reclaim { grants, ended, idle_timeout_ms, now_ms }  -> reclaim  -> grants to reclaim
 //! ```
 //!
 //! The exact order: a tenant's requests queue by priority (higher first), then arrival, then id.

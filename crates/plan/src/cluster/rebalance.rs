@@ -1,8 +1,8 @@
 //! Plans the moves from the current placement to the desired one.
 //!
 //! ```text
-//! nobody's and leaving ones -> labels -> groups -> overload -> spread -> balance -> traffic
-//! \---------------- needed ---------------------------------/  \-------- worthwhile --------/
+//! unowned and evacuated -> labels -> anti-affinity -> overload -> spread -> balance -> traffic
+//! \------------------------ mandatory -----------------------/    \-------- optional --------/
 //! ```
 //!
 //! Each phase makes one move at a time, and each move respects the workers' capacities, so every

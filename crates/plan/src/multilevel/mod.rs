@@ -1,9 +1,9 @@
 //! The multilevel strategy: minimizes the edge cut between partitions of about equal load.
 //!
 //! ```text
-//! network -> graph -> coarser .. coarsest -> split in two, again and again
+//! network -> graph -> coarsen -> recursive bisection of the coarsest graph
 //!                                               |
-//!              best of several <- finer, repaired and refined on every level
+//!         best of several tries <- uncoarsen, with repair and refinement on every level
 //! ```
 //!
 //! Objectives, by priority: loads within their limits, for every resource; little traffic between

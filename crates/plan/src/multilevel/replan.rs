@@ -1,7 +1,7 @@
 //! Incremental repartitioning: processes stay in their current partitions where possible.
 //!
 //! ```text
-//! who is nowhere -> limbo, a part that must have nothing -> repaired -> refined, who moved only
+//! unassigned vertices -> limbo (a part with limit 0) -> repair -> refine the moved vertices only
 //! ```
 //!
 //! Invariant: an assigned process moves only if a load violates its limits (which are wider here),

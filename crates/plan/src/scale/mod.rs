@@ -3,7 +3,7 @@
 //! ```text
 //! observations -> rule -> bounds -> down-stabilisation -> up limit -> bounds -> decision
 //!                                          |                 |
-//!                                  recommended before    ran before      (ScaleHistory)
+//!                                  past recommendations  past parallelism  (ScaleHistory)
 //! ```
 //!
 //! The default rule considers each process alone: above the target it scales up in proportion to
