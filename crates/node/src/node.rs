@@ -26,21 +26,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{service::Routes, transport::server::Router};
 
 use crate::{
-    clock::SystemClock,
-    config::{Config, Listeners, ServerConfig},
-    coordinator::Coordinator,
-    health::Checks,
-    memory, rejoin,
     replica::{Environment, Replica, StartError},
-    security::Security,
     servers::{Servers, metrics_error, security_error},
-    tasks::Tasks,
-    transport::{
-        grpc::{GrpcTransport, Timing},
-        seed, server,
-    },
 };
 
+mod applicant;
 #[cfg(feature = "mutations")]
 mod fault;
 pub mod internal;
@@ -49,6 +39,22 @@ mod seeded;
 #[cfg(feature = "mutations")]
 pub use fault::Fault;
 use internal::Sockets;
+use quorate_control::{
+    Control,
+    coordinator::{Coordinator, HasStore},
+    health::{Checks, ChecksExt},
+};
+use quorate_replica::{
+    clock::SystemClock,
+    config::{Config, Listeners, ServerConfig, ServerConfigExt},
+    memory, rejoin,
+    security::Security,
+    tasks::Tasks,
+    transport::{
+        grpc::{GrpcTransport, GrpcTransportExt, Timing},
+        seed, server,
+    },
+};
 
 /// Grace period for calls in flight at shutdown.
 const GRACE: Duration = Duration::from_secs(5);
@@ -140,7 +146,7 @@ impl Node {
     }
 
     async fn serve_sockets(
-        server: ServerConfig,
+        mut server: ServerConfig,
         sockets: Sockets,
         services: Handle,
         waits_for: watch::Sender<String>,
@@ -148,8 +154,7 @@ impl Node {
     ) -> Result<Self, StartError> {
         server.validate().map_err(|error| StartError::Config(error.to_string()))?;
         let config = if server.seeds.is_some() { server.config } else { followed(server.config)? };
-        let config = memory::fit_buffers(config, server.memory_bytes);
-        let server = ServerConfig { config, ..server };
+        server.config = memory::fit_buffers(config, server.memory_bytes);
         let told = server.clone();
         let (security, environment) = blocking(move || {
             let security = Security::open(&told).map_err(security_error)?;
@@ -200,13 +205,16 @@ impl Node {
         let (stop_clients, stop_peers) = (CancellationToken::new(), CancellationToken::new());
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];
 
-        let config = replica.config().clone();
-        let replica = replica.with_silence(silence_ms_max).with_services(services.clone());
-        let replica = Arc::new(replica.with_webhook_request(webhook_request));
+        let config = replica.inner.config().clone();
+        let replica = Arc::new(Replica {
+            inner: replica.inner.with_silence(silence_ms_max),
+            control: Control { webhook_request, ..replica.control },
+            services: Some(services.clone()),
+        });
         let peers = security.of_peers().map_err(security_error)?;
-        let (storage, tasks) = (replica.storage_metrics(), replica.tasks().clone());
+        let (storage, tasks) = (replica.storage_metrics(), replica.inner.tasks().clone());
         let routes = server::routes(replica.peer(), stop_peers.clone());
-        let routes = replica.seed_service().into_iter().fold(routes, seed::add_service);
+        let routes = replica.inner.seed_service().into_iter().fold(routes, seed::add_service);
         let server = server::router(&config, routes);
         let peers = serve_peers(server, &tasks, listeners.peer, peers, stop_peers.clone());
         let http = (addresses.metrics, &http, etcd);
@@ -229,8 +237,8 @@ impl Node {
         let _services = services.enter();
         let (clients, routes, vitals) =
             servers.serve_clients(&coordinator, listeners.client, stop_clients.clone())?;
-        replica.tell(Arc::new(vitals));
-        replica.fail_after(memory::report(coordinator.clone(), memory_bytes));
+        replica.inner.tell(Arc::new(vitals));
+        replica.inner.fail_after(memory::report(coordinator.store().clone(), memory_bytes));
         tokio::spawn(stop_clients.clone().run_until_cancelled_owned(security.clone().keep_up()));
         tracing::info!(
             member = %config.node.id,
@@ -301,7 +309,7 @@ impl Node {
     pub async fn shutdown(self) {
         let member = self.replica.member_id();
         tracing::info!(%member, "stopping");
-        self.replica.leave().await;
+        self.replica.inner.leave().await;
         self.stop_clients.cancel();
         let finished = futures::future::join_all(self.servers);
         let stopped = async {
@@ -387,7 +395,7 @@ async fn join(
     let _stop_on_drop = stop.clone().drop_guard();
     // A weak reference, so that an open connection does not keep the storage open.
     let replica = Arc::downgrade(replica);
-    let waits_for = move || replica.upgrade().map(|it| it.waits_for()).unwrap_or_default();
+    let waits_for = move || replica.upgrade().map(|it| it.inner.waits_for()).unwrap_or_default();
     let serving = servers.serve_forming(Arc::new(waits_for), clients, stop.clone())?;
     let joined = joining.await;
     stop.cancel();

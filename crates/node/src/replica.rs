@@ -1,4 +1,4 @@
-//! A coordinator without sockets: storage, consensus, and the [`Coordinator`] handle.
+//! A coordinator without sockets: a replica of the store, its controllers and its health checks.
 //!
 //! [`Node`](crate::Node) puts it behind listeners; a simulation puts it behind a simulated
 //! network. Everything that differs between the two is in [`Environment`].
@@ -6,53 +6,21 @@
 //! Order of use: [`Replica::open`], serve [`Replica::peer`] to the others, [`Replica::join`],
 //! [`Replica::shutdown`].
 
-mod assembly;
-pub(crate) mod seeded;
+use std::sync::Arc;
 
-use std::{sync::Arc, time::Duration};
-
+use quorate_control::{Control, coordinator::Coordinator, health::Checks, planner::Planner};
 use quorate_core::{Level, MemberId};
 use quorate_http::RequestOptions;
 use quorate_plan::Strategies;
-use quorate_storage::{
-    Disk, Executor, Fatal, MemberAddress, OpenError, Options, Published, SimulatedBarrier, Started,
-    Storage,
+pub use quorate_replica::replica::StartError;
+use quorate_replica::{
+    clock::Clock,
+    config::Config,
+    replica as inner,
+    transport::{Peer, Transport},
 };
-use tokio::{runtime::Handle, sync::watch, time::timeout};
-use tokio_util::sync::CancellationToken;
-
-use crate::{
-    bootstrap::{self, BootstrapError, Entrance, Introduction, Joined},
-    clock::{Clock, LeaderClock},
-    config::{Config, Member},
-    consensus::{
-        self, Raft,
-        acknowledgements::Acknowledgements,
-        confirmed::Confirmed,
-        contact::LeaderHeard,
-        network::{NetworkFactory, NetworkParts},
-        peer::{Introspection, Learned, PeerService, Serving},
-        readmission::Readmission,
-        removal::Removal,
-    },
-    controller,
-    coordinator::{Coordinator, Parts},
-    health::{self, Checks, Hook},
-    initial_settings,
-    presence::Lifecycle,
-    seeds::{self, SeededMember},
-    tasks::Tasks,
-    transport::{
-        Peer, Transport,
-        directory::{Directory, Located},
-        seed::Seed,
-    },
-};
-
-/// How long consensus, and then the tasks, may take to end when a coordinator stops.
-const END_MAX: Duration = Duration::from_secs(5);
-/// Timeout for closing the storage. It flushes its buffers, which a failed disk can block forever.
-const CLOSE_MAX: Duration = Duration::from_secs(30);
+use quorate_storage::{Disk, Executor, Fatal, SimulatedBarrier};
+use tokio::{runtime::Handle, sync::watch};
 
 /// A coordinator's external dependencies, which tests and simulations can replace.
 #[derive(Clone)]
@@ -76,58 +44,40 @@ pub struct Environment {
     pub checks: Checks,
 }
 
-/// Why a coordinator did not start.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum StartError {
-    /// The data directory cannot be opened.
-    #[error(transparent)]
-    Storage(#[from] OpenError),
-    /// Forming or joining the cluster failed.
-    #[error(transparent)]
-    Bootstrap(#[from] BootstrapError),
-    /// The configuration is invalid.
-    #[error("invalid configuration: {0}")]
-    Config(String),
-    /// Consensus could not be started.
-    #[error("consensus did not start: {0}")]
-    Consensus(String),
-    /// An operating system call failed.
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
-    /// The coordinator was shut down while it started.
-    #[error("stopped before it was started")]
-    Stopped,
+impl Environment {
+    /// Separates what the store needs from what the control plane needs.
+    pub(crate) fn split(self, config: &Config) -> (inner::Environment, Control) {
+        let Self {
+            disk,
+            executor,
+            simulated_barrier,
+            transport,
+            clock,
+            draw_cluster_id,
+            strategies,
+            checks,
+        } = self;
+        let planner = Planner::new(strategies, executor, config.limits.plans_max);
+        (
+            inner::Environment {
+                disk,
+                executor,
+                simulated_barrier,
+                transport,
+                clock,
+                draw_cluster_id,
+            },
+            Control { planner, checks, webhook_request: RequestOptions::default() },
+        )
+    }
 }
 
 /// A coordinator without sockets.
 pub struct Replica {
-    config: Config,
-    /// The environment, with its transport wrapped to follow address changes.
-    environment: Environment,
-    /// The unwrapped transport, which dials exactly the given address.
-    transport: Arc<dyn Transport>,
-    directory: Arc<Directory>,
-    storage: Storage,
-    introduction: Arc<Introduction>,
-    peer: Arc<PeerService>,
-    learned: Learned,
-    tasks: Tasks,
-    stop: CancellationToken,
-    raft: std::sync::OnceLock<Raft>,
-    lifecycle: std::sync::OnceLock<Lifecycle>,
-    /// The clock for timestamps and timers while this member leads.
-    clock: Arc<LeaderClock>,
-    heard: Arc<LeaderHeard>,
-    acknowledgements: Arc<Acknowledgements>,
-    /// Time without a message after which the leader counts as failed.
-    silence_max: Duration,
-    webhook_request: RequestOptions,
+    pub(crate) inner: inner::Replica,
+    pub(crate) control: Control,
     /// Where controllers and health checks run. None: on the runtime of consensus.
-    services: Option<Handle>,
-    fatal: watch::Sender<Option<Fatal>>,
-    /// `None`: this member has no seeds, and its id is configured.
-    seeded: Option<SeededMember>,
+    pub(crate) services: Option<Handle>,
 }
 
 impl Replica {
@@ -149,118 +99,31 @@ impl Replica {
         config: Config,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        Ok(Self::over(open_storage(level, &config, &environment)?, config, environment))
-    }
-
-    fn over(storage: Storage, config: Config, mut environment: Environment) -> Self {
-        let (stop, fatal) = (CancellationToken::new(), watch::Sender::new(None));
-        let tasks = Tasks::new(stop.clone(), fatal.clone());
-        let introduction = Arc::new(Introduction::new(
-            config.node.id,
-            config.cluster.clone(),
-            (storage.clone(), &*environment.disk),
-            (environment.draw_cluster_id, environment.clock.clone()),
-        ));
-        let learned = Learned {
-            announced: Arc::default(),
-            notices: Arc::default(),
-            confirmed: Arc::new(Confirmed::new(config.node.id, storage.clone())),
-        };
-        let peer = Arc::new(PeerService::new(
-            config.node.id,
-            introduction.clone(),
-            learned.clone(),
-            tasks.clone(),
-            stop.clone(),
-        ));
-        let clock = Arc::new(LeaderClock::new(environment.clock.clone()));
-        let (transport, directory) =
-            (environment.transport.clone(), Arc::new(Directory::default()));
-        environment.transport = Arc::new(Located::new(transport.clone(), directory.clone()));
-        Self {
-            silence_max: config.raft.silence_max(),
-            webhook_request: RequestOptions::default(),
+        let (environment, control) = environment.split(&config);
+        Ok(Self {
+            inner: inner::Replica::open(level, config, environment)?,
+            control,
             services: None,
-            config,
-            environment,
-            transport,
-            directory,
-            storage,
-            introduction,
-            peer,
-            learned,
-            tasks,
-            stop,
-            raft: std::sync::OnceLock::new(),
-            lifecycle: std::sync::OnceLock::new(),
-            clock,
-            heard: Arc::new(LeaderHeard::new()),
-            acknowledgements: Arc::default(),
-            fatal,
-            seeded: None,
-        }
-    }
-
-    /// Sets the options from `[health.webhook_request]`.
-    pub(crate) fn with_webhook_request(mut self, options: RequestOptions) -> Self {
-        self.webhook_request = options;
-        self
-    }
-
-    /// Sets a separate runtime for controllers and health checks.
-    pub(crate) fn with_services(mut self, runtime: Handle) -> Self {
-        self.services = Some(runtime);
-        self
-    }
-
-    /// Applies `raft.silence_ms_max`, if it is set.
-    pub(crate) fn with_silence(mut self, silence_ms_max: Option<u64>) -> Self {
-        self.silence_max = silence_ms_max.map_or(self.silence_max, Duration::from_millis);
-        self
+        })
     }
 
     /// Returns the service that peers call. Serve it before calling [`Replica::join`].
     #[must_use]
     pub fn peer(&self) -> Arc<dyn Peer> {
-        self.peer.clone()
-    }
-
-    /// Returns the seed service, if this coordinator has seeds.
-    pub(crate) fn seed_service(&self) -> Option<Arc<dyn Seed>> {
-        Some(self.seeded.as_ref()?.context.state.clone())
-    }
-
-    /// Returns the configuration. With seeds, it includes the discovered id and addresses.
-    pub(crate) fn config(&self) -> &Config {
-        &self.config
-    }
-
-    /// Starts reporting this coordinator's health data to peers that request it.
-    pub(crate) fn tell(&self, vitals: Arc<dyn Introspection>) {
-        self.peer.tell(vitals);
+        self.inner.peer()
     }
 
     /// Returns a receiver that becomes `Some` when this coordinator must stop, for example because
     /// storage or consensus has failed.
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<Fatal>> {
-        self.fatal.subscribe()
-    }
-
-    /// Returns the task set of this replica and its servers.
-    pub(crate) fn tasks(&self) -> &Tasks {
-        &self.tasks
-    }
-
-    /// Describes what [`Replica::join`] is waiting for. Empty: nothing so far.
-    pub(crate) fn waits_for(&self) -> String {
-        self.introduction.waits_for()
+        self.inner.fatal()
     }
 
     /// Returns the storage metrics.
     #[must_use]
     pub fn storage_metrics(&self) -> Arc<quorate_storage::Metrics> {
-        self.storage.metrics()
+        self.inner.storage_metrics()
     }
 
     /// Forms or joins the cluster and starts consensus. Waits for the other initial members when
@@ -269,301 +132,27 @@ impl Replica {
     /// # Errors
     /// [`StartError`].
     pub async fn join(&self) -> Result<Coordinator, StartError> {
-        let transport = &self.environment.transport;
-        check_identity(&self.storage)?;
-        // Deliberately never true with seeds: a founder with an empty log may be an early copy of a
-        // disk.
-        let is_new = self.storage.identity().is_none();
-        let entrance =
-            Entrance::new(self.introduction.clone(), transport, self.config.raft.call_max());
-        let joined = self.bootstrap(&entrance).await?;
-        let cluster = joined.identity.cluster_id;
-        let me = self.config.node.id;
-        let started = self.start_storage(joined.identity.cluster()).await?;
-        self.introduction.follow(started.published.clone());
-
-        let network = NetworkFactory::new(NetworkParts {
-            transport: transport.clone(),
-            cluster,
-            me,
-            confirmed: self.learned.confirmed.clone(),
-            acknowledgements: self.acknowledgements.clone(),
-            idle_max: 2 * self.config.raft.call_max(),
-        });
-        let timing = consensus::raft_config(&self.config).map_err(StartError::Config)?;
-        let raft = Raft::new(me.get(), Arc::new(timing), network, started.log, started.machine)
-            .await
-            .map_err(|error| StartError::Consensus(error.to_string()))?;
-        // The replica joins once: a second value would be of the same member.
-        drop(self.raft.set(raft.clone()));
-
-        self.tasks.spawn(consensus::watch_failures(
-            raft.clone(),
-            self.storage.fatal(),
-            self.fatal.clone(),
-            self.stop.clone(),
-        ));
-        let published = &started.published;
-        let (parts, serving) =
-            self.start_parts(raft.clone(), cluster, started.checkpoints, published);
-        if let Some(seeded) = &self.seeded {
-            self.start_seeded(seeded, &parts.members).await?;
-        }
-        self.admit(&parts, serving, is_new || joined.initialise).await;
-        self.attend(&parts, published.clone(), joined.enter.then_some(entrance));
-        if joined.initialise {
-            Self::initialise(&raft, &self.config.cluster.initial_members).await?;
-        }
-        tracing::info!(member = %me, %cluster, "consensus started");
-        let coordinator = Coordinator::new(parts, started.published);
-        self.write_initial_settings(&coordinator, joined.initialise);
-        let seeds = self.seeded.as_ref().map(|seeded| seeded.context.clone());
-        let lifecycle =
-            self.lifecycle.get_or_init(|| Lifecycle::new(&coordinator, seeds, &self.stop));
-        self.tasks.spawn(lifecycle.clone().run());
-        let clock: Arc<dyn Clock> = self.clock.clone();
+        let store = self.inner.join().await?;
         let _services = self.services.as_ref().map(Handle::enter);
-        let reporting = crate::disk::report(coordinator.clone(), self.storage.space());
-        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(reporting));
-        controller::start(&coordinator, &clock, &self.tasks, &self.stop);
-        let checks = (self.environment.checks.clone(), clock);
-        let hook = Hook::of(&self.config, &self.webhook_request);
-        health::start(&coordinator, checks, hook, &self.tasks, &self.stop);
-        Ok(coordinator)
-    }
-
-    async fn bootstrap(&self, entrance: &Entrance) -> Result<Joined, StartError> {
-        if let Some(SeededMember { identity, .. }) = &self.seeded {
-            return Ok(Joined { identity: identity.clone(), initialise: false, enter: false });
-        }
-        let transport = &self.environment.transport;
-        let joining = bootstrap::join(&self.introduction, &self.storage, transport, entrance);
-        tokio::select! {
-            biased;
-            () = self.stop.cancelled() => Err(StartError::Stopped),
-            joined = joining => Ok(joined?),
-        }
-    }
-
-    /// Lets this coordinator participate: immediately if it is new, otherwise after readmission.
-    async fn admit(&self, parts: &Parts, serving: Serving, is_new: bool) {
-        let founders = self.seeded.as_ref().and_then(|seeded| seeded.founders.as_ref());
-        let readmission = Readmission {
-            me: parts.me,
-            cluster: parts.cluster,
-            raft: parts.raft.clone(),
-            transport: parts.transport.clone(),
-            direct: self.transport.clone(),
-            confirmed: self.learned.confirmed.clone(),
-            notices: self.learned.notices.clone(),
-            initial: founders.unwrap_or(&self.config.cluster.initial_members).clone(),
-            patience: self.config.raft.call_max(),
-        };
-        let admitted = readmission.admit(is_new, self.peer.clone(), serving);
-        if is_new {
-            return admitted.await;
-        }
-        let stop = self.stop.clone();
-        self.tasks.spawn(async move {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                () = admitted => {}
-            }
-        });
-    }
-
-    /// Spawns the task that completes a pending join, and fails this coordinator if it was removed
-    /// or replaced, or has lost data.
-    fn attend(&self, parts: &Parts, published: Arc<Published>, entrance: Option<Entrance>) {
-        let removal = Removal {
-            me: parts.me,
-            cluster: parts.cluster,
-            raft: parts.raft.clone(),
-            contact: parts.contact.clone(),
-            published,
-            transport: parts.transport.clone(),
-            patience: self.config.raft.call_max(),
-        };
-        let (me, cluster) = (parts.me, parts.cluster);
-        let confirmed = self.learned.confirmed.clone();
-        let (fatal, storage, stop) = (self.fatal.clone(), self.storage.clone(), self.stop.clone());
-        let context = self.seeded.as_ref().map(|seeded| seeded.context.clone());
-        let (is_seeded, contact) = (context.is_some(), parts.contact.clone());
-        let members = parts.members.clone();
-        let noticed = async move {
-            let announcing = async {
-                match &context {
-                    Some(context) => seeds::announce(context, &contact).await,
-                    None => std::future::pending().await,
-                }
-            };
-            let entering = async {
-                if let Some(entrance) = entrance
-                    && let Err(error) = entrance.enter(cluster).await
-                {
-                    return error;
-                }
-                std::future::pending().await
-            };
-            tokio::select! {
-                biased;
-                message = removal.noticed() => BootstrapError::Removed { me, message },
-                message = announcing => BootstrapError::Removed { me, message },
-                message = confirmed.lost() => BootstrapError::OlderCopy { me, message },
-                (by, at) = members.successor() => BootstrapError::replaced(me, by, &at),
-                error = entering => error,
-            }
-        };
-        self.tasks.spawn(async move {
-            let error = tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                error = noticed => error,
-            };
-            let removal = match &error {
-                BootstrapError::Removed { message, .. } => Some(message),
-                BootstrapError::Replaced { message, .. } => Some(message),
-                // The next start then archives the data.
-                BootstrapError::OlderCopy { message, .. } if is_seeded => Some(message),
-                _ => None,
-            };
-            if let Some(Err(error)) = removal.map(|message| storage.record_removal(message)) {
-                tracing::warn!(%error, "the removal cannot be recorded");
-            }
-            let reason = if is_seeded { seeded::stop_reason(&error) } else { error.to_string() };
-            fatal.send_replace(Some(Fatal(reason)));
-        });
-    }
-
-    /// Spawns the task that writes a new cluster's initial settings, and logs those that differ
-    /// from the cluster's.
-    fn write_initial_settings(&self, coordinator: &Coordinator, new: bool) {
-        let (initial, stop) = (self.config.settings.clone(), self.stop.clone());
-        let is_founding = self.seeded.as_ref().map(|seeded| seeded.founders.is_some());
-        let coordinator = coordinator.clone();
-        let written = async move {
-            let new = match is_founding {
-                Some(is_founding) => seeded::needs_settings(&coordinator, is_founding).await,
-                None => new,
-            };
-            initial_settings::run(coordinator, initial, new).await;
-        };
-        self.tasks.spawn(async move {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => {}
-                () = written => {}
-            }
-        });
-    }
-
-    /// Loads the log and checkpoint, which is slow for a large state.
-    async fn start_storage(&self, cluster: quorate_core::Identity) -> Result<Started, StartError> {
-        if self.environment.executor == Executor::Tasks {
-            return Ok(self.storage.start(cluster)?);
-        }
-        let storage = self.storage.clone();
-        let loading = tokio::task::spawn_blocking(move || storage.start(cluster));
-        Ok(loading.await.map_err(|error| StartError::Consensus(error.to_string()))??)
-    }
-
-    async fn initialise(raft: &Raft, voters: &[Member]) -> Result<(), StartError> {
-        let members = voters.iter().map(|member| {
-            let (peer, client) = (member.peer.clone(), member.client.clone());
-            (member.id.get(), MemberAddress { peer, client })
-        });
-        let members: std::collections::BTreeMap<_, _> = members.collect();
-        raft.initialize(members).await.map_err(|error| StartError::Consensus(error.to_string()))
-    }
-
-    /// Transfers this member's vote and leadership, before a graceful [`Replica::shutdown`].
-    pub(crate) async fn leave(&self) {
-        if let Some(lifecycle) = self.lifecycle.get() {
-            let has_failed = self.fatal.borrow().is_some();
-            lifecycle.leave(has_failed).await;
-        }
-    }
-
-    /// Makes this coordinator fail with the result of `watching`, if there is one.
-    pub(crate) fn fail_after(&self, watching: impl Future<Output = String> + Send + 'static) {
-        let (stop, fatal) = (self.stop.clone(), self.fatal.clone());
-        self.tasks.spawn(async move {
-            if let Some(reason) = stop.run_until_cancelled(watching).await {
-                fatal.send_replace(Some(Fatal(reason)));
-            }
-        });
+        self.inner.report_disk(&store);
+        Ok(self.control.start(&self.inner, store))
     }
 
     /// Stops all components in order; acknowledged writes stay durable. Tasks that do not end in
     /// time are abandoned, and find the storage closed. Idempotent.
     pub async fn shutdown(&self) {
-        self.stop.cancel();
-        self.tasks.close();
-        if let Some(raft) = self.raft.get() {
-            match timeout(END_MAX, raft.shutdown()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "consensus did not stop cleanly"),
-                Err(_) => tracing::warn!("consensus did not stop in time; abandoning it"),
-            }
-        }
-        if timeout(END_MAX, self.tasks.wait()).await.is_err() {
-            tracing::warn!(
-                tasks = self.tasks.len(),
-                "some tasks did not stop in time; abandoning them"
-            );
-        }
-        if timeout(CLOSE_MAX, self.storage.close()).await.is_err() {
-            tracing::error!(
-                "the storage did not close in time; all acknowledged writes are in its log"
-            );
-        }
+        self.inner.shutdown().await;
     }
 
     /// Treats the leader as failed and campaigns, as after a false alarm. For fault injection in
     /// tests.
     pub fn doubt_leader(&self) {
-        self.heard.doubt();
-    }
-
-    /// Returns the Raft handle, for fault injection.
-    #[cfg(feature = "mutations")]
-    pub(crate) fn raft(&self) -> &Raft {
-        self.raft.get().expect("it has joined")
+        self.inner.doubt_leader();
     }
 
     /// Returns this member's id.
     #[must_use]
     pub fn member_id(&self) -> MemberId {
-        self.config.node.id
-    }
-}
-
-fn open_storage(
-    level: Level,
-    config: &Config,
-    environment: &Environment,
-) -> Result<Storage, OpenError> {
-    let options = Options {
-        tail_bytes_max: config.storage.tail_bytes_max,
-        payload_bytes_max: usize::try_from(config.raft.payload_bytes_max).unwrap_or(usize::MAX),
-        simulated_barrier: environment.simulated_barrier.clone(),
-        ..Options::default()
-    };
-    Storage::open_at(level, environment.disk.clone(), options, environment.executor)
-}
-
-fn check_identity(storage: &Storage) -> Result<(), OpenError> {
-    if storage.identity().is_none() && storage.has_data() {
-        let message = "the file `identity` is missing, and so is its copy";
-        return Err(OpenError::Damaged(message.to_owned()));
-    }
-    Ok(())
-}
-
-impl Drop for Replica {
-    /// Ends the tasks of a replica that was not shut down.
-    fn drop(&mut self) {
-        self.stop.cancel();
+        self.inner.member_id()
     }
 }

@@ -1,14 +1,31 @@
 //! The servers of a node: gRPC for clients, and HTTP for metrics and health.
 
-use std::{
-    io,
-    net::{IpAddr, SocketAddr},
-    os::fd::AsFd as _,
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, net::SocketAddr, os::fd::AsFd as _, sync::Arc, time::Duration};
 
 use futures::StreamExt as _;
+use quorate_control::{
+    activity::Panics,
+    coordinator::{Coordinator, HasStore},
+};
+use quorate_grpc::{
+    http::{self, Shown},
+    metrics::{CertificateCollector, Metrics, StateCollector, StorageCollector},
+    rpc::response_memory::ResponseMemory,
+    service::{
+        Context, WaitsFor,
+        call_places::CallPlaces,
+        connection_limit::{self, Budgets},
+        forming_routes, routes_with,
+    },
+};
+use quorate_replica::{
+    config::{self, Config, EtcdLimits},
+    memory,
+    overload::Descriptors,
+    security::Security,
+    tasks::Tasks,
+    vitals::Vitals,
+};
 use quorate_storage::Metrics as StorageMetrics;
 use quorate_tls::TlsError;
 use tokio::{net::TcpListener, task::JoinHandle};
@@ -18,28 +35,7 @@ use tonic::{
     transport::{Server, server::TcpIncoming},
 };
 
-use crate::{
-    activity::Panics,
-    config::{self, Config, EtcdLimits},
-    coordinator::Coordinator,
-    http::{self, Gateway, Rules, Shown, Site},
-    memory,
-    metrics::{CertificateCollector, Metrics, StateCollector, StorageCollector},
-    overload::Descriptors,
-    replica::StartError,
-    rpc::response_memory::ResponseMemory,
-    security::Security,
-    service::{
-        Context, WaitsFor,
-        call_places::CallPlaces,
-        connection_limit::{self, Budgets},
-        forming_routes,
-        request_size::network_bytes_max,
-        routes_with,
-    },
-    tasks::Tasks,
-    vitals::Vitals,
-};
+use crate::replica::StartError;
 
 /// Maximum number of cancelled calls per connection that have not been accepted yet; one more
 /// closes the connection with all its calls. A client may repeatedly cancel all its calls while
@@ -71,8 +67,10 @@ pub(crate) struct Servers {
     config: Arc<Config>,
     security: Security,
     metrics: Metrics,
-    site: Site,
-    /// The URL of the web UI. Empty: only this machine can reach it.
+    shown: Shown,
+    #[cfg(feature = "web")]
+    site: quorate_web::Site,
+    /// The URL of the web UI. Empty: there is none, or only this machine can reach it.
     page: String,
     /// None: etcd's API is not served.
     etcd: Option<EtcdLimits>,
@@ -92,16 +90,14 @@ impl Servers {
     ) -> Result<Self, prometheus::Error> {
         let metrics = Metrics::new();
         metrics.add(StorageCollector::new(storage))?;
-        metrics.add(crate::metrics::ResourceCollector::new(config.node.data_dir.clone()))?;
+        metrics.add(quorate_grpc::metrics::ResourceCollector::new(config.node.data_dir.clone()))?;
         if security.certificate().is_some() {
             metrics.add(CertificateCollector::new(security.clone()))?;
         }
-        let site = Site {
-            shown: Shown::new(metrics.clone()),
-            gateway: Arc::default(),
-            rules: Arc::new(rules_of(config, http, rules)),
-        };
-        let page = page(config, http, security.certificate().is_some());
+        #[cfg(feature = "web")]
+        let page = quorate_web::url(config, http, security.certificate().is_some());
+        #[cfg(not(feature = "web"))]
+        let (page, _) = (String::new(), (http, rules));
         let budgets = Budgets {
             descriptors: Descriptors::of_process(security.certificate().is_some()),
             responses: ResponseMemory::new(
@@ -113,8 +109,10 @@ impl Servers {
         Ok(Self {
             config: Arc::new(config.clone()),
             security,
+            shown: Shown::new(metrics.clone()),
             metrics,
-            site,
+            #[cfg(feature = "web")]
+            site: quorate_web::Site::new(config, http, rules),
             page,
             etcd,
             budgets,
@@ -128,10 +126,14 @@ impl Servers {
         listener: TcpListener,
         stop: CancellationToken,
     ) -> Result<JoinHandle<()>, TlsError> {
-        let (site, door) = (self.site.clone(), self.security.of_clients()?);
+        #[cfg(feature = "web")]
+        let site = self.site.routes();
+        #[cfg(not(feature = "web"))]
+        let site = Default::default();
+        let door = self.security.of_clients()?;
         let until = stop.clone();
         let limits = (self.config.limits.connection_streams_max, self.budgets.clone());
-        let serving = http::serve_site(listener, door, site, limits, stop);
+        let serving = http::serve_with(listener, door, (self.shown.clone(), site), limits, stop);
         Ok(tokio::spawn(self.tasks.lasting("metrics server", until, serving)))
     }
 
@@ -175,10 +177,10 @@ impl Servers {
         let limits = self.config.metrics.clone();
         let collector = StateCollector::new(coordinator.clone(), limits);
         self.metrics.add(collector).map_err(metrics_error)?;
-        self.security.use_accounts(coordinator.published());
+        self.security.use_accounts(coordinator.store().published());
         let tasks = TaskTracker::new();
         let supervising = self.budgets.responses.clone().supervise(stop.clone());
-        tasks.spawn(coordinator.lasting("memory for responses", &stop, supervising));
+        tasks.spawn(coordinator.store().lasting("memory for responses", &stop, supervising));
         if listener.is_some() {
             self.warn_of_few_descriptors();
         }
@@ -189,14 +191,13 @@ impl Servers {
             tasks: tasks.clone(),
             shutdown: stop.clone(),
         };
-        let vitals = Vitals::new(coordinator, self.config.node.data_dir.clone(), self.page.clone());
-        let routes = routes_with(&context, vitals.clone(), &self.security, self.etcd);
-        let bytes_max = network_bytes_max(&self.config.limits);
-        let gateway =
-            Gateway::new(routes.clone(), vitals.clone(), bytes_max, &self.metrics.shedding);
-        self.site.gateway.get_or_init(|| gateway);
+        let data_dir = self.config.node.data_dir.clone();
+        let vitals = Vitals::new(coordinator.store(), data_dir, self.page.clone());
+        let routes = self.client_routes(&context, vitals.clone());
+        #[cfg(feature = "web")]
+        self.site.connect(&context, routes.clone(), vitals.clone());
         // After the gateway, so that calls are served once `/ready` says so.
-        self.site.shown.coordinator.get_or_init(|| coordinator.clone());
+        self.shown.coordinator.get_or_init(|| coordinator.clone());
         let accepted = match listener {
             Some(listener) => TcpIncoming::from(listener).with_nodelay(Some(true)).left_stream(),
             None => futures::stream::pending().right_stream(),
@@ -211,7 +212,7 @@ impl Servers {
         let served = routes.clone();
         #[cfg(feature = "etcd")]
         let served = match self.etcd {
-            Some(limits) => http::with_etcd_gateway(served, &context, &self.site.rules, limits),
+            Some(limits) => self.site.with_etcd_gateway(served, &context, limits),
             None => served,
         };
         let server = Server::builder()
@@ -232,6 +233,15 @@ impl Servers {
         Ok((serving, routes, vitals))
     }
 
+    fn client_routes(&self, context: &Context, vitals: Vitals) -> Routes {
+        #[cfg(feature = "etcd")]
+        if let Some(limits) = self.etcd {
+            let etcd = |shared| quorate_etcd_server::router(context, limits, shared);
+            return routes_with(context, vitals, &self.security, Some(&etcd));
+        }
+        routes_with(context, vitals, &self.security, None)
+    }
+
     fn warn_of_few_descriptors(&self) {
         let (descriptors, configured) =
             (&self.budgets.descriptors, self.config.limits.connections_max);
@@ -246,28 +256,4 @@ impl Servers {
             );
         }
     }
-}
-
-/// Builds the rules for access to everything but metrics and probes at the HTTP address.
-fn rules_of(config: &Config, http: SocketAddr, rules: &config::Http) -> Rules {
-    let members = config.cluster.initial_members.iter().flat_map(|it| [&it.client, &it.peer]);
-    let own = [config.client_address(), config.peer_address()];
-    let names = members.chain(&own).filter_map(|address| http::name_of(address));
-    Rules {
-        is_local: http.ip().is_loopback(),
-        is_open: rules.data,
-        names: names.chain(rules.names.iter().cloned()).collect(),
-    }
-}
-
-/// Returns the URL of the web UI, on the host of the client address. Empty if others cannot reach
-/// it.
-fn page(config: &Config, http: SocketAddr, is_secured: bool) -> String {
-    let Some(host) = http::name_of(&config.client_address()) else { return String::new() };
-    let is_here = host == "localhost"
-        || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    if http.port() == 0 || (http.ip().is_loopback() && !is_here) {
-        return String::new();
-    }
-    format!("{}://{host}:{}", if is_secured { "https" } else { "http" }, http.port())
 }

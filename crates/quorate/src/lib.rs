@@ -2,7 +2,7 @@
 //! for a service that runs on several machines, without an external coordination service.
 //!
 //! ```no_run
-//! # #[cfg(feature = "coordinator")]
+//! # #[cfg(feature = "coordinator-core")]
 //! # async fn example() -> Result<(), quorate::Error> {
 //! use quorate::{Node, Route};
 //!
@@ -37,7 +37,7 @@ mod follow;
 mod handle;
 mod host;
 mod mirror;
-#[cfg(feature = "coordinator")]
+#[cfg(feature = "coordinator-core")]
 mod node;
 mod session;
 mod shards;
@@ -53,9 +53,9 @@ pub use self::{
     shards::{Route, Router, Shard, ShardEvent, ShardGuard, ShardSet, Shards},
     singleton::{JobError, Singleton, SingletonContext},
 };
-#[cfg(feature = "coordinator")]
+#[cfg(feature = "coordinator-core")]
 pub use node::{Node, NodeBuilder};
-#[cfg(feature = "coordinator")]
+#[cfg(feature = "coordinator-core")]
 pub use quorate_node::config;
 
 pub mod store {

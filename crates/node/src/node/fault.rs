@@ -18,11 +18,11 @@ impl Node {
     pub async fn plant(&self, fault: Fault) {
         let ended = match fault {
             Fault::ConsensusPanics => {
-                self.replica.raft().external_request(|_| panic!("a mistake")).await.is_ok()
+                self.replica.inner.raft().external_request(|_| panic!("a mistake")).await.is_ok()
             }
-            Fault::ConsensusEnds => self.replica.raft().shutdown().await.is_ok(),
+            Fault::ConsensusEnds => self.replica.inner.raft().shutdown().await.is_ok(),
             Fault::TaskHangs => {
-                self.replica.tasks().spawn(std::future::pending::<()>());
+                self.replica.inner.tasks().spawn(std::future::pending::<()>());
                 true
             }
         };

@@ -1,16 +1,16 @@
 //! What the `quorate` crate needs to embed a coordinator, and the simulation to run one with seeds.
 //! Not part of the released API.
 
-use quorate_tls::{TlsError, internal::Members};
+use quorate_control::coordinator::HasStore;
+pub use quorate_replica::config::open_certificates;
+use quorate_replica::config::{Listeners, ServerConfig};
 use tokio::{net::TcpListener, runtime::Handle, sync::watch};
 use tonic::service::Routes;
 
 use super::Node;
-use crate::{
-    config::{Listeners, ServerConfig},
-    replica::{Replica, StartError},
-};
-pub use crate::{redundancy::Redundancy, replica::seeded::Applicant, transport::seed::Seed};
+pub use super::applicant::Applicant;
+use crate::replica::{Replica, StartError};
+pub use quorate_replica::{redundancy::Redundancy, transport::seed::Seed};
 
 /// The bound sockets of a coordinator. Only the peer socket is required.
 #[derive(Debug)]
@@ -55,16 +55,6 @@ pub async fn serve(
     Node::serve_sockets(server, sockets, services, waits_for, |environment| environment).await
 }
 
-/// Checks the certificate files as a starting coordinator does. Also returns warnings. None: there is no TLS. Blocks.
-///
-/// # Errors
-/// Fails if no cluster could form with these certificates.
-pub fn open_certificates(
-    server: &ServerConfig,
-) -> Result<Option<(Members, Vec<String>)>, TlsError> {
-    server.open_certificates()
-}
-
 /// The node's gRPC client services. A call through them has the identity of this process, which
 /// has every permission.
 #[must_use]
@@ -76,10 +66,10 @@ pub fn routes(node: &Node) -> Routes {
 /// "waiting for". `None`: it is ready.
 #[must_use]
 pub fn pending(node: &Node) -> watch::Receiver<Option<&'static str>> {
-    node.coordinator.pending().subscribe()
+    node.coordinator.store().pending().subscribe()
 }
 
 /// Performs the first part of a graceful stop: transfers the member's vote and leadership.
 pub async fn leave(replica: &Replica) {
-    replica.leave().await;
+    replica.inner.leave().await;
 }

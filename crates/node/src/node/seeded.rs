@@ -4,21 +4,24 @@
 
 use std::{path::Path, sync::Arc};
 
+use quorate_replica::{
+    bootstrap::BootstrapError,
+    config::{Seeds, ServerConfig, ServerConfigExt},
+    memory,
+    security::Security,
+    tasks::Tasks,
+    transport::{seed, server},
+};
 use quorate_storage::disk::{begin_archive, finish_archive};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
+use super::applicant::Applicant;
 use super::{Addresses, SOON, Sockets, blocking, disk_of, serve_peers};
 use crate::{
-    bootstrap::BootstrapError,
-    config::{Seeds, ServerConfig},
-    memory,
-    replica::{Environment, Replica, StartError, seeded::Applicant},
-    security::Security,
+    replica::{Environment, Replica, StartError},
     servers::{Servers, duplicate, metrics_error, security_error},
-    tasks::Tasks,
-    transport::{seed, server},
 };
 
 /// The inputs for starting a node with seeds.
@@ -75,7 +78,7 @@ impl Start<'_> {
         let server = server::router(&self.server.config, routes);
         serve_peers(server, &tasks, duplicate(&self.sockets.peer)?, acceptor, stop.clone());
 
-        let storage = applicant.storage_metrics();
+        let storage = applicant.inner.storage_metrics();
         let mut discovery = std::pin::pin!(applicant.discover(self.waits_for));
         if let Ok(result) = tokio::time::timeout(SOON, &mut discovery).await {
             return result;

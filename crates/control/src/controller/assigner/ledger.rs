@@ -1,0 +1,230 @@
+//! The assigner's index of unassigned partitions and candidate workers. Pure.
+//!
+//! Updated incrementally, so that the cost of a reconcile pass depends on the changes and not on
+//! the size of the state. It can be rebuilt from the state, except for one hint: the worker that
+//! was asked to release a partition, which the next grant should avoid.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{
+    Grant, Key, KeyRange, Kind, Name, Owner, Partition, PartitionId, PartitionState, Record,
+    Revision, SessionId, State, Worker, WorkerState,
+};
+use quorate_plan::cluster::{Candidate, ClusterView, Wish, grant};
+use quorate_replica::log;
+
+use crate::controller::changes::{self, Changed};
+
+/// Incremental index of unassigned partitions and the workers that could own them.
+#[derive(Debug)]
+pub(super) struct Ledger {
+    /// The last revision included in the index.
+    seen: Revision,
+    /// The partitions without an owner.
+    waiting: BTreeMap<PartitionId, Wish>,
+    /// The workers that accept partitions.
+    active: BTreeMap<Name, SessionId>,
+    /// Number of partitions that each worker owns, including those being released.
+    owned: BTreeMap<Name, u64>,
+    /// Cached input for placement. `None` if it must be rebuilt before the next grant.
+    view: Option<ClusterView>,
+    /// The last attempt that granted nothing. `None` if a worker or partition has changed since.
+    tried: Option<Tried>,
+}
+
+/// The inputs of a pass that granted nothing, kept to avoid repeating it.
+#[derive(Debug)]
+struct Tried {
+    /// The candidate workers and their remaining capacity.
+    candidates: BTreeMap<Name, Candidate>,
+    /// Upper bound on the bytes that all waiting partitions need. Capacity above this is
+    /// irrelevant.
+    bytes: u64,
+}
+
+impl Ledger {
+    /// Builds the index with a full scan of the state.
+    pub(super) fn of(state: &State) -> Self {
+        let mut ledger = Self {
+            seen: state.revision(),
+            waiting: BTreeMap::new(),
+            active: BTreeMap::new(),
+            owned: BTreeMap::new(),
+            view: None,
+            tried: None,
+        };
+        for kind in [Kind::Worker, Kind::Partition] {
+            for (key, record) in state.range(&KeyRange::all(kind)) {
+                ledger.add(key, None, Some(&record.value));
+            }
+        }
+        ledger
+    }
+
+    /// Applies the changes since `seen`, or rebuilds the index if they are no longer in the
+    /// history.
+    pub(super) fn follow(&mut self, state: &State) {
+        let Some(changes) = changes::since(state, self.seen) else {
+            *self = Self::of(state);
+            return;
+        };
+        let mut changed = Vec::new();
+        for Changed { key, before, after, .. } in changes {
+            self.add(key, before, after);
+            changed.push(key);
+        }
+        if self.view.as_mut().is_some_and(|view| !view.follow(state, changed)) {
+            self.view = None;
+        }
+        self.seen = state.revision();
+    }
+
+    /// Returns whether a partition is unassigned and a worker accepts partitions.
+    pub(super) fn has_work(&self) -> bool {
+        !self.waiting.is_empty() && !self.active.is_empty()
+    }
+
+    /// Computes the next grants. `state` must be the one last passed to `follow`. Returns early if
+    /// the last attempt granted nothing and its inputs are unchanged.
+    pub(super) fn grants(&mut self, state: &State) -> Vec<Grant> {
+        if !self.has_work() {
+            return Vec::new();
+        }
+        let mut candidates = self.candidates(state);
+        if let Some(tried) = &self.tried {
+            limit(&mut candidates, tried.bytes);
+            if tried.candidates == candidates {
+                return Vec::new();
+            }
+        }
+        let view = match self.view.take().map_or_else(|| ClusterView::of_owners(state), Ok) {
+            Ok(view) => self.view.insert(view),
+            Err(error) => {
+                log::error!(%error, "the state is inconsistent");
+                return Vec::new();
+            }
+        };
+        let grants = grant(view, state, &self.waiting, &candidates);
+        if grants.is_empty() {
+            let bytes = self.bytes_wanted(state);
+            limit(&mut candidates, bytes);
+            self.tried = Some(Tried { candidates, bytes });
+        }
+        grants
+    }
+
+    /// Returns an upper bound on the record bytes of all waiting partitions, for any owner.
+    fn bytes_wanted(&self, state: &State) -> u64 {
+        let Some((worker, session)) = self.active.iter().max_by_key(|it| it.0.as_str().len())
+        else {
+            return 0;
+        };
+        let owner = Owner { worker: worker.clone(), session: *session };
+        let bytes = self
+            .waiting
+            .keys()
+            .map(|id| state.bytes_of_grant(&Grant { partition: id.clone(), owner: owner.clone() }));
+        bytes.fold(0, u64::saturating_add)
+    }
+
+    fn candidates(&self, state: &State) -> BTreeMap<Name, Candidate> {
+        let settings = state.settings();
+        let candidates = self.active.iter().map(|(name, session)| {
+            let owned = self.owned.get(name).copied().unwrap_or(0);
+            // A session ends in a single revision, so its records of all kinds are limited.
+            let held = state.bound_to(*session).map_or(0, |held| held.len() as u64);
+            let room = settings.worker_partitions_max.saturating_sub(owned);
+            let room = room.min(settings.session_records_max.saturating_sub(held));
+            let bytes_max = settings.session_record_bytes_max;
+            let bytes_left = bytes_max.saturating_sub(state.bytes_bound_to(*session));
+            (name.clone(), Candidate { session: *session, owned, room, bytes_left })
+        });
+        candidates.collect()
+    }
+
+    fn add(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+        if matches!(key.kind, Kind::Worker | Kind::Partition) {
+            self.tried = None;
+        }
+        match key.kind {
+            Kind::Worker => self.worker(key, after),
+            Kind::Partition => self.partition(key, before, after),
+            _ => {}
+        }
+    }
+
+    fn worker(&mut self, key: &Key, after: Option<&Record>) {
+        let Some(name) = key.id::<Worker>() else { return };
+        match after {
+            Some(Record::Worker(worker)) if worker.state == WorkerState::Active => {
+                match worker.session {
+                    Some(session) => self.active.insert(name, session),
+                    None => self.active.remove(&name),
+                }
+            }
+            _ => self.active.remove(&name),
+        };
+    }
+
+    fn partition(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+        let Some(id) = key.as_partition() else { return };
+        let (before, after) = (before.and_then(partition), after.and_then(partition));
+        let owner = |partition: Option<&Partition>| {
+            partition.and_then(|it| it.owner.as_ref()).map(|owner| owner.worker.clone())
+        };
+        if let Some(owner) = owner(before)
+            && let Some(owned) = self.owned.get_mut(&owner)
+        {
+            *owned -= 1;
+            if *owned == 0 {
+                self.owned.remove(&owner);
+            }
+        }
+        if let Some(owner) = owner(after) {
+            *self.owned.entry(owner).or_default() += 1;
+        }
+        match after.filter(|partition| partition.state == PartitionState::Unassigned) {
+            None => _ = self.waiting.remove(&id),
+            Some(partition) => {
+                let known = self.waiting.remove(&id).and_then(|wish| wish.avoid);
+                let asked = before.filter(|it| it.state == PartitionState::Releasing);
+                let avoid = owner(asked).or(known);
+                self.waiting.insert(id, Wish { target: partition.target.clone(), avoid });
+            }
+        }
+    }
+}
+
+/// Ignores the caches `view` and `tried`.
+#[cfg(test)]
+impl PartialEq for Ledger {
+    fn eq(&self, other: &Self) -> bool {
+        let parts = |it: &Self| (it.seen, it.waiting.clone(), it.active.clone(), it.owned.clone());
+        parts(self) == parts(other)
+    }
+}
+
+/// Caps each candidate's remaining bytes at `bytes`.
+fn limit(candidates: &mut BTreeMap<Name, Candidate>, bytes: u64) {
+    candidates.values_mut().for_each(|it| it.bytes_left = it.bytes_left.min(bytes));
+}
+
+fn partition(record: &Record) -> Option<&Partition> {
+    match record {
+        Record::Partition(partition) => Some(partition),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+impl Ledger {
+    /// Clears the hints that cannot be rebuilt from the state.
+    pub(super) fn forget_hints(&mut self) {
+        self.waiting.values_mut().for_each(|wish| wish.avoid = None);
+    }
+
+    /// Returns whether any worker accepts partitions.
+    pub(super) fn has_takers(&self) -> bool {
+        !self.active.is_empty()
+    }
+}

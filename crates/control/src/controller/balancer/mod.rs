@@ -1,0 +1,147 @@
+//! Moves partitions to better-suited workers by asking their owners to release them.
+//!
+//! ```text
+//! every balance_interval_ms: state -> moves (pure) -> MovePartitions { moves, basis }
+//!                                                       owner releases -> assigner grants, to the target
+//! ```
+//!
+//! A plan is computed on one state and rejected if its basis has changed since; it is then
+//! recomputed a few times. After a reconcile pass with nothing to do, later passes return early
+//! until workers, partitions, connections, settings or loads change.
+//!
+//! Joining workers are handled by [`JoinBalancer`], and get no partitions here until they are due.
+
+mod join;
+mod joins;
+mod ledger;
+mod moves;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, fmt::Write as _};
+
+use quorate_core::{
+    Change, Command, Key, Kind, Revision, Settings, State, plan::Basis, rejection::Reason,
+};
+use quorate_plan::{Strategies, internal::Joiners};
+
+pub(super) use self::join::JoinBalancer;
+pub use self::moves::{MovePlan, PlannedMove, plan_now};
+use self::{joins::Joins, ledger::Ledger};
+use super::{
+    runner::{Act, Controller, Now, Outcome, Pace, Plan, Tally, held},
+    timeline::Timeline,
+};
+use crate::{
+    activity::{ControllerName, HoldReason, MoveCause},
+    planner::PLANS_MAX,
+};
+
+/// Maximum number of moves retried one by one after a limit rejects the whole batch.
+const SINGLY_MAX: usize = 8;
+
+/// The controller that periodically rebalances partitions across workers.
+#[derive(Debug, Default)]
+pub(super) struct Balancer {
+    /// The revision up to which there is nothing to do, however much time passes.
+    settled: Option<Revision>,
+    /// `None` before the first reconcile pass.
+    ledger: Option<Ledger>,
+    joins: Joins,
+    timeline: Timeline,
+    /// The moves of the last plan.
+    planned: Vec<PlannedMove>,
+}
+
+impl Controller for Balancer {
+    const NAME: ControllerName = ControllerName::Balancer;
+    const PACE: Pace = Pace::Every(|settings| settings.balance_interval_ms);
+    const PLANS_MAX: usize = PLANS_MAX;
+
+    fn held(settings: &Settings) -> Option<HoldReason> {
+        held(settings, settings.balance_enabled)
+    }
+
+    fn reset(mut self, state: &State) -> Self {
+        self.timeline.sample(state, state.settings().balance_cooldown_ms);
+        Self { timeline: self.timeline, ..Self::default() }
+    }
+
+    fn follow(&mut self, state: &State, _: Now) -> bool {
+        self.timeline.sample(state, state.settings().balance_cooldown_ms);
+        self.settled = self.settled.filter(|since| is_unchanged(state, *since));
+        self.settled = self.settled.map(|_| state.revision());
+        self.settled.is_none()
+    }
+
+    fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
+        self.joins.follow(state, now.unix_ms);
+        let Joiners { mut expected, mut unstable, .. } = self.joins.joiners(state, now.unix_ms);
+        unstable.append(&mut expected);
+        let MovePlan { moves, why, basis, resting } =
+            moves::plan(&mut self.ledger, state, &self.timeline, now.unix_ms, &unstable)?;
+        let is_settled = moves.is_empty() && resting == 0 && unstable.is_empty();
+        self.settled = is_settled.then(|| state.revision());
+        let planned = (!moves.is_empty()).then(|| act(&moves, basis));
+        let told = |act: Act| Act { reason: format!("{}; {why}", act.reason), ..act };
+        let acts = planned.map(told).into_iter().collect();
+        self.planned = moves;
+        Ok(acts)
+    }
+
+    fn learn(&mut self, state: &State, _: &Command, outcome: &Outcome) -> Vec<Act> {
+        let planned = std::mem::take(&mut self.planned);
+        match outcome {
+            Outcome::Refused(reason) if *reason != Reason::StalePlan => {
+                let singly = planned.iter().take(SINGLY_MAX).map(|one| {
+                    let keys = [Key::partition(&one.0), Key::worker(&one.1)];
+                    act(std::slice::from_ref(one), Basis::of(state, keys))
+                });
+                singly.collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+fn act(moves: &[PlannedMove], basis: Basis) -> Act {
+    let targets = moves.iter().map(|(id, to, _)| (id.clone(), Some(to.clone()))).collect();
+    Act {
+        command: Command::MovePartitions { moves: targets, basis },
+        reason: reason(moves),
+        tally: Tally::Planned(moves.iter().map(|(.., cause)| (cause.as_str(), 1)).collect()),
+    }
+}
+
+/// Formats the number of moves per cause.
+fn reason(moves: &[PlannedMove]) -> String {
+    let mut counts: BTreeMap<MoveCause, usize> = BTreeMap::new();
+    moves.iter().for_each(|(.., cause)| *counts.entry(*cause).or_default() += 1);
+    let mut words = String::new();
+    for (cause, count) in counts {
+        let comma = if words.is_empty() { "" } else { ", " };
+        write!(words, "{comma}{cause}: {count}").expect("a String takes everything");
+    }
+    words
+}
+
+/// Returns whether nothing that could move a partition has changed after `since`. Returns false if
+/// the history no longer reaches back that far.
+fn is_unchanged(state: &State, since: Revision) -> bool {
+    let from = since.next();
+    if from < state.history().oldest() || state.revision() < since {
+        return false;
+    }
+    let concerns = |change: &Change| {
+        matches!(
+            change.key.kind,
+            Kind::Worker
+                | Kind::Partition
+                | Kind::Connection
+                | Kind::Setting
+                | Kind::Load
+                | Kind::Throughput
+        )
+    };
+    !state.history().from(from).any(|event| event.changes.iter().any(concerns))
+}

@@ -1,0 +1,176 @@
+//! Grants pool resources fairly to waiting requests, and reclaims grants that are idle or must be
+//! preempted.
+//!
+//! ```text
+//! newest state --> ledger (which pools changed, what ends now) --> shares: plan::allocate (pure)
+//!      |                          |                                        |
+//!      |                   EndAllocations                GrantAllocations, RevokeAllocations
+//!      |
+//!      +--------> requirements (which partitions do not have what they require) --> RequireAllocations
+//! ```
+//!
+//! Reconciles on every change and when a grant expires; a write that affects no pool costs almost
+//! nothing. Apply validates capacity and limits again, so a stale decision may grant less but never
+//! too much.
+//!
+//! If a network's policy names a pool, apply creates one allocation per partition for the resources
+//! it needs. This controller tells apply for which partitions.
+//!
+//! Limitation: if apply skips an allocation because the partition's owner is at its record limit or
+//! the pool at its allocation limit, it is not retried until something in the pool changes.
+
+mod ledger;
+mod requirements;
+mod shares;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use quorate_core::{
+    AllocationId, Command, EndReason, GrantEnd, Name, PartitionId, Revocation, Settings, State,
+};
+use quorate_plan::Strategies;
+use quorate_replica::log;
+
+use self::{ledger::Ledger, requirements::Requirements, shares::Shares};
+use super::runner::{Act, Batch, Controller, Now, Outcome, Pace, Plan, Tally, items};
+use crate::activity::{ControllerName, HoldReason};
+
+/// Maximum number of allocations, or partitions, in one command.
+const BATCH_MAX: usize = 1_000;
+/// Number of records that change when an allocation ends: the allocation and its load record.
+const CHANGES_OF_END: usize = 2;
+/// Number of records that change with a partition's requirement: the old allocation and its load
+/// record are deleted, and a new allocation is created.
+const CHANGES_OF_REQUIREMENT: usize = 3;
+/// Maximum number of pools in one reconcile pass.
+const POOLS_MAX: usize = 100;
+
+/// The controller that grants and reclaims pool resources.
+#[derive(Debug, Default)]
+pub(super) struct Distributor {
+    /// `None` before the first reconcile pass.
+    known: Option<(Ledger, Requirements)>,
+    /// Batch size for commands on allocations.
+    allocations: Batch<BATCH_MAX>,
+    /// Batch size, in partitions, for commands on requirements.
+    partitions: Batch<BATCH_MAX>,
+}
+
+impl Controller for Distributor {
+    const NAME: ControllerName = ControllerName::Distributor;
+    const PACE: Pace = Pace::OnChange(|settings| settings.distribute_interval_ms);
+
+    fn held(settings: &Settings) -> Option<HoldReason> {
+        (settings.distribute_enabled == 0).then_some(HoldReason::Disabled)
+    }
+
+    fn follow(&mut self, state: &State, now: Now) -> bool {
+        let now_ms = time_ms(state, now);
+        let (ledger, requirements) =
+            self.known.get_or_insert_with(|| (Ledger::of(state, now_ms), Requirements::of(state)));
+        ledger.follow(state, now_ms);
+        requirements.follow(state);
+        ledger.has_work(state, now_ms) || !requirements.unmet(1).is_empty()
+    }
+
+    fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
+        let Some((ledger, requirements)) = &mut self.known else { return Ok(Vec::new()) };
+        let (settings, now_ms) = (state.settings(), time_ms(state, now));
+        let batch = self.allocations.size(settings, CHANGES_OF_END);
+        let ends = ledger.due(state, now_ms, batch);
+        if !ends.is_empty() {
+            return Ok(vec![end(ends)]);
+        }
+        let unmet = requirements.unmet(self.partitions.size(settings, CHANGES_OF_REQUIREMENT));
+        let mut acts: Vec<Act> = (!unmet.is_empty()).then(|| require(unmet)).into_iter().collect();
+        for pool in ledger.take_dirty(POOLS_MAX) {
+            match shares::decide(state, &pool, now_ms) {
+                Ok(Shares { grants, grounds, revocations }) => {
+                    let grants = grants.chunks(batch);
+                    acts.extend(grants.map(|ids| grant(&pool, ids, &grounds)));
+                    acts.extend(revocations.chunks(batch).map(|some| revoke(&pool, some)));
+                }
+                Err(error) => log::error!(%error, %pool, "the state is inconsistent"),
+            }
+        }
+        Ok(acts)
+    }
+
+    fn learn(&mut self, state: &State, command: &Command, outcome: &Outcome) -> Vec<Act> {
+        let Some((ledger, requirements)) = &mut self.known else { return Vec::new() };
+        let batch = match command {
+            Command::RequireAllocations { .. } => &mut self.partitions,
+            _ => &mut self.allocations,
+        };
+        batch.learn(command, outcome);
+        match (command, outcome) {
+            (Command::RequireAllocations { partitions }, Outcome::Done(_)) => {
+                requirements.tried(state, partitions);
+            }
+            (Command::RequireAllocations { partitions }, Outcome::Refused(_))
+                if items(command) == 1 =>
+            {
+                requirements.refused(partitions);
+            }
+            (_, Outcome::Done(_)) => {}
+            (Command::GrantAllocations { ids }, _) => {
+                ids.first().into_iter().for_each(|id| ledger.look_again(&id.pool));
+            }
+            (Command::RevokeAllocations { revocations }, _) => {
+                revocations.first().into_iter().for_each(|it| ledger.look_again(&it.id.pool));
+            }
+            _ => {}
+        }
+        Vec::new()
+    }
+
+    fn due(&self, state: &State, now: Now) -> Option<Duration> {
+        let (ledger, _) = self.known.as_ref()?;
+        let wait_ms = ledger.next_ms(state)?.saturating_sub(time_ms(state, now));
+        Some(Duration::from_millis(wait_ms))
+    }
+}
+
+/// Returns the later of the local time and the state's clock, since this coordinator's clock may
+/// lag.
+fn time_ms(state: &State, now: Now) -> u64 {
+    now.unix_ms.max(state.time_ms())
+}
+
+fn end(ends: Vec<GrantEnd>) -> Act {
+    let idle = ends.iter().filter(|end| end.why == EndReason::Idle).count();
+    let reason = format!("{} revoked and over, {idle} idle", ends.len() - idle);
+    Act { command: Command::EndAllocations { ends }, reason, tally: Tally::Changes("ended") }
+}
+
+/// Builds the command that makes apply update the required allocations of `partitions`.
+fn require(partitions: Vec<PartitionId>) -> Act {
+    let networks: BTreeSet<&str> = partitions.iter().map(|id| id.network.as_str()).collect();
+    let count = partitions.len();
+    let reason = format!("requirements of {count} partitions of {}", first_of(&networks));
+    let command = Command::RequireAllocations { partitions };
+    Act { command, reason, tally: Tally::Changes("required") }
+}
+
+fn grant(pool: &Name, ids: &[AllocationId], grounds: &str) -> Act {
+    let command = Command::GrantAllocations { ids: ids.to_vec() };
+    Act { command, reason: format!("pool {pool}: {grounds}"), tally: Tally::Changes("granted") }
+}
+
+fn revoke(pool: &Name, revocations: &[Revocation]) -> Act {
+    let tenants: BTreeSet<&str> = revocations.iter().map(|it| it.why.tenant.as_str()).collect();
+    let reason = format!("pool {pool}: {} below guarantee", first_of(&tenants));
+    let command = Command::RevokeAllocations { revocations: revocations.to_vec() };
+    Act { command, reason, tally: Tally::Changes("revoked") }
+}
+
+/// Formats the first name and the number of others.
+fn first_of(names: &BTreeSet<&str>) -> String {
+    let first = names.first().copied().unwrap_or_default();
+    match names.len() {
+        0 | 1 => first.to_owned(),
+        more => format!("{first} and {} others", more - 1),
+    }
+}

@@ -1,0 +1,58 @@
+//! Health checks, the alerts they raise, and the event log.
+//!
+//! ```text
+//! every check's interval: state, members --check--> findings --evaluate--> recover, raise, clear
+//!                                                   (enough in a row)         |
+//!                                              alerts in the log <-- SetAlerts
+//! ```
+//!
+//! Contains the health checks ([`HealthCheck`]; embedders add their own to [`Checks`]), the rules
+//! for raising and clearing alerts, the event log (`event_log`) and the alert webhook (`webhook`).
+//!
+//! Invariants: only the leader runs cluster-wide checks; each coordinator checks its own machine. A
+//! check that fails or times out neither raises nor clears an alert. A new leader counts from zero
+//! and keeps existing alerts until their checks have passed often enough, so a leader change raises
+//! and clears nothing. Alerts are replicated through the log, so the state is authoritative, not
+//! this module.
+//!
+//! This module does not repair anything. A check may request a recovery action, but no built-in
+//! check does.
+
+mod builtin;
+mod check;
+mod evaluator;
+mod event_log;
+mod member_marks;
+mod monitor;
+mod new_events;
+mod webhook;
+
+use std::sync::Arc;
+
+use quorate_replica::{clock::Clock, tasks::Tasks};
+use tokio_util::sync::CancellationToken;
+
+pub use self::check::{
+    Checks, ChecksExt, Finding, Findings, HealthCheck, HealthContext, Pace, Recovery, Scope,
+};
+use crate::coordinator::Coordinator;
+pub(crate) use webhook::Hook;
+
+/// Starts the health checks, the event log and the webhook. They run until `stop`.
+pub(crate) fn start(
+    coordinator: &Coordinator,
+    (checks, clock): (Checks, Arc<dyn Clock>),
+    hook: Option<Hook>,
+    tasks: &Tasks,
+    stop: &CancellationToken,
+) {
+    checks.iter().for_each(|check| coordinator.health_activity().known(check.name()));
+    tasks.spawn_lasting("event log", event_log::run(coordinator.clone(), stop.clone()));
+    if let Some(hook) = hook {
+        tasks.spawn_lasting("webhook", webhook::run(coordinator.clone(), hook, stop.clone()));
+    }
+    tasks.spawn_lasting(
+        "health checks",
+        monitor::run(coordinator.clone(), checks, clock, stop.clone()),
+    );
+}

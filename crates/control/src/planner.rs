@@ -1,0 +1,150 @@
+//! Runs planning jobs off the threads of consensus, with bounded concurrency.
+//!
+//! Invariants: at most `limits.plans_max` jobs of clients (plans and queries) run at a time,
+//! including those whose caller has given up; further ones wait until their deadline. The leader's
+//! own plans do not wait for them. In a simulation all jobs run inline, so that there is only one
+//! thread.
+//!
+//! A job is not cancelled when its caller gives up.
+
+use std::sync::Arc;
+
+use quorate_plan::Strategies;
+use quorate_storage::Executor;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout_at},
+};
+
+use crate::activity::{PanicPlace, Panics, PanicsExt};
+
+/// Maximum attempts at a plan that concurrent changes keep invalidating, before the conflict is
+/// returned.
+pub const PLANS_MAX: usize = 4;
+
+/// Runs planning jobs. Clones share the concurrency limit.
+#[derive(Debug, Clone)]
+pub struct Planner {
+    strategies: Arc<Strategies>,
+    executor: Executor,
+    places: Arc<Semaphore>,
+    max: usize,
+    panics: Panics,
+}
+
+/// Why no plan was made. Nothing was changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NoPlan {
+    /// The planner had no free capacity before the deadline.
+    #[error("too many plans are being computed: limits.plans_max = {max}")]
+    Busy {
+        /// The concurrency limit, `limits.plans_max`.
+        max: usize,
+    },
+    /// The job panicked: a bug, most likely in a strategy.
+    #[error("the strategy panicked")]
+    Panicked,
+}
+
+impl Planner {
+    /// Creates a planner that runs at most `plans_max` jobs of clients at a time.
+    #[must_use]
+    pub fn new(strategies: Strategies, executor: Executor, plans_max: usize) -> Self {
+        let places = Arc::new(Semaphore::new(plans_max));
+        let (strategies, panics) = (Arc::new(strategies), Panics::default());
+        Self { strategies, executor, places, max: plans_max, panics }
+    }
+
+    /// Returns the panic counters, which the planner shares with its users.
+    pub(crate) fn panics(&self) -> &Panics {
+        &self.panics
+    }
+
+    /// Returns the available partitioning strategies.
+    #[must_use]
+    pub fn strategies(&self) -> Arc<Strategies> {
+        self.strategies.clone()
+    }
+
+    /// Runs a client's job once there is capacity.
+    ///
+    /// # Errors
+    /// Fails with [`NoPlan`] if there is no capacity by `deadline`, or the job panics.
+    pub async fn ask<T: Send + 'static>(
+        &self,
+        deadline: Instant,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, NoPlan> {
+        let place = timeout_at(deadline, self.places.clone().acquire_owned()).await;
+        let Ok(Ok(place)) = place else { return Err(NoPlan::Busy { max: self.max }) };
+        // Hold the permit until the job ends, even if the caller has given up.
+        self.run(move || {
+            let done = work();
+            drop(place);
+            done
+        })
+        .await
+    }
+
+    /// Runs a job immediately, bypassing the concurrency limit.
+    ///
+    /// # Errors
+    /// [`NoPlan::Panicked`].
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, NoPlan> {
+        match self.executor {
+            Executor::Tasks => Ok(work()),
+            Executor::Threads => tokio::task::spawn_blocking(work).await.map_err(|error| {
+                self.panics.caught(PanicPlace::Plan, error);
+                NoPlan::Panicked
+            }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::mpsc, time::Duration};
+
+    use super::*;
+
+    fn planner(max: usize) -> Planner {
+        Planner::new(Strategies::builtin(), Executor::Threads, max)
+    }
+
+    #[tokio::test]
+    async fn work_that_nobody_waits_for_keeps_its_place() {
+        let planner = planner(1);
+        let (go, wait) = mpsc::channel::<()>();
+        let (started, begun) = tokio::sync::oneshot::channel();
+        let far = Instant::now() + Duration::from_secs(60);
+        let asked = planner.clone();
+        let given_up = tokio::spawn(async move {
+            let work = move || {
+                started.send(()).unwrap();
+                wait.recv().unwrap();
+            };
+            asked.ask(far, work).await
+        });
+        begun.await.unwrap();
+        given_up.abort();
+        let busy = planner.ask(Instant::now(), || ()).await;
+        assert_eq!(busy, Err(NoPlan::Busy { max: 1 }));
+        assert_eq!(planner.run(|| 7).await, Ok(7), "the leader's own do not wait");
+        go.send(()).unwrap();
+        assert_eq!(planner.ask(far, || 8).await, Ok(8));
+    }
+
+    #[tokio::test]
+    async fn a_panic_is_an_error_and_frees_its_place() {
+        let planner = planner(1);
+        let far = Instant::now() + Duration::from_secs(60);
+        let panicked = planner.ask(far, || panic!("a bug")).await;
+        assert_eq!(panicked, Err::<(), _>(NoPlan::Panicked));
+        assert_eq!(planner.panics.count(PanicPlace::Plan), 1);
+        assert_eq!(planner.ask(far, || 9).await, Ok(9));
+    }
+}

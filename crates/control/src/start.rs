@@ -1,0 +1,34 @@
+//! Starts the controllers and health checks of a replica that has joined its cluster.
+
+use quorate_http::RequestOptions;
+use quorate_replica::{replica::Replica, store::Store};
+
+use crate::{
+    controller,
+    coordinator::Coordinator,
+    health::{self, Checks, Hook},
+    planner::Planner,
+};
+
+/// The configurable parts of a coordinator's control plane.
+pub struct Control {
+    /// Runs the planning jobs.
+    pub planner: Planner,
+    /// The health checks that run while this member leads.
+    pub checks: Checks,
+    /// The options from `[health.webhook_request]`.
+    pub webhook_request: RequestOptions,
+}
+
+impl Control {
+    /// Spawns the tasks on the current runtime. They end with `replica`, whose handle `store` is.
+    #[must_use]
+    pub fn start(&self, replica: &Replica, store: Store) -> Coordinator {
+        let coordinator = Coordinator::new(store, self.planner.clone());
+        let (clock, tasks, stop) = (replica.clock(), replica.tasks(), replica.stop_token());
+        controller::start(&coordinator, &clock, tasks, stop);
+        let hook = Hook::of(replica.config(), &self.webhook_request);
+        health::start(&coordinator, (self.checks.clone(), clock), hook, tasks, stop);
+        coordinator
+    }
+}

@@ -1,0 +1,170 @@
+//! The HTTP server for probes and Prometheus.
+//!
+//! - `/live` returns 200 as long as the process responds.
+//! - `/ready` and `/health` return 200 only while this coordinator can serve clients,
+//!   otherwise 503. `/health` adds details as JSON.
+//!
+//! The server runs before the coordinator has joined its cluster, so that a startup that waits for
+//! other members can be monitored. Must not interpret the metrics.
+
+mod health;
+mod listener;
+
+use std::sync::{Arc, OnceLock};
+
+use axum::{
+    Router,
+    extract::{ConnectInfo, Request, State},
+    http::{HeaderMap, StatusCode, header},
+    middleware::{self, Next},
+    response::{IntoResponse, Response},
+    routing::get,
+};
+use futures::future::BoxFuture;
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{Area, Need, Right};
+use quorate_replica::{log, security::Gate};
+use quorate_tls::Acceptor;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status};
+
+use crate::{
+    identity::Visitor,
+    metrics::Metrics,
+    service::{
+        connection_limit::{Budgets, OtherSide},
+        is_serving,
+    },
+};
+
+/// Content type of Prometheus's text format.
+const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// The data behind the metrics and health endpoints. Clones share it.
+#[derive(Clone)]
+pub struct Shown {
+    /// The metrics served at `/metrics`.
+    pub metrics: Metrics,
+    /// The coordinator, once it has joined its cluster.
+    pub coordinator: Arc<OnceLock<Coordinator>>,
+}
+
+impl Shown {
+    /// Creates the server state with these metrics and no coordinator yet.
+    #[must_use]
+    pub fn new(metrics: Metrics) -> Self {
+        Self { metrics, coordinator: Arc::default() }
+    }
+}
+
+/// Serves metrics and probes until `shutdown`.
+///
+/// # Errors
+/// Fails if the listener fails.
+pub async fn serve(
+    listener: TcpListener,
+    shown: Shown,
+    shutdown: CancellationToken,
+) -> std::io::Result<()> {
+    axum::serve(listener, routes(shown)).with_graceful_shutdown(shutdown.cancelled_owned()).await
+}
+
+/// Like [`serve`], with optional TLS and further routes. `limits` holds the maximum concurrent calls
+/// per connection and the resource budgets.
+pub fn serve_with(
+    listener: TcpListener,
+    door: (Acceptor, Gate),
+    (shown, more): (Shown, Router),
+    limits: (u32, Budgets),
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    let admit = middleware::from_fn_with_state(shown.clone(), admit);
+    let routes = more.merge(routes(shown).layer(admit));
+    Box::pin(listener::serve(listener, door, routes, limits, shutdown))
+}
+
+/// Charges a complete response to the memory for responses. It never waits, so metrics stay available.
+pub async fn charged(response: Response, other: &OtherSide) -> Response {
+    let (parts, body) = response.into_parts();
+    match axum::body::to_bytes(body, usize::MAX).await {
+        Ok(bytes) => Response::from_parts(parts, other.outlet.share().charge(bytes).into()),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}
+
+/// Authenticates and authorizes requests for metrics and health. `/live` and `/ready` are public.
+async fn admit(
+    State(shown): State<Shown>,
+    ConnectInfo(other): ConnectInfo<OtherSide>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if ["/live", "/ready"].contains(&request.uri().path()) {
+        return next.run(request).await;
+    }
+    match check(&shown, &other.visitor, request.headers()) {
+        Ok(()) => charged(next.run(request).await, &other).await,
+        Err(refused) => {
+            let code = match refused.code() {
+                Code::PermissionDenied => StatusCode::FORBIDDEN,
+                _ => StatusCode::UNAUTHORIZED,
+            };
+            let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
+            (code, challenge, format!("{}\n", refused.message())).into_response()
+        }
+    }
+}
+
+fn check(shown: &Shown, visitor: &Visitor, headers: &HeaderMap) -> Result<(), Status> {
+    let identity = visitor.identify(headers)?;
+    match shown.coordinator.get() {
+        Some(coordinator) => {
+            let needs = [Need::of_area(Right::Read, Area::Members)];
+            identity.check(&coordinator.view().state, &needs)
+        }
+        // Accounts are stored in the state, which is not available yet.
+        None if visitor.gate.is_open || visitor.account().is_some() => Ok(()),
+        None => Err(Status::unauthenticated(
+            "this coordinator is waiting for its cluster and cannot verify tokens yet: use a client certificate",
+        )),
+    }
+}
+
+/// Returns the metrics and probe routes, for an embedder's own server.
+pub fn routes(shown: Shown) -> Router {
+    Router::new()
+        .route("/metrics", get(metrics))
+        .route("/health", get(health))
+        .route("/ready", get(ready))
+        .route("/live", get(async || "live\n"))
+        .with_state(shown)
+}
+
+async fn metrics(State(shown): State<Shown>) -> Response {
+    match shown.metrics.render() {
+        Ok(text) => ([(header::CONTENT_TYPE, TEXT)], text).into_response(),
+        Err(error) => {
+            log::error!(%error, "metrics cannot be rendered");
+            (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response()
+        }
+    }
+}
+
+async fn health(State(shown): State<Shown>) -> Response {
+    let health = health::of(shown.coordinator.get());
+    let json = [(header::CONTENT_TYPE, "application/json")];
+    (code(&shown), json, health).into_response()
+}
+
+async fn ready(State(shown): State<Shown>) -> Response {
+    let code = code(&shown);
+    (code, if code == StatusCode::OK { "ready\n" } else { "not ready\n" }).into_response()
+}
+
+fn code(shown: &Shown) -> StatusCode {
+    match shown.coordinator.get().is_some_and(is_serving) {
+        true => StatusCode::OK,
+        false => StatusCode::SERVICE_UNAVAILABLE,
+    }
+}

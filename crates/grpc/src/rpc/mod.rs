@@ -1,0 +1,8 @@
+//! Code shared by all gRPC calls: deadlines, response memory and error statuses.
+//!
+//! Used by the services and by change streams. This module must not depend on any service.
+
+pub mod deadline;
+pub mod framed;
+pub mod response_memory;
+pub mod status;

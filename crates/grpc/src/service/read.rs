@@ -1,0 +1,192 @@
+//! The read path shared by all services.
+
+use std::{sync::Arc, time::Duration};
+
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{KeyRange, Need, State};
+use quorate_proto::{
+    ConvertError,
+    convert::{Consistency, Header},
+    v1,
+};
+use quorate_replica::{
+    config::Limits,
+    header,
+    outcome::Freshness,
+    overload::{Flow, cost},
+};
+use quorate_storage::View;
+use tonic::{Request, Status};
+
+use super::{
+    Context,
+    caller::Caller,
+    scans::{Scans, Turn},
+};
+use crate::{
+    metrics::{Resource, Shedding},
+    rpc::status,
+};
+
+/// Retry delay suggested to a caller whose heavy read was shed.
+const SCAN_AGAIN: Duration = Duration::from_millis(250);
+
+/// Upper bounds on the records that a range read returns and visits.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Extent {
+    pub(super) returned: usize,
+    pub(super) visited: usize,
+}
+
+impl Extent {
+    /// Every record is returned.
+    pub(super) const ALL: Self = Self { returned: usize::MAX, visited: usize::MAX };
+
+    /// Returns the extent of one page of `limit` records. 0 means no limit.
+    pub(super) fn page(limit: u32) -> Self {
+        let records = if limit == 0 { usize::MAX } else { limit as usize };
+        Self { returned: records, visited: records }
+    }
+
+    /// Estimates the cost of reading this much of a range. Returns `None` if the read is light.
+    pub(super) fn cost(self, state: &State, range: &KeyRange) -> Option<u64> {
+        cost::heavy_read(state, range, self.returned, self.visited)
+    }
+}
+
+/// Reads on behalf of clients.
+#[derive(Clone)]
+pub struct Reader {
+    coordinator: Coordinator,
+    limits: Limits,
+    scans: Scans,
+    shedding: Shedding,
+}
+
+impl Reader {
+    pub(super) fn new(context: &Context) -> Self {
+        Self {
+            coordinator: context.coordinator.clone(),
+            limits: context.config.limits.clone(),
+            scans: Scans::for_this_machine(),
+            shedding: context.metrics.shedding.clone(),
+        }
+    }
+
+    pub(super) fn coordinator(&self) -> &Coordinator {
+        &self.coordinator
+    }
+
+    /// Splits a request into its message and its caller.
+    pub fn open<M>(&self, request: Request<M>) -> (M, Caller) {
+        Caller::open(request, &self.limits)
+    }
+
+    /// Returns a view of the requested freshness and its response header, after checking the
+    /// caller's permissions for `needs`.
+    pub(super) async fn view(
+        &self,
+        options: Option<v1::ReadOptions>,
+        caller: &Caller,
+        needs: &[Need],
+    ) -> Result<(Arc<View>, Header), Status> {
+        let freshness = freshness(options).map_err(|error| error.within("read"))?;
+        let view = self.view_at(freshness, caller, needs).await?;
+        let header = header::of_view(self.coordinator.member_id(), &view);
+        Ok((view, header))
+    }
+
+    /// Like `view`, without the header.
+    pub async fn view_at(
+        &self,
+        freshness: Freshness,
+        caller: &Caller,
+        needs: &[Need],
+    ) -> Result<Arc<View>, Status> {
+        let view = self.read(freshness, caller).await?;
+        if let Err(refused) = caller.identity.check(&view.state, needs) {
+            if freshness == Freshness::Linearizable {
+                return Err(refused);
+            }
+            // The permission may have been granted after this view.
+            let newest = self.read(Freshness::Linearizable, caller).await?;
+            caller.identity.check(&newest.state, needs)?;
+        }
+        Ok(view)
+    }
+
+    /// Like [`Reader::view`], without the permission check, so it also serves a caller whose
+    /// account does not exist.
+    pub async fn unchecked_view(
+        &self,
+        options: Option<v1::ReadOptions>,
+        caller: &Caller,
+    ) -> Result<(Arc<View>, Header), Status> {
+        let freshness = freshness(options).map_err(|error| error.within("read"))?;
+        let view = self.read(freshness, caller).await?;
+        let header = header::of_view(self.coordinator.member_id(), &view);
+        Ok((view, header))
+    }
+
+    /// Like [`Reader::view`], for a range read. A heavy read waits for a scan permit (`Turn`), and
+    /// holds it while it builds its response.
+    pub(super) async fn scan(
+        &self,
+        options: Option<v1::ReadOptions>,
+        caller: &Caller,
+        range: &KeyRange,
+        extent: Extent,
+    ) -> Result<(Arc<View>, Header, Option<Turn>), Status> {
+        let needs = [Need::read(range.clone())];
+        let (view, header) = self.view(options, caller, &needs).await?;
+        let Some(cost) = extent.cost(&view.state, range) else { return Ok((view, header, None)) };
+        // Holding the view while queued would keep an old state in memory. A newer view is fresh
+        // enough too.
+        drop(view);
+        let (view, turn) = Box::pin(self.take_turn(cost, caller, &needs)).await?;
+        let header = header::of_view(self.coordinator.member_id(), &view);
+        Ok((view, header, Some(turn)))
+    }
+
+    /// Waits for a scan permit for a heavy read, and returns it with the latest view.
+    pub async fn take_turn(
+        &self,
+        cost: u64,
+        Caller { identity, deadline, .. }: &Caller,
+        needs: &[Need],
+    ) -> Result<(Arc<View>, Turn), Status> {
+        let flow = identity.flow().unwrap_or(Flow::INTERNAL);
+        let Some(turn) = self.scans.turn(flow, cost, *deadline).await else {
+            return Err(self.shedding.refuse(Resource::ReadQueue, identity, SCAN_AGAIN));
+        };
+        let view = self.coordinator.view();
+        identity.check(&view.state, needs)?;
+        Ok((view, turn))
+    }
+
+    /// Reserves memory for a write's reply. Each range has a record limit, where 0 means unlimited.
+    pub async fn reserve_reply(
+        &self,
+        ranges: &[(KeyRange, u64)],
+        caller: &Caller,
+    ) -> Result<(), Status> {
+        if ranges.is_empty() {
+            return Ok(());
+        }
+        let bytes = cost::reply_bytes(&self.coordinator.view().state, ranges);
+        caller.reserve(bytes).await
+    }
+
+    async fn read(&self, freshness: Freshness, caller: &Caller) -> Result<Arc<View>, Status> {
+        let view = self.coordinator.read(freshness, caller.deadline).await;
+        view.map_err(|unanswered| status::read(&unanswered))
+    }
+}
+
+fn freshness(options: Option<v1::ReadOptions>) -> Result<Freshness, ConvertError> {
+    Ok(match options.map_or(Ok(Consistency::default()), TryInto::try_into)? {
+        Consistency::Linearizable => Freshness::Linearizable,
+        Consistency::AtLeast(revision) => Freshness::AtLeast(revision),
+        Consistency::Local => Freshness::Local,
+    })
+}

@@ -1,0 +1,211 @@
+//! Assembles all services of the client address.
+
+use std::sync::Arc;
+
+use quorate_control::coordinator::HasStore;
+use quorate_proto::{
+    DESCRIPTORS,
+    v1::{
+        access_service_server::{self, AccessServiceServer},
+        cluster_service_server::{self, ClusterServiceServer},
+        connection_service_server::{self, ConnectionServiceServer},
+        definition_service_server::{self, DefinitionServiceServer},
+        eviction_service_server::{self, EvictionServiceServer},
+        network_service_server::{self, NetworkServiceServer},
+        partition_service_server::{self, PartitionServiceServer},
+        quota_service_server::{self, QuotaServiceServer},
+        resource_service_server::{self, ResourceServiceServer},
+        roster_service_server::{self, RosterServiceServer},
+        sender_service_server::{self, SenderServiceServer},
+        session_service_server::{self, SessionServiceServer},
+        snapshot_service_server::{self, SnapshotServiceServer},
+        store_service_server::{self, StoreServiceServer},
+        watch_service_server,
+        worker_service_server::{self, WorkerServiceServer},
+    },
+};
+use quorate_replica::{security::Security, vitals::Vitals};
+use tonic::{Status, service::Routes};
+
+use super::{
+    Context, access::Access, admission::Admission, audit::Audit, call::CallLayer, cluster::Cluster,
+    connections::Connections, evictions::Evictions, health, load_reports::LoadReports,
+    network::Networks, partitions::Partitions, pipeline::Pipelines, quotas::Quotas, read::Reader,
+    request_memory::RequestMemory, request_size::network_bytes_max, resources::Pools,
+    senders::Senders, sessions::Sessions, snapshot::Snapshots, store::Store, workers::Workers,
+    write::Writer,
+};
+use crate::watch::{WatchServer, Watches};
+
+/// The services whose health is reported. The empty name stands for the whole server.
+const SERVICES: [&str; 17] = [
+    "",
+    store_service_server::SERVICE_NAME,
+    watch_service_server::SERVICE_NAME,
+    session_service_server::SERVICE_NAME,
+    eviction_service_server::SERVICE_NAME,
+    network_service_server::SERVICE_NAME,
+    definition_service_server::SERVICE_NAME,
+    partition_service_server::SERVICE_NAME,
+    connection_service_server::SERVICE_NAME,
+    cluster_service_server::SERVICE_NAME,
+    roster_service_server::SERVICE_NAME,
+    snapshot_service_server::SERVICE_NAME,
+    worker_service_server::SERVICE_NAME,
+    resource_service_server::SERVICE_NAME,
+    access_service_server::SERVICE_NAME,
+    quota_service_server::SERVICE_NAME,
+    sender_service_server::SERVICE_NAME,
+];
+
+/// Maximum size of a health request, which needs no authentication.
+const HEALTH_BYTES_MAX: usize = 1 << 10;
+
+/// What etcd's services share with ours, so that both count against the same limits.
+pub struct SharedServices {
+    /// The session service, with its reader and writer.
+    pub sessions: Sessions,
+    /// The open change streams.
+    pub watches: Watches,
+    /// The log of denied calls.
+    pub audit: Audit,
+    /// Admission control and metrics for a call.
+    pub layer: CallLayer,
+}
+
+/// Builds the client services, including health and reflection, for a tonic server. Spawns their
+/// background tasks.
+#[must_use]
+pub fn client_routes(context: &Context) -> Routes {
+    let data_dir = context.config.node.data_dir.clone();
+    let vitals = Vitals::new(context.coordinator.store(), data_dir, String::new());
+    routes_with(context, vitals, &Security::default(), None)
+}
+
+/// Like [`client_routes`], for a coordinator that has a web UI and may serve etcd's API.
+pub fn routes_with(
+    context: &Context,
+    vitals: Vitals,
+    security: &Security,
+    etcd: Option<&dyn Fn(SharedServices) -> axum::Router>,
+) -> Routes {
+    let Context { coordinator, config, metrics, tasks, shutdown } = context;
+    let limits = &config.limits;
+    let following = metrics.leaders.clone().follow(coordinator.clone(), shutdown.clone());
+    tasks.spawn(coordinator.store().lasting("changes of leader", shutdown, following));
+    let (reader, writer) = (Reader::new(context), Writer::new(context));
+    let memory = RequestMemory::new(limits, &metrics.shedding);
+    let watches = start_watches(context);
+    let audit = Audit::default();
+    let store = Store {
+        reader: reader.clone(),
+        writer: writer.clone(),
+        response_bytes_max: limits.response_bytes_max,
+        pipelines: Pipelines::new(context, audit.clone(), memory.calls.clone()),
+    };
+    let cluster = Cluster {
+        reader: reader.clone(),
+        cluster_name: config.cluster.name.as_str().to_owned(),
+        endpoint: config.client_address(),
+        vitals,
+        shutdown: shutdown.clone(),
+    };
+    let sessions = Sessions {
+        coordinator: coordinator.clone(),
+        reader: reader.clone(),
+        writer: writer.clone(),
+        metrics: metrics.sessions.clone(),
+        shutdown: shutdown.clone(),
+    };
+    let response_bytes_max = limits.response_bytes_max;
+    let pools = Pools { reader: reader.clone(), writer: writer.clone(), response_bytes_max };
+    let networks = Networks { reader: reader.clone(), writer: writer.clone() };
+    let loads = LoadReports::start(coordinator.clone(), tasks, shutdown.clone());
+    let workers = Workers { reader: reader.clone(), writer: writer.clone(), loads };
+    let partitions = Partitions { reader: reader.clone(), writer: writer.clone() };
+    let snapshots = Snapshots::new(context, reader.clone());
+    let access = Access { reader: reader.clone(), writer: writer.clone() };
+    let quotas = Quotas { reader: reader.clone(), writer: writer.clone() };
+    let evictions = Evictions { writer: writer.clone() };
+    let senders = Senders::new(reader.clone(), security);
+    let connections = Connections { reader, writer };
+
+    let layer = call_layer(context, audit.clone(), memory);
+    let shared = SharedServices {
+        sessions: sessions.clone(),
+        watches: watches.clone(),
+        audit,
+        layer: layer.clone(),
+    };
+    let etcd = etcd.map_or_else(etcd_off, |router| router(shared));
+    let (bytes_max, large) = (limits.request_bytes_max, network_bytes_max(limits));
+    let routes = Routes::new(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
+        .add_service(WatchServer::new(watches))
+        .add_service(SessionServiceServer::new(sessions).max_decoding_message_size(bytes_max))
+        .add_service(EvictionServiceServer::new(evictions).max_decoding_message_size(bytes_max))
+        .add_service(NetworkServiceServer::new(networks.clone()).max_decoding_message_size(large))
+        .add_service(DefinitionServiceServer::new(networks).max_decoding_message_size(large))
+        .add_service(PartitionServiceServer::new(partitions).max_decoding_message_size(bytes_max))
+        .add_service(WorkerServiceServer::new(workers).max_decoding_message_size(bytes_max))
+        .add_service(ConnectionServiceServer::new(connections).max_decoding_message_size(bytes_max))
+        .add_service(ResourceServiceServer::new(pools).max_decoding_message_size(bytes_max))
+        .add_service(RosterServiceServer::new(cluster.clone()).max_decoding_message_size(bytes_max))
+        .add_service(ClusterServiceServer::new(cluster).max_decoding_message_size(bytes_max))
+        .add_service(AccessServiceServer::new(access).max_decoding_message_size(bytes_max))
+        .add_service(QuotaServiceServer::new(quotas).max_decoding_message_size(bytes_max))
+        .add_service(SenderServiceServer::new(senders).max_decoding_message_size(bytes_max))
+        .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
+    let router = add_reflection(add_health(routes, context)).into_axum_router().layer(layer);
+    Routes::from(router.merge(etcd)).prepare()
+}
+
+fn call_layer(context: &Context, audit: Audit, memory: RequestMemory) -> CallLayer {
+    let (coordinator, limits) = (context.coordinator.clone(), context.config.limits.clone());
+    let (metrics, panics) = (context.metrics.rpc.clone(), coordinator.panics().clone());
+    let admission = Some(Arc::new(Admission { coordinator, audit, limits: limits.clone() }));
+    CallLayer { metrics, panics, memory, admission, limits: Arc::new(limits) }
+}
+
+/// Returns routes that reject etcd's clients with an error saying that the API is disabled.
+fn etcd_off() -> axum::Router {
+    let why =
+        "this coordinator does not serve etcd's API: set listen.etcd = true on every coordinator";
+    let refuse = move || async move { Status::unimplemented(why).into_http::<axum::body::Body>() };
+    let services = ["KV", "Watch", "Lease", "Cluster", "Maintenance", "Auth"];
+    services.into_iter().fold(axum::Router::new(), |router, service| {
+        router.route(&format!("/etcdserverpb.{service}/{{*method}}"), axum::routing::any(refuse))
+    })
+}
+
+fn start_watches(context: &Context) -> Watches {
+    let Context { coordinator, config, metrics, tasks, shutdown } = context;
+    let (limits, streams) = (config.limits.clone(), metrics.streams.clone());
+    Watches::start(coordinator.clone(), limits, streams, tasks, shutdown.clone())
+}
+
+fn add_health(routes: Routes, context: &Context) -> Routes {
+    let (reporter, server) = tonic_health::server::health_reporter();
+    let (coordinator, shutdown) = (context.coordinator.clone(), context.shutdown.clone());
+    let reporting = health::report(coordinator, reporter, &SERVICES, shutdown);
+    let reporting =
+        context.coordinator.store().lasting("health service", &context.shutdown, reporting);
+    context.tasks.spawn(reporting);
+    routes.add_service(server.max_decoding_message_size(HEALTH_BYTES_MAX))
+}
+
+/// Adds both versions of gRPC reflection, since older tools support only v1alpha.
+fn add_reflection(routes: Routes) -> Routes {
+    let builder = || {
+        let builder = tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(DESCRIPTORS)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
+        SERVICES
+            .iter()
+            .chain([&tonic_health::pb::health_server::SERVICE_NAME])
+            .filter(|name| !name.is_empty())
+            .fold(builder, |builder, name| builder.with_service_name(*name))
+    };
+    let v1 = builder().build_v1().expect("descriptors are made by the build");
+    let v1alpha = builder().build_v1alpha().expect("descriptors are made by the build");
+    routes.add_service(v1).add_service(v1alpha)
+}

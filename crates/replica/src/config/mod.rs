@@ -1,0 +1,276 @@
+//! A coordinator's startup configuration.
+//!
+//! Defines the schema, the defaults, the merging of file and environment, and the validation rules.
+//! Embedders build a [`Config`] in code; `quorate serve` reads one from TOML. Precedence, highest
+//! first: flag (set by the caller on the result), environment, file, default.
+//!
+//! Invariant: a configuration that passed [`Config::validate`] needs no further validation. This
+//! module must not depend on the code that uses the values.
+
+mod environment;
+mod file;
+mod home;
+mod http;
+mod initial;
+mod listeners;
+mod number;
+mod reserved;
+mod section;
+mod security;
+mod seeds;
+mod server;
+mod timing;
+mod validate;
+
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
+
+use quorate_core::{MemberId, text_file};
+
+pub use http::Http;
+pub use initial::InitialSettings;
+pub use listeners::Listeners;
+pub use reserved::ReservedPort;
+pub use section::{
+    Advertise, Cluster, Health, Limits, Listen, Log, LogFormat, Member, Metrics, Node, Raft,
+    Storage,
+};
+pub use security::{NameSource, Security, SecurityMode, open_certificates};
+pub use seeds::Seeds;
+pub use server::EtcdLimits;
+pub use server::{ServerConfig, ServerConfigExt};
+pub use validate::Problem;
+pub(crate) use validate::is_address;
+
+/// A coordinator's startup configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Config {
+    /// Member id and data directory.
+    pub node: Node,
+    /// Listen addresses.
+    pub listen: Listen,
+    /// Advertised addresses, if they differ from those in the member list.
+    pub advertise: Advertise,
+    /// Cluster name and initial membership.
+    pub cluster: Cluster,
+    /// Raft timing, batching and checkpoints.
+    pub raft: Raft,
+    /// Limits on client requests.
+    pub limits: Limits,
+    /// Cache sizes of the on-disk store.
+    pub storage: Storage,
+    /// Log filter and format.
+    pub log: Log,
+    /// The alert webhook.
+    pub health: Health,
+    /// Cardinality limits for metrics.
+    pub metrics: Metrics,
+    /// Initial values of the cluster's settings.
+    pub settings: InitialSettings,
+}
+
+/// An error in loading or validating a configuration.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfigError {
+    /// The file could not be read.
+    #[error("cannot read {}: {source}", path.display())]
+    Read {
+        /// Path of the file.
+        path: PathBuf,
+        /// The underlying I/O error.
+        source: std::io::Error,
+    },
+    /// The text is not TOML, or has an unknown, missing or mistyped field. The message names the
+    /// line and the field.
+    #[error("{0}")]
+    Syntax(String),
+    /// The value of an environment variable is invalid for the field that it sets.
+    #[error("environment variable {variable}: {message}")]
+    Environment {
+        /// Name of the variable.
+        variable: String,
+        /// Why the value was rejected.
+        message: String,
+    },
+    /// Validation failed. Lists every violated rule.
+    #[error("{}", validate::list(.0))]
+    Invalid(Vec<Problem>),
+}
+
+impl Config {
+    /// Creates a default configuration that listens on loopback, on ports derived from `id`.
+    #[must_use]
+    pub fn new(id: MemberId, data_dir: impl Into<PathBuf>, cluster: Cluster) -> Self {
+        Self {
+            node: Node { id, data_dir: data_dir.into() },
+            listen: Listen::of(id),
+            advertise: Advertise::default(),
+            cluster,
+            raft: Raft::default(),
+            limits: Limits::default(),
+            storage: Storage::default(),
+            log: Log::default(),
+            health: Health::default(),
+            metrics: Metrics::default(),
+            settings: InitialSettings::default(),
+        }
+    }
+
+    /// Creates the configuration of one member of a loopback cluster, in one process or on one
+    /// machine. It uses any free ports, and election timeouts long enough for a busy machine. Serve
+    /// it with [`Listeners::local`].
+    #[must_use]
+    pub fn local(id: MemberId, members: &[Member], data_dir: impl Into<PathBuf>) -> Self {
+        let cluster = Cluster { initial_members: members.to_vec(), ..Cluster::default() };
+        let raft = Raft {
+            heartbeat_ms: 100,
+            election_ms_min: 1_000,
+            election_ms_max: 2_000,
+            ..Raft::default()
+        };
+        Self {
+            listen: Listen::any_port(),
+            raft,
+            storage: Storage { cache_bytes: 16 << 20, ..Storage::default() },
+            ..Self::new(id, data_dir, cluster)
+        }
+    }
+
+    /// Parses and validates a TOML configuration.
+    ///
+    /// # Errors
+    /// Fails with a [`ConfigError`] that names the field and the violated rule.
+    pub fn from_toml(text: &str) -> Result<Self, ConfigError> {
+        Self::from_toml_with(text, std::iter::empty())
+    }
+
+    /// Parses a TOML configuration, applies overrides such as `QUORATE_DATA_DIR` or
+    /// `QUORATE_RAFT_HEARTBEAT_MS`, and validates the result.
+    ///
+    /// # Errors
+    /// Fails with a [`ConfigError`] that names the field or variable and the violated rule.
+    pub fn from_toml_with(
+        text: &str,
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, ConfigError> {
+        Self::alone(ServerConfig::from_toml_with(text, variables)?)
+    }
+
+    /// Reads a file, applies overrides from the process environment, and validates the result.
+    ///
+    /// # Errors
+    /// Fails with a [`ConfigError`] if the file is unreadable or the configuration is invalid.
+    pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        Self::alone(ServerConfig::load(path)?)
+    }
+
+    /// Extracts the plain configuration. Rejects a file that sets options only a [`ServerConfig`]
+    /// holds: security, seeds, a shorter `raft.silence_ms_max`, webhook options, a memory budget,
+    /// etcd's API.
+    fn alone(read: ServerConfig) -> Result<Self, ConfigError> {
+        let mut check = validate::Check::default();
+        if let Some(mode) = read.security.mode {
+            let rule = "plain in a program without TLS support: it should read a ServerConfig";
+            check.require(
+                mode == SecurityMode::Plain,
+                "security.mode",
+                rule,
+                format!("{mode:?}").to_lowercase(),
+            );
+        }
+        if let Some(silence_ms) = read.silence_ms_max {
+            let rule = "raft.election_ms_min in a program that supports no other value: it should \
+                        read a ServerConfig";
+            check.require(
+                silence_ms == read.config.raft.election_ms_min,
+                "raft.silence_ms_max",
+                rule,
+                silence_ms,
+            );
+        }
+        let rule = "absent for a program that reads a Config: it should read a ServerConfig";
+        check.require(read.seeds.is_none(), "cluster.seeds", rule, "[...]");
+        check.require(!read.etcd, "listen.etcd", rule, true);
+        let memory_bytes = read.memory_bytes.unwrap_or(0);
+        check.require(read.memory_bytes.is_none(), "node.memory_bytes", rule, memory_bytes);
+        let is_absent = read.webhook_request == quorate_http::RequestOptions::default();
+        check.require(is_absent, "health.webhook_request", rule, "{ ... }");
+        if check.problems.is_empty() {
+            Ok(read.config)
+        } else {
+            Err(ConfigError::Invalid(check.problems))
+        }
+    }
+
+    /// Overrides the data directory, as the command-line flag does. Expands a leading `~/`, which a
+    /// shell does not do in `--data-dir=~/data`.
+    ///
+    /// # Errors
+    /// Fails with [`ConfigError::Invalid`] if `path` begins with `~/` and `HOME` is not set.
+    pub fn set_data_dir(&mut self, path: &Path) -> Result<(), ConfigError> {
+        let home = std::env::var("HOME").ok();
+        self.node.data_dir = home::expand("node.data_dir", path, home.as_deref())?;
+        Ok(())
+    }
+
+    /// Validates the configuration.
+    ///
+    /// # Errors
+    /// Fails with [`ConfigError::Invalid`], which lists every violated rule.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        let problems = validate::problems(self, None);
+        if problems.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(problems)) }
+    }
+
+    /// Returns this member's advertised client address, as host:port.
+    #[must_use]
+    pub fn client_address(&self) -> String {
+        self.own_address().client.unwrap_or_else(|| self.listen.client.to_string())
+    }
+
+    /// Returns this member's advertised peer address, as host:port.
+    #[must_use]
+    pub fn peer_address(&self) -> String {
+        self.own_address().peer.unwrap_or_else(|| self.listen.peer.to_string())
+    }
+
+    /// Collects this member's addresses from `advertise`, the member list and `listen`.
+    pub(crate) fn own_address(&self) -> OwnAddress {
+        let own = self.cluster.initial_members.iter().find(|member| member.id == self.node.id);
+        let Advertise { client, peer } = self.advertise.clone();
+        let Listen { client: client_at, peer: peer_at, .. } = self.listen;
+        let reachable = |at: SocketAddr| !at.ip().is_unspecified() && at.port() > 0;
+        OwnAddress {
+            peer: peer.or_else(|| own.map(|member| member.peer.clone())),
+            client: client.or_else(|| own.map(|member| member.client.clone())),
+            listens: (reachable(client_at) && reachable(peer_at))
+                .then(|| (peer_at.to_string(), client_at.to_string())),
+        }
+    }
+}
+
+/// Reads and decodes a text file.
+fn text_of(path: &Path) -> Result<String, ConfigError> {
+    let unreadable = |source| ConfigError::Read { path: path.to_owned(), source };
+    text_file::decode(std::fs::read(path).map_err(unreadable)?)
+        .map_err(|error| unreadable(std::io::Error::new(std::io::ErrorKind::InvalidData, error)))
+}
+
+/// The local member's addresses as given in the configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct OwnAddress {
+    /// Peer address from `advertise`, or else from the member list.
+    pub(crate) peer: Option<String>,
+    /// Client address from `advertise`, or else from the member list.
+    pub(crate) client: Option<String>,
+    /// The (peer, client) listen addresses. `None` if either has an unspecified IP or port 0.
+    pub(crate) listens: Option<(String, String)>,
+}
+
+#[cfg(test)]
+mod fuzz;
+#[cfg(test)]
+mod tests;

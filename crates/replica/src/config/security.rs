@@ -1,0 +1,166 @@
+//! `[security]`: TLS and authentication.
+
+use std::path::{Path, PathBuf};
+
+use quorate_core::AccountName;
+use quorate_tls::{
+    Files, Mode, TlsError,
+    internal::{Members, Naming},
+};
+use serde::Deserialize;
+
+use super::{ConfigError, ServerConfig, home, validate::Check};
+
+/// `[security]`: TLS and authentication. Without this section, all connections are plaintext.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct Security {
+    /// Which connections are accepted. `None` (not configured) behaves like `plain`.
+    pub mode: Option<SecurityMode>,
+    /// PEM file with the trusted CA certificates.
+    pub ca: PathBuf,
+    /// PEM file with this coordinator's certificate.
+    pub certificate: PathBuf,
+    /// PEM file with the private key of that certificate.
+    pub key: PathBuf,
+    /// The certificate names of all coordinators. Only these may connect as peers.
+    pub members: Vec<String>,
+    /// The superuser account, which has all permissions regardless of its roles and assigns roles
+    /// to others. Empty: none.
+    pub admin: String,
+    /// Which field of a client's certificate is its account name.
+    pub name_from: NameSource,
+}
+
+/// The field of a certificate that names its holder.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum NameSource {
+    /// The common name if it is also a subject alternative name (SAN), else the first SAN that is not an IP address,
+    /// a wildcard or `localhost`, else the common name. An existing account named after the first SAN still matches.
+    #[default]
+    Auto,
+    /// The subject's common name. `members` then also match common names.
+    CommonName,
+    /// The first DNS SAN other than `localhost` or a wildcard.
+    Dns,
+    /// The first URI SAN, such as a SPIFFE id.
+    Uri,
+    /// The first email SAN.
+    Email,
+}
+
+/// Which connections a coordinator accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum SecurityMode {
+    /// Plaintext only.
+    Plain,
+    /// Both TLS and plaintext, for migrating a cluster from one to the other.
+    Both,
+    /// TLS only.
+    Tls,
+}
+
+impl Security {
+    /// Returns which connections are accepted.
+    #[must_use]
+    pub fn mode(&self) -> Mode {
+        match self.mode {
+            None | Some(SecurityMode::Plain) => Mode::Plain,
+            Some(SecurityMode::Both) => Mode::Both,
+            Some(SecurityMode::Tls) => Mode::Tls,
+        }
+    }
+
+    /// Returns the superuser account, if one is configured.
+    #[must_use]
+    pub fn admin(&self) -> Option<AccountName> {
+        AccountName::new(&self.admin).ok()
+    }
+
+    /// Returns the paths of the CA, certificate and key files, or `None` in plaintext mode.
+    #[must_use]
+    pub fn files(&self) -> Option<Files> {
+        let own = Some((self.certificate.clone(), self.key.clone()));
+        (self.mode() != Mode::Plain).then(|| Files { ca: self.ca.clone(), own })
+    }
+
+    pub(crate) fn naming(&self) -> Naming {
+        match self.name_from {
+            NameSource::Auto => Naming::Auto,
+            NameSource::CommonName => Naming::CommonName,
+            NameSource::Dns => Naming::Dns,
+            NameSource::Uri => Naming::Uri,
+            NameSource::Email => Naming::Email,
+        }
+    }
+
+    /// Expands a leading `~/` in each path.
+    pub(super) fn at_home(self, home: Option<&str>) -> Result<Self, ConfigError> {
+        let at = |field, path: &Path| home::expand(field, path, home);
+        Ok(Self {
+            ca: at("security.ca", &self.ca)?,
+            certificate: at("security.certificate", &self.certificate)?,
+            key: at("security.key", &self.key)?,
+            ..self
+        })
+    }
+
+    pub(super) fn check(&self, check: &mut Check) {
+        let is_name = self.admin.is_empty() || self.admin().is_some();
+        check.require(is_name, "security.admin", AccountName::RULE, &self.admin);
+        if self.mode() == Mode::Plain {
+            return;
+        }
+        let files = [("ca", &self.ca), ("certificate", &self.certificate), ("key", &self.key)];
+        for (field, path) in files {
+            let given = !path.as_os_str().is_empty();
+            let rule = "a PEM file, unless security.mode is plain";
+            check.require(given, format!("security.{field}"), rule, "\"\"");
+        }
+        let rule =
+            "the names in the certificates of all coordinators, unless security.mode is plain";
+        check.require(!self.members.is_empty(), "security.members", rule, "[]");
+        let rule = "a host name, an IP address, a wildcard (*.example.org) or a complete URI";
+        for (at, name) in self.members.iter().enumerate() {
+            let is_valid = Members::is_name(name, self.naming());
+            check.require(is_valid, format!("security.members[{at}]"), rule, name);
+        }
+    }
+}
+
+/// Loads the certificate files and checks that a cluster can form with them. Also returns
+/// warnings. Returns `None` without TLS. Does blocking I/O.
+pub fn open_certificates(
+    server: &ServerConfig,
+) -> Result<Option<(Members, Vec<String>)>, TlsError> {
+    let Some(files) = server.security.files() else { return Ok(None) };
+    let names = (&server.security.members[..], server.security.naming());
+    let members = Members::open(files, names, server.has_peers())?;
+    let mut warnings = Vec::new();
+    if let Err(error) = members.accepts(&members) {
+        warnings.push(format!("no second coordinator can join this one: {error}"));
+    }
+    if let Some(address) = server.config.own_address().client
+        && let Some((host, _)) = address.rsplit_once(':')
+        && !members.is_valid_for(host)
+    {
+        warnings.push(format!(
+            "clients cannot connect to {address}: the certificate has no subject alternative name for {host}"
+        ));
+    }
+    Ok(Some((members, warnings)))
+}
+
+impl ServerConfig {
+    fn has_peers(&self) -> bool {
+        let (cluster, me) = (&self.config.cluster, self.config.node.id);
+        let mut seeds = self.seeds.iter().flat_map(|seeds| &seeds.addresses);
+        seeds.any(|seed| *seed != self.config.peer_address())
+            || cluster.peers().iter().any(|(id, _)| *id != Some(me))
+    }
+}

@@ -1,0 +1,305 @@
+//! Tracks whether this coordinator is in contact with a leader, and so may trust its local state.
+//!
+//! A follower is in contact if it heard the leader within the largest election timeout; a leader,
+//! if a quorum responded within that time. Contact counts as lost only after a further half of that
+//! timeout, so a successful election or leadership transfer does not interrupt it. Without contact,
+//! pending writes fail with `UNKNOWN`, reads fail and streams end.
+//!
+//! While in contact, the task sleeps until the contact would lapse, and openraft's tick is off: a
+//! leader's heartbeats have their own timer, and no election timeout expires before the contact
+//! does.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
+use quorate_core::MemberId;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{Raft, RoleChanges, acknowledgements::Acknowledgements, leading_term};
+use crate::{
+    log,
+    tasks::Tasks,
+    transport::{PeerError, PeerErrorKind},
+};
+
+/// Whether this member can connect to its leader: see `reachability`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    Reachable,
+    /// The leader's messages are accepted, but do not count as contact.
+    Unreachable,
+    /// As `Unreachable`, and this member's appends and vote requests are rejected.
+    Rejected(MemberId),
+}
+
+/// When the leader was last heard, and any evidence that it has failed.
+#[derive(Debug)]
+pub(crate) struct LeaderHeard {
+    start: Instant,
+    last_us: AtomicU64,
+    /// False from when the leader's lease is dropped until a leader is heard again.
+    is_leased: AtomicBool,
+    /// Whether a task is waiting for the leader's next message.
+    is_awaited: AtomicBool,
+    heard: Notify,
+    stream_ended: Notify,
+    doubted: Notify,
+    reach: Mutex<Reach>,
+    call_failed: Notify,
+}
+
+impl LeaderHeard {
+    /// Creates the state of a member that has never heard a leader.
+    pub(crate) fn new() -> Self {
+        Self {
+            start: Instant::now(),
+            last_us: AtomicU64::new(0),
+            is_leased: AtomicBool::new(false),
+            is_awaited: AtomicBool::new(false),
+            heard: Notify::new(),
+            stream_ended: Notify::new(),
+            doubted: Notify::new(),
+            reach: Mutex::new(Reach::Reachable),
+            call_failed: Notify::new(),
+        }
+    }
+
+    /// Records that a message from the leader was just accepted. Ignored while the leader is
+    /// unreachable.
+    pub(crate) fn now(&self) {
+        if *self.reach.lock() != Reach::Reachable {
+            return;
+        }
+        let us = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX);
+        self.last_us.store(us.max(1), Ordering::Relaxed);
+        self.is_leased.store(true, Ordering::Relaxed);
+        if self.is_awaited.load(Ordering::Relaxed) && self.is_awaited.swap(false, Ordering::AcqRel)
+        {
+            self.heard.notify_one();
+        }
+    }
+
+    /// Waits until the next message from a leader is accepted.
+    async fn next(&self) {
+        self.is_awaited.store(true, Ordering::Release);
+        self.heard.notified().await;
+    }
+
+    /// Returns when a leader was last heard. `None`: never.
+    pub(crate) fn last(&self) -> Option<Instant> {
+        let us = self.last_us.load(Ordering::Relaxed);
+        (us > 0).then(|| self.start + Duration::from_micros(us))
+    }
+
+    /// Ends the leader's lease until it is heard again.
+    pub(super) fn drop_lease(&self) {
+        self.is_leased.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether a leader was heard within `lease`, and its lease was not dropped since.
+    pub(super) fn holds_lease(&self, lease: Duration) -> bool {
+        self.is_leased.load(Ordering::Relaxed) && self.within(lease)
+    }
+
+    /// Whether a leader was heard within `limit`.
+    pub(super) fn within(&self, limit: Duration) -> bool {
+        self.last().is_some_and(|at| at.elapsed() <= limit)
+    }
+
+    /// Waits until a leader's replication stream ends. An end since the previous call also counts.
+    pub(crate) async fn stream_ended(&self) {
+        self.stream_ended.notified().await;
+    }
+
+    pub(super) fn set_reach(&self, reach: Reach) {
+        *self.reach.lock() = reach;
+    }
+
+    /// Fails if the sender is a leader that this member rejects.
+    pub(super) fn admit(&self, sender: MemberId) -> Result<(), PeerError> {
+        if *self.reach.lock() != Reach::Rejected(sender) {
+            return Ok(());
+        }
+        let message =
+            format!("this member cannot connect to member {sender}, so it does not follow it");
+        Err(PeerError::new(PeerErrorKind::NotReady, message))
+    }
+
+    /// Waits until [`Contact::report_failed_call`] is called.
+    pub(super) async fn call_failed(&self) {
+        self.call_failed.notified().await;
+    }
+
+    /// Declares the leader failed, even if its messages still arrive.
+    pub(crate) fn doubt(&self) {
+        self.doubted.notify_one();
+    }
+
+    /// Waits until [`LeaderHeard::doubt`] is called.
+    pub(super) async fn doubted(&self) {
+        self.doubted.notified().await;
+    }
+}
+
+/// Drop guard that reports the end of a leader's replication stream.
+pub(super) struct LeaderStream(pub(super) Arc<LeaderHeard>);
+
+impl Drop for LeaderStream {
+    fn drop(&mut self) {
+        self.0.stream_ended.notify_one();
+    }
+}
+
+/// Returns the leader in contact, and when the contact lapses without further messages. That is
+/// this member if a quorum follows it, or another that it heard recently. `None`: no leader is in
+/// contact.
+fn leader_in_contact(
+    raft: &Raft,
+    heard: &LeaderHeard,
+    acknowledgements: &Acknowledgements,
+    limit: Duration,
+) -> Option<(MemberId, Instant)> {
+    let me = *raft.node_id();
+    let (leader, silence) = match leading_term(raft) {
+        Some(term) => (me, acknowledgements.quorum(raft, term).ok()??.at.elapsed()),
+        None => {
+            let leader = raft.server_metrics().borrow_watched().current_leader;
+            (leader.filter(|leader| *leader != me)?, heard.last()?.elapsed())
+        }
+    };
+    (silence < limit).then(|| (MemberId(leader), Instant::now() + (limit - silence)))
+}
+
+/// Timeouts of the contact monitor.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Timing {
+    /// Contact lapses after this long without a message.
+    pub(crate) limit: Duration,
+    /// How often to check while no leader is in contact.
+    pub(crate) every: Duration,
+}
+
+/// A cloneable handle that reports whether there is contact, and with which leader.
+#[derive(Debug, Clone)]
+pub(crate) struct Contact {
+    leader: watch::Receiver<Option<MemberId>>,
+    there: watch::Receiver<bool>,
+    heard: Arc<LeaderHeard>,
+}
+
+impl Contact {
+    /// Starts the monitor task, which runs until `stop`.
+    pub(crate) fn start(
+        raft: Raft,
+        heard: Arc<LeaderHeard>,
+        acknowledgements: Arc<Acknowledgements>,
+        timing: Timing,
+        tasks: &Tasks,
+        stop: CancellationToken,
+    ) -> Self {
+        let (leader_to, leader) = watch::channel(None);
+        let (there_to, there) = watch::channel(false);
+        let contact = Self { leader, there, heard: heard.clone() };
+        tasks.spawn_lasting("contact", async move {
+            look(&raft, &heard, &acknowledgements, timing, &stop, |leader, is_there| {
+                there_to.send_if_modified(|before| std::mem::replace(before, is_there) != is_there);
+                leader_to.send_if_modified(|before| std::mem::replace(before, leader) != leader)
+            })
+            .await;
+        });
+        contact
+    }
+
+    /// Reports that a call that needs the leader has failed, which triggers a check of the leader's
+    /// reachability.
+    pub(crate) fn report_failed_call(&self) {
+        self.heard.call_failed.notify_one();
+    }
+
+    /// Returns the leader that is currently in contact.
+    pub(crate) fn leader(&self) -> Option<MemberId> {
+        *self.leader.borrow()
+    }
+
+    /// Whether there is contact. Stays true during a short election.
+    pub(crate) fn is_there(&self) -> bool {
+        *self.there.borrow()
+    }
+
+    /// Returns a receiver that tracks whether there is contact.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<bool> {
+        self.there.clone()
+    }
+
+    /// Waits until contact is lost, or this coordinator stops.
+    pub(crate) async fn lost(&self) {
+        // An error means that the monitor task has ended: the coordinator is stopping.
+        drop(self.there.clone().wait_for(|there| !there).await);
+    }
+
+    /// Waits until a leader is in contact. Returns false if this coordinator stops first.
+    pub(crate) async fn regained(&self) -> bool {
+        self.leader.clone().wait_for(Option::is_some).await.is_ok()
+    }
+}
+
+async fn look(
+    raft: &Raft,
+    heard: &LeaderHeard,
+    acknowledgements: &Acknowledgements,
+    timing: Timing,
+    stop: &CancellationToken,
+    tell: impl Fn(Option<MemberId>, bool) -> bool,
+) {
+    let mut roles = RoleChanges::new(raft);
+    let mut answers = acknowledgements.subscribe();
+    let (mut last_good, mut lapses_at) = (None, None::<Instant>);
+    let mut had_contact = false;
+    loop {
+        let (now, before) = (Instant::now(), lapses_at);
+        let leader;
+        (leader, lapses_at) =
+            leader_in_contact(raft, heard, acknowledgements, timing.limit).unzip();
+        last_good = lapses_at.or(before).map(|until| until.min(now)).or(last_good);
+        if leader.is_some() != before.is_some() {
+            raft.runtime_config().tick(leader.is_none());
+        }
+        // An election counts as loss of contact only if it takes too long.
+        let there = last_good.is_some_and(|at| at.elapsed() <= timing.limit / 2);
+        if tell(leader, there) {
+            match leader {
+                Some(leader) => log::info!(%leader, "in contact with a leader"),
+                None => log::info!("lost contact with the leader"),
+            }
+        }
+        if had_contact && !there {
+            log::warn!(
+                "no leader with a quorum: this coordinator serves no writes or linearizable reads \
+                 until enough coordinators are back; `quorate status` shows which are reachable"
+            );
+        }
+        had_contact = there;
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => break,
+            () = sleep_until(lapses_at.unwrap_or(now + timing.every)) => {}
+            is_running = roles.next() => if !is_running { break },
+            () = heard.next(), if leader.is_none() => {}
+            changed = answers.changed(), if leader.is_none() && raft.is_leader() => {
+                if changed.is_err() { break }
+            }
+        }
+    }
+    tell(None, false);
+}

@@ -1,0 +1,415 @@
+//! The server side of the peer protocol.
+//!
+//! Serves from the moment the peer address is bound. Until the coordinator is part of a cluster, it
+//! handles only bootstrap requests and rejects all others with [`PeerErrorKind::NotReady`].
+//!
+//! Invariant: a message of another cluster, or for another member, has no effect.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use futures::{StreamExt, stream::BoxStream};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use quorate_core::{ClusterId, MemberId, SessionId};
+use quorate_proto::v1::{
+    self, forwarded_keep_alives_response::Result as KeepAnswer,
+    hand_over_response::Result as HandOverAnswer, read_index_response::Result as ReadAnswer,
+};
+use quorate_storage::{Checkpoints, TypeConfig};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Raft,
+    confirmed::Confirmed,
+    contact::{LeaderHeard, LeaderStream},
+    forward::{self, check_header},
+    heartbeat_ack::HeartbeatAck,
+    install,
+    membership::{Announced, Members},
+    proposer::Proposer,
+    readmission::Notices,
+    reads::Reads,
+    succession,
+    takeover::Leaderless,
+    transfer, wire,
+};
+use crate::{
+    bootstrap::Introduction,
+    log,
+    outcome::Unanswered,
+    tasks::Tasks,
+    transport::{Peer, PeerError, PeerErrorKind, PeerStream},
+};
+
+/// The leader's handler of session keep-alives. A trait, so that consensus does not depend on
+/// sessions.
+#[async_trait]
+pub(crate) trait SessionKeeper: Send + Sync {
+    /// Renews these sessions, and returns those that have ended.
+    async fn keep_alive(&self, sessions: &[SessionId]) -> Result<v1::KeptAlive, Unanswered>;
+
+    /// Returns the time until a session expires, if this coordinator leads. `None`: its timer has
+    /// not started, or it has ended.
+    fn remaining(&self, session: SessionId) -> Result<Option<Duration>, Unanswered>;
+}
+
+/// The source of this coordinator's health data. A trait, so that consensus does not depend on what
+/// is reported.
+#[async_trait]
+pub trait Introspection: Send + Sync {
+    /// Returns this coordinator's current health data.
+    async fn vitals(&self) -> v1::MemberVitals;
+}
+
+/// The components that serve peers once this coordinator is part of a cluster.
+pub(crate) struct Serving {
+    pub(crate) cluster: ClusterId,
+    pub(crate) raft: Raft,
+    /// The store for received checkpoints.
+    pub(crate) checkpoints: Checkpoints,
+    /// Records when the leader is heard.
+    pub(crate) heard: Arc<LeaderHeard>,
+    /// Records the voters that have lost the leader that this member still hears.
+    pub(crate) leaderless: Arc<Leaderless>,
+    /// Acknowledges heartbeats without openraft.
+    pub(crate) heartbeats: HeartbeatAck,
+    /// Proposes forwarded commands.
+    pub(crate) proposer: Proposer,
+    /// Serves read index requests.
+    pub(crate) reads: Reads,
+    /// Handles forwarded keep-alives.
+    pub(crate) keeper: Arc<dyn SessionKeeper>,
+    /// How long a checkpoint transfer may stall before it is aborted.
+    pub(crate) install_idle_max: Duration,
+    /// Handles membership changes.
+    pub(crate) members: Members,
+}
+
+/// Information that peers send about the members, collected even before this coordinator
+/// participates.
+#[derive(Clone)]
+pub(crate) struct Learned {
+    /// The addresses that they announce.
+    pub(crate) announced: Arc<Announced>,
+    /// The log positions that they have acknowledged.
+    pub(crate) confirmed: Arc<Confirmed>,
+    /// The memberships that they report.
+    pub(crate) notices: Arc<Notices>,
+}
+
+/// The handler of all requests from peers.
+pub(crate) struct PeerService {
+    me: MemberId,
+    introduction: Arc<Introduction>,
+    learned: Learned,
+    serving: OnceLock<Serving>,
+    introspection: OnceLock<Arc<dyn Introspection>>,
+    installing: tokio::sync::Mutex<()>,
+    tasks: Tasks,
+    stop: CancellationToken,
+}
+
+impl PeerService {
+    /// Creates a service that handles only bootstrap requests until [`PeerService::serve`] is
+    /// called.
+    pub(crate) fn new(
+        me: MemberId,
+        introduction: Arc<Introduction>,
+        learned: Learned,
+        tasks: Tasks,
+        stop: CancellationToken,
+    ) -> Self {
+        let (serving, introspection) = (OnceLock::new(), OnceLock::new());
+        let installing = tokio::sync::Mutex::new(());
+        Self { me, introduction, learned, serving, introspection, installing, tasks, stop }
+    }
+
+    /// Starts reporting this coordinator's health data to peers that request it.
+    pub(crate) fn tell(&self, introspection: Arc<dyn Introspection>) {
+        self.introspection.get_or_init(|| introspection);
+    }
+
+    /// Starts serving all requests. Later calls are ignored.
+    pub(crate) fn serve(&self, serving: Serving) {
+        if self.serving.set(serving).is_err() {
+            log::error!("a coordinator was started twice; ignoring the second start");
+        }
+    }
+
+    fn serving(&self) -> Result<&Serving, PeerError> {
+        match self.serving.get() {
+            Some(serving) if !self.stop.is_cancelled() => Ok(serving),
+            _ => {
+                let message = format!("member {} is starting or stopping", self.me);
+                Err(PeerError::new(PeerErrorKind::NotReady, message))
+            }
+        }
+    }
+
+    fn checked(&self, header: Option<v1::PeerHeader>) -> Result<&Serving, PeerError> {
+        let serving = self.serving()?;
+        check_header(header, serving.cluster, self.me)?;
+        Ok(serving)
+    }
+
+    /// As [`Self::checked`], for a request of a leader or candidate.
+    fn admitted(&self, header: Option<v1::PeerHeader>) -> Result<&Serving, PeerError> {
+        let serving = self.checked(header)?;
+        serving.heard.admit(sender(header))?;
+        Ok(serving)
+    }
+}
+
+fn sender(header: Option<v1::PeerHeader>) -> MemberId {
+    MemberId(header.map_or(0, |header| header.from))
+}
+
+fn stopped(error: impl std::fmt::Display) -> PeerError {
+    PeerError::new(PeerErrorKind::NotReady, format!("consensus stopped: {error}"))
+}
+
+#[async_trait]
+impl Peer for PeerService {
+    async fn append(
+        &self,
+        requests: BoxStream<'static, v1::AppendRequest>,
+    ) -> Result<PeerStream<v1::AppendResponse>, PeerError> {
+        // Return the response stream immediately: the first request may not arrive for a long time.
+        let serving = self.serving()?;
+        let (cluster, me) = (serving.cluster, self.me);
+        let refusal = Arc::new(OnceLock::new());
+        let refused = refusal.clone();
+        // A misaddressed or invalid request ends the stream, with the error as the last response.
+        // The leader opens a new stream.
+        let (confirmed, published) =
+            (self.learned.confirmed.clone(), serving.members.published.clone());
+        let stream = LeaderStream(serving.heard.clone());
+        let requests = super::compaction::paced(requests, serving.checkpoints.space().clone());
+        let read = requests.scan(stream, move |stream, request| {
+            let checked = check_header(request.header, cluster, me)
+                .and_then(|()| stream.0.admit(sender(request.header)))
+                .and_then(|()| confirmed.take(&request, &published));
+            let request = checked.and_then(|()| wire::append_request(request));
+            std::future::ready(request.map_err(|error| refused.get_or_init(|| error).clone()).ok())
+        });
+        let heard = serving.heard.clone();
+        let answer = move |result: Result<StreamAppendResult<TypeConfig>, _>| match result {
+            Ok(result) => {
+                note(&heard, &result);
+                Ok(wire::to_append_response(result))
+            }
+            Err(error) => Err(stopped(error)),
+        };
+        let answers = serving.raft.stream_append(read.boxed()).map(answer);
+        let last = futures::stream::once(async move { refusal.get().cloned() });
+        let last = last.filter_map(|refusal| std::future::ready(refusal.map(Err)));
+        Ok(answers.chain(last).take_until(self.stop.clone().cancelled_owned()).boxed())
+    }
+
+    async fn heartbeat(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, PeerError> {
+        let serving = self.admitted(request.header)?;
+        self.learned.confirmed.take(&request, &serving.members.published)?;
+        let request = wire::append_request(request)?;
+        let prev = request.prev_log_id;
+        if serving.heartbeats.accepts(&request) {
+            serving.heard.now();
+            serving.heartbeats.pass_on(request);
+            return Ok(wire::to_append_response(Ok(prev)));
+        }
+        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        let answer = serving.raft.append_entries(request).await.map_err(stopped)?;
+        let result = match answer {
+            // openraft can report a conflict only for a request that has a previous log position.
+            openraft::raft::AppendEntriesResponse::Conflict if prev.is_none() => Ok(None),
+            answer => answer.into_stream_result(prev, last),
+        };
+        note(&serving.heard, &result);
+        Ok(wire::to_append_response(result))
+    }
+
+    async fn vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
+        let serving = self.admitted(request.header)?;
+        let request = wire::vote_request(request)?;
+        let answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
+            Some(refusal) => refusal,
+            None => serving.raft.vote(request).await.map_err(stopped)?,
+        };
+        Ok(wire::to_vote_response(&answer))
+    }
+
+    async fn pre_vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
+        let serving = self.admitted(request.header)?;
+        let candidate = sender(request.header);
+        let request = wire::vote_request(request)?;
+        let mut answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
+            Some(refusal) => {
+                serving.leaderless.note(candidate);
+                refusal
+            }
+            None => serving.raft.pre_vote(request).await.map_err(stopped)?,
+        };
+        // A candidate that is shown a longer log backs off for three election timeouts. A voter that is cut off from
+        // its leader has to ask more often than that for a takeover.
+        if super::leading_term(&serving.raft).is_some() {
+            answer.last_log_id = None;
+        }
+        Ok(wire::to_vote_response(&answer))
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: v1::PeerTransferRequest,
+    ) -> Result<v1::PeerTransferResponse, PeerError> {
+        let serving = self.checked(request.header)?;
+        let request = wire::transfer_request(request)?;
+        serving.heard.drop_lease();
+        let answer = serving.raft.handle_transfer_leader(request).await.map_err(stopped)?;
+        Ok(match answer {
+            Ok(()) => v1::PeerTransferResponse { accepted: true, message: String::new() },
+            Err(error) => v1::PeerTransferResponse { accepted: false, message: error.to_string() },
+        })
+    }
+
+    async fn install(
+        &self,
+        mut chunks: BoxStream<'static, v1::InstallChunk>,
+    ) -> Result<v1::InstallResponse, PeerError> {
+        let idle_max = self.serving()?.install_idle_max;
+        let header = install::receive_header(&mut chunks, idle_max).await?;
+        let serving = self.checked(header.header)?;
+        let received =
+            install::receive_blocks(header, chunks, &serving.checkpoints, idle_max).await?;
+        // openraft can panic, or respond before its log is durable, if an install meets unfinished appends or
+        // another install. An empty append waits for those, and commits a log that already covers the checkpoint.
+        let _turn = self.installing.lock().await;
+        let (vote, leader_commit) = (received.vote, received.snapshot.meta.last_log_id);
+        let empty =
+            AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit };
+        serving.raft.append_entries(empty).await.map_err(stopped)?;
+        let installed = serving.raft.install_full_snapshot(received.vote, received.snapshot);
+        let answer = installed.await.map_err(stopped)?;
+        log::info!("the checkpoint that was received is installed");
+        serving.heard.now();
+        Ok(v1::InstallResponse { vote: Some(wire::to_vote(&answer.vote)) })
+    }
+
+    async fn identify(
+        &self,
+        request: v1::IdentifyRequest,
+    ) -> Result<v1::IdentifyResponse, PeerError> {
+        let mut answer = self.introduction.identify(&request)?;
+        if request.cluster_id != 0 && request.cluster_id == answer.cluster_id {
+            answer.sender_confirmed = self.learned.confirmed.of(MemberId(request.from));
+            if let Some(sender) = request.sender.filter(|sender| sender.id == request.from) {
+                self.learned.announced.take(sender);
+            }
+            if request.with_vitals
+                && let Some(introspection) = self.introspection.get()
+            {
+                answer.vitals = Some(introspection.vitals().await);
+            }
+        }
+        Ok(answer)
+    }
+
+    async fn prepare(&self, request: v1::PrepareRequest) -> Result<v1::PrepareResponse, PeerError> {
+        self.introduction.prepare(&request).await
+    }
+
+    async fn propose(
+        &self,
+        mut requests: BoxStream<'static, v1::ProposeRequest>,
+    ) -> Result<PeerStream<v1::ProposeResponse>, PeerError> {
+        self.serving()?;
+        let greeting = requests.next().await;
+        let serving = self.checked(greeting.and_then(|request| request.header))?;
+        Ok(forward::serve(requests, serving.proposer.clone(), &self.tasks, self.stop.clone()))
+    }
+
+    async fn read_index(
+        &self,
+        request: v1::ReadIndexRequest,
+    ) -> Result<v1::ReadIndexResponse, PeerError> {
+        let serving = self.checked(request.header)?;
+        let index = serving.reads.index_as_leader().await;
+        let result = match index {
+            Ok(index) => ReadAnswer::Index(index.get()),
+            Err(error) => ReadAnswer::Error(forward::to_wire(&error)),
+        };
+        Ok(v1::ReadIndexResponse { result: Some(result) })
+    }
+
+    async fn keep_alive(
+        &self,
+        request: v1::ForwardedKeepAlives,
+    ) -> Result<v1::ForwardedKeepAlivesResponse, PeerError> {
+        let serving = self.checked(request.header)?;
+        let sessions: Vec<_> = request.sessions.into_iter().map(Into::into).collect();
+        let result = match serving.keeper.keep_alive(&sessions).await {
+            Ok(kept) => KeepAnswer::Kept(kept),
+            Err(error) => KeepAnswer::Error(forward::to_wire(&error)),
+        };
+        Ok(v1::ForwardedKeepAlivesResponse { result: Some(result) })
+    }
+
+    async fn remaining(
+        &self,
+        request: v1::RemainingRequest,
+    ) -> Result<v1::RemainingResponse, PeerError> {
+        let session = request.session.unwrap_or_default().into();
+        let remaining = self.checked(request.header)?.keeper.remaining(session);
+        let remaining =
+            remaining.map_err(|it| PeerError::new(PeerErrorKind::NotReady, it.to_string()))?;
+        let mut response = v1::RemainingResponse::default();
+        response.remaining_ms =
+            remaining.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+        Ok(response)
+    }
+
+    async fn notify(
+        &self,
+        notice: v1::MembershipNotice,
+    ) -> Result<v1::MembershipNoticeResponse, PeerError> {
+        if self.serving.get().is_none() {
+            check_header(notice.header, self.introduction.cluster_id(), self.me)?;
+            self.learned.notices.take(notice)?;
+        }
+        Ok(v1::MembershipNoticeResponse::default())
+    }
+
+    async fn hand_over(
+        &self,
+        request: v1::HandOverRequest,
+    ) -> Result<v1::HandOverResponse, PeerError> {
+        let serving = self.checked(request.header)?;
+        let target = (request.target_id != 0).then_some(MemberId(request.target_id));
+        let deadline = Instant::now() + Duration::from_millis(request.wait_ms_max);
+        let result = match transfer::hand_over(&serving.raft, target, deadline).await {
+            Ok(leader) => HandOverAnswer::LeaderId(leader.get()),
+            Err(error) => HandOverAnswer::Error(forward::to_wire(&error)),
+        };
+        Ok(v1::HandOverResponse { result: Some(result) })
+    }
+
+    async fn join(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, PeerError> {
+        Ok(self.serving()?.members.join(request).await)
+    }
+
+    async fn change_members(
+        &self,
+        request: v1::ChangeMembersRequest,
+    ) -> Result<v1::ChangeMembersResponse, PeerError> {
+        self.checked(request.header)?.members.serve(request).await
+    }
+}
+
+/// Counts a leader's message as contact, unless it was rejected because of a higher vote.
+fn note(heard: &LeaderHeard, result: &StreamAppendResult<TypeConfig>) {
+    if !matches!(result, Err(openraft::raft::StreamAppendError::HigherVote(_))) {
+        heard.now();
+    }
+}

@@ -1,0 +1,175 @@
+//! Checks that a follower can connect to the leader that it hears.
+//!
+//! Heartbeats arrive on the leader's connections, but a follower serves its clients over
+//! connections of its own. If those fail, for example at a firewall, the follower stops counting
+//! the leader as heard, so it is not ready and grants votes to other candidates. A voter also
+//! rejects that leader's requests. A leader that most voters cannot reach thus loses its quorum and
+//! steps down (`step_down`).
+//!
+//! A voter that cannot reach a quorum without that leader rejects it only for a trial period, in which others may
+//! elect a new one. After that, a leader that serves only its own clients is better than none.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use openraft::async_runtime::watch::WatchReceiver;
+use quorate_core::MemberId;
+use quorate_proto::v1;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    acknowledgements::reached_by_quorum,
+    contact::{LeaderHeard, Reach},
+    leader_of,
+    membership::Members,
+};
+use crate::{
+    log,
+    transport::{Lane, Peer},
+};
+
+/// The interval of probes while nothing fails, in contact timeouts.
+const INTERVAL: u32 = 2;
+/// The trial period, in contact timeouts: the other voters notice, the leader steps down, and an election ends.
+const TRIAL: u32 = 4;
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Probes the leader while this member follows it.
+pub(crate) struct Reachability {
+    pub(crate) members: Members,
+    pub(crate) heard: Arc<LeaderHeard>,
+}
+
+impl Reachability {
+    /// Runs until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        stop.run_until_cancelled(self.follow_leaders()).await;
+    }
+
+    /// Monitors each successive leader. Returns when consensus has stopped.
+    async fn follow_leaders(&self) -> Option<()> {
+        let mut leader = self.next_leader(None).await?;
+        loop {
+            let (id, address) = &leader;
+            leader = tokio::select! {
+                biased;
+                next = self.next_leader(Some(&leader)) => next?,
+                never = self.watch(*id, address), if *id != self.members.me => never,
+            };
+            self.heard.set_reach(Reach::Reachable);
+        }
+    }
+
+    /// Waits for a leader other than `known`. Periods without a leader are skipped, so an
+    /// unreachable one stays rejected as a candidate.
+    async fn next_leader(&self, known: Option<&(MemberId, String)>) -> Option<(MemberId, String)> {
+        let mut server = self.members.raft.server_metrics();
+        loop {
+            drop(server.borrow_and_update());
+            if let Some(next) = leader_of(&self.members.raft).filter(|it| Some(it) != known) {
+                return Some(next);
+            }
+            server.changed().await.ok()?;
+        }
+    }
+
+    async fn watch<T>(&self, leader: MemberId, address: &str) -> T {
+        let connect = || self.members.transport.peer(leader, address, Lane::Control);
+        let (limit, mut peer) = (self.members.contact_max, connect());
+        loop {
+            tokio::select! {
+                biased;
+                // A firewall may block only new connections.
+                () = self.heard.call_failed() => peer = connect(),
+                () = self.members.ticker.every(INTERVAL * limit) => {}
+            }
+            if let Some(cause) = self.lasting_failure(leader, peer.as_ref()).await {
+                log::warn!(
+                    %leader, address, cause,
+                    "this member hears the leader but cannot connect to it, so it serves no writes \
+                     or linearizable reads: check firewalls and the leader's peer address"
+                );
+                self.withdraw(leader, peer.as_ref()).await;
+                log::info!(%leader, "the leader is reachable again");
+            }
+            sleep(limit).await;
+        }
+    }
+
+    /// Returns the cause if probes keep failing although the leader is heard. `None`: a probe
+    /// succeeded, or the leader's messages stopped too.
+    async fn lasting_failure(&self, leader: MemberId, peer: &dyn Peer) -> Option<String> {
+        let (began, limit) = (Instant::now(), self.members.contact_max);
+        // On a slow link, the first probe may spend all its time on handshakes.
+        let mut is_first = true;
+        loop {
+            let cause = probe(&self.members, leader, peer).await.err()?;
+            if !self.heard.within(limit / 2) {
+                return None;
+            }
+            if !std::mem::take(&mut is_first) && began.elapsed() >= limit {
+                return Some(cause);
+            }
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// Treats the leader as unreachable or rejected, until a probe succeeds.
+    async fn withdraw(&self, leader: MemberId, peer: &dyn Peer) {
+        let trial_end = Instant::now() + TRIAL * self.members.contact_max;
+        let deciding = async {
+            loop {
+                let me = self.members.me.get();
+                let rejects = self.members.raft.voter_ids().any(|voter| voter == me)
+                    && (Instant::now() < trial_end || self.reaches_quorum_without(leader).await);
+                let reach = if rejects { Reach::Rejected(leader) } else { Reach::Unreachable };
+                self.heard.set_reach(reach);
+                sleep(self.members.contact_max / 2).await;
+            }
+        };
+        let probing = async {
+            while probe(&self.members, leader, peer).await.is_err() {
+                sleep(RETRY_AFTER).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = deciding => {}
+            () = probing => self.heard.set_reach(Reach::Reachable),
+        }
+    }
+
+    async fn reaches_quorum_without(&self, leader: MemberId) -> bool {
+        let reached = reachable(&self.members, |id| id != leader).await;
+        let stored = self.members.raft.server_metrics().borrow_watched().membership_config.clone();
+        reached_by_quorum(stored.membership(), |id| reached.get(&id)).is_some()
+    }
+}
+
+/// Returns the selected voters to which this member can connect, including itself.
+pub(super) async fn reachable(
+    members: &Members,
+    select: impl Fn(MemberId) -> bool,
+) -> BTreeSet<u64> {
+    let stored = members.raft.server_metrics().borrow_watched().membership_config.clone();
+    let voters = stored.voter_ids().map(MemberId).filter(|id| select(*id));
+    let addresses: Vec<_> =
+        voters.filter_map(|id| Some((id, stored.get_node(&id.get())?))).collect();
+    let probes = addresses.into_iter().map(|(id, address)| async move {
+        let peer = members.transport.peer(id, &address.peer, Lane::Control);
+        let is_reached = id == members.me || probe(members, id, peer.as_ref()).await.is_ok();
+        is_reached.then_some(id.get())
+    });
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
+/// Checks connectivity with a call that needs neither the disk nor a quorum.
+async fn probe(members: &Members, id: MemberId, peer: &dyn Peer) -> Result<(), String> {
+    let (from, to, cluster_id) = (members.me.get(), id.get(), members.cluster.get());
+    let request = v1::IdentifyRequest { from, to, cluster_id, ..Default::default() };
+    let limit = members.contact_max;
+    let response = timeout(limit, peer.identify(request)).await;
+    let response = response.map_err(|_| format!("no response within {limit:?}"))?;
+    response.map(drop).map_err(|error| error.to_string())
+}

@@ -1,0 +1,234 @@
+//! Makes a leader that cannot serve step down.
+//!
+//! An openraft leader leads until it sees a higher term. Meanwhile the followers that hear it refuse to vote, so it
+//! can keep a connected majority from electing a leader. It steps down when:
+//!
+//! - no quorum has acknowledged it for a while (CheckQuorum, Raft thesis, section 6.2). This also ends a
+//!   leadership transfer that failed, since openraft sends no heartbeats during one;
+//! - its disk is much slower than those of a quorum. Disks that are all slow change nothing;
+//! - its disk makes no progress for as long as a follower's is allowed to stall.
+//!
+//! Time is counted in heartbeat ticks, so a pause of the whole process counts as one tick.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use openraft::{async_runtime::watch::WatchReceiver, raft::VoteRequest};
+use quorate_core::Term;
+use quorate_storage::{LogId, Vote};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Raft, RoleChanges,
+    acknowledgements::{Acknowledgements, Stamp, reached_by_quorum},
+    leading_term,
+    ticker::Ticker,
+};
+use crate::{config, log};
+
+/// How many times longer than a quorum the leader may take to store an entry, beyond [`Limits::lag_max`]. With equal
+/// disks it takes up to twice as long: an entry can just miss an fsync.
+const SLOWNESS_MAX: u32 = 4;
+
+/// No member has this id.
+const NOBODY: u64 = 0;
+
+/// Supervises this member while it leads.
+pub(crate) struct StepDown {
+    pub(crate) raft: Raft,
+    pub(crate) acknowledgements: Arc<Acknowledgements>,
+    pub(crate) ticker: Ticker,
+    pub(crate) limits: Limits,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    tick: Duration,
+    /// Maximum time without a new acknowledgement by a quorum.
+    silence_max: Duration,
+    /// Maximum time for the leader's disk to store an entry that a quorum stored immediately.
+    lag_max: Duration,
+    /// Maximum time without any progress of the leader's disk.
+    stall_max: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+enum Reason {
+    #[error("no quorum has responded for {0:?}")]
+    NoQuorum(Duration),
+    #[error("its disk has not stored an entry after {0:?}, although a quorum has")]
+    SlowDisk(Duration),
+    #[error("its disk has completed no fsync for {0:?}")]
+    StalledDisk(Duration),
+}
+
+/// What the leader knows at one tick. Positions are log indexes.
+#[derive(Debug, Clone, Copy, Default)]
+struct Sample {
+    acknowledged: Option<Stamp>,
+    appended: Option<u64>,
+    durable_here: Option<u64>,
+    /// The last index that is durable on a quorum without this member.
+    durable_elsewhere: Option<u64>,
+}
+
+/// Decides from the samples of one term whether the leader must step down. Does no IO.
+#[derive(Debug, Default)]
+struct Fitness {
+    now: Duration,
+    last: Sample,
+    acknowledged_at: Duration,
+    flushed_at: Duration,
+    /// Oldest first, at most one for each tick.
+    unflushed: VecDeque<Unflushed>,
+}
+
+#[derive(Debug)]
+struct Unflushed {
+    index: Option<u64>,
+    appended_at: Duration,
+    /// How long a quorum of the others took to store it.
+    others_took: Option<Duration>,
+}
+
+impl Limits {
+    pub(crate) fn of(config: &config::Raft) -> Self {
+        Self {
+            tick: config.heartbeat(),
+            silence_max: config.contact_max() * 3 / 2,
+            lag_max: config.contact_max() * 2,
+            stall_max: config.stall_max(),
+        }
+    }
+}
+
+impl StepDown {
+    /// Runs until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let mut roles = RoleChanges::new(&self.raft);
+        let supervising = async {
+            while roles.next().await {
+                if let Some(term) = leading_term(&self.raft)
+                    && let Some(reason) = self.supervise(term).await
+                {
+                    log::warn!(%term, "the leader steps down: {reason}");
+                    self.step_down(term).await;
+                }
+            }
+        };
+        stop.run_until_cancelled(supervising).await;
+    }
+
+    /// Waits for a reason to step down. Returns `None` if the term ends first.
+    async fn supervise(&self, term: Term) -> Option<Reason> {
+        let mut fitness = Fitness::default();
+        loop {
+            self.ticker.tick().await;
+            if let Some(reason) = fitness.judge(self.sample(term)?, self.limits) {
+                return Some(reason);
+            }
+        }
+    }
+
+    fn sample(&self, term: Term) -> Option<Sample> {
+        let acknowledged = self.acknowledgements.quorum(&self.raft, term).ok()?;
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let durable = |id| Some((*metrics.replication.as_ref()?.get(&id)?)?.index);
+        let of_other = |id| durable(id).filter(|_| id != metrics.id);
+        Some(Sample {
+            acknowledged,
+            appended: metrics.last_log_index,
+            durable_here: self
+                .raft
+                .watch_log_progress()
+                .get()
+                .and_then(|it| Some(it.last_log_id?.index)),
+            durable_elsewhere: reached_by_quorum(metrics.membership_config.membership(), of_other),
+        })
+    }
+
+    /// openraft has no call for this, but a leader that votes in a later term becomes a follower. A vote for nobody
+    /// is safe: it only uses up this member's vote in that term. Returns when the vote is durable.
+    async fn step_down(&self, term: Term) {
+        self.acknowledgements.resign(term);
+        let longest_log = LogId::new_term_index(term.get(), u64::MAX);
+        let mut request = VoteRequest::new(Vote::new(term.get() + 1, NOBODY), Some(longest_log));
+        // Overrides the leader's own lease.
+        request.leadership_transfer = true;
+        // A rejection means that the term has already ended; an error, that consensus has stopped.
+        drop(self.raft.vote(request).await);
+    }
+}
+
+impl Fitness {
+    /// Processes the next tick's sample, and returns a reason to step down, if there is one.
+    fn judge(&mut self, sample: Sample, limits: Limits) -> Option<Reason> {
+        self.now += limits.tick;
+        let (now, last) = (self.now, std::mem::replace(&mut self.last, sample));
+        if sample.acknowledged > last.acknowledged {
+            self.acknowledged_at = now;
+        }
+        if sample.durable_here > last.durable_here || sample.durable_here >= sample.appended {
+            self.flushed_at = now;
+        }
+        let (silent, stalled) = (now - self.acknowledged_at, now - self.flushed_at);
+        if silent >= limits.silence_max {
+            return Some(Reason::NoQuorum(silent));
+        }
+        if stalled > limits.stall_max {
+            return Some(Reason::StalledDisk(stalled));
+        }
+        if sample.appended > last.appended {
+            let index = sample.appended;
+            self.unflushed.push_back(Unflushed { index, appended_at: now, others_took: None });
+        }
+        self.unflushed.retain(|entry| entry.index > sample.durable_here);
+        let stored =
+            self.unflushed.iter_mut().take_while(|it| it.index <= sample.durable_elsewhere);
+        stored.into_iter().find_map(|entry| {
+            let own = now - entry.appended_at;
+            let others = *entry.others_took.get_or_insert(own);
+            (own > limits.lag_max + SLOWNESS_MAX * others).then_some(Reason::SlowDisk(own))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HUNG: u64 = u64::MAX;
+
+    /// Appends an entry on each of 400 ticks. The disks take this many ticks for an fsync; that of the others is
+    /// `phase` ticks ahead. Returns the tick of the first reason to step down.
+    fn first_reason(own: u64, others: u64, phase: u64) -> Option<(u64, Reason)> {
+        let (limits, clock) = (Limits::of(&config::Raft::default()), Acknowledgements::default());
+        let durable = |tick: u64, fsync: u64| (tick / fsync).saturating_sub(1) * fsync;
+        let mut fitness = Fitness::default();
+        (1..400).find_map(|tick| {
+            let sample = Sample {
+                acknowledged: Some(clock.stamp()),
+                appended: Some(tick),
+                durable_here: Some(durable(tick, own)),
+                durable_elsewhere: Some(durable(tick + phase, others).saturating_sub(phase)),
+            };
+            Some((tick, fitness.judge(sample, limits)?))
+        })
+    }
+
+    #[test]
+    fn equally_slow_disks_keep_the_leader() {
+        for fsync in [1, 5, 10, 15] {
+            for phase in 0..fsync {
+                assert_eq!(first_reason(fsync, fsync, phase), None, "{fsync} ticks, {phase} ahead");
+            }
+        }
+    }
+
+    #[test]
+    fn a_hung_disk_ends_the_term_sooner_if_the_others_work() {
+        assert!(matches!(first_reason(HUNG, 1, 0), Some((20..25, Reason::SlowDisk(_)))));
+        assert!(matches!(first_reason(HUNG, HUNG, 0), Some((32..36, Reason::StalledDisk(_)))));
+        assert_eq!(first_reason(5, 1, 0), None, "slow, but within the limit");
+    }
+}

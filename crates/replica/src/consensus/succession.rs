@@ -1,0 +1,216 @@
+//! Fast failover: replaces a failed leader without waiting for its lease to expire.
+//!
+//! ```text
+//! its stream of appends ends ---+
+//! it was silent for a while ----+--> asked whether it leads --> no, or no answer in time
+//!                                                                         |
+//!                                                                         v
+//! somebody leads <-- asks for votes, in turns with the others <-- its lease no longer counts here
+//! ```
+//!
+//! openraft grants no vote while it considers the last leader's lease valid. Safety does not depend
+//! on that lease: a read confirms leadership with a quorum, and a new leader restarts all session
+//! timers. So a follower may end the lease early. If this module elects no leader, openraft's own
+//! election timeout is the fallback.
+//!
+//! openraft never renews a lease that was ended, for the rest of the term. So votes are also checked against a lease of
+//! our own, which the leader's next message renews: see [`refusal`].
+//!
+//! Invariant: a leader that a majority hears is not deposed. Those voters reject the pre-vote, so
+//! no term is incremented.
+
+use std::{sync::Arc, time::Duration};
+
+use openraft::{
+    async_runtime::watch::WatchReceiver,
+    raft::{TransferLeaderRequest, VoteRequest, VoteResponse},
+};
+use quorate_core::MemberId;
+use quorate_proto::v1::{self, read_index_response::Result as ReadAnswer};
+use quorate_storage::{TypeConfig, Vote};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::{Raft, contact::LeaderHeard, membership::Members};
+use crate::{log, transport::Lane};
+
+/// Initial time that each voter gets for an election before the next one tries: a few round trips
+/// and fsyncs.
+const TURN: Duration = Duration::from_millis(25);
+
+/// Time within which a healthy leader resumes on a new stream after ending one.
+const NEXT_STREAM_MAX: Duration = Duration::from_millis(4);
+
+/// Returns the rejection of a vote or pre-vote request while this follower hears its leader.
+/// `None`: openraft decides.
+pub(super) fn refusal(
+    raft: &Raft,
+    heard: &LeaderHeard,
+    request: &VoteRequest<TypeConfig>,
+) -> Option<VoteResponse<TypeConfig>> {
+    let lease = Duration::from_millis(raft.config().election_timeout_max);
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    let follows = metrics.current_leader.is_some_and(|leader| leader != *raft.node_id());
+    let refuses = follows && !request.leadership_transfer && heard.holds_lease(lease);
+    refuses.then(|| VoteResponse::new(metrics.vote, None, false))
+}
+
+/// The follower's failure detector for its leader.
+pub(crate) struct Succession {
+    pub(crate) members: Members,
+    pub(crate) heard: Arc<LeaderHeard>,
+    /// Time without a message after which the leader counts as failed. It is probed after half of
+    /// that.
+    pub(crate) silence_max: Duration,
+}
+
+/// A leader, as a follower knows it.
+#[derive(Debug, Clone)]
+struct Followed {
+    id: MemberId,
+    address: String,
+    vote: Vote,
+}
+
+impl Succession {
+    /// Runs until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            () = self.keep() => {}
+        }
+    }
+
+    /// Replaces each failed leader. Returns when consensus has stopped.
+    async fn keep(&self) {
+        while let Some(lost) = self.lost().await {
+            log::info!(leader = %lost.id, "the leader does not respond; asking for votes");
+            if self.replace(&lost).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Waits until the followed leader appears to have failed or lost leadership. `None`: consensus
+    /// has stopped.
+    async fn lost(&self) -> Option<Followed> {
+        let mut server = self.members.raft.server_metrics();
+        let patience = self.silence_max / 2;
+        let mut answered_at = Instant::now();
+        loop {
+            let leads = server.borrow_and_update().state.is_leader();
+            let followed = self.followed();
+            let heard_at = || self.heard.last().map_or(answered_at, |at| at.max(answered_at));
+            let is_in_doubt = tokio::select! {
+                biased;
+                changed = server.changed() => {
+                    changed.ok()?;
+                    if leads {
+                        answered_at = Instant::now();
+                    }
+                    continue;
+                }
+                () = self.heard.doubted() => if followed.is_some() { return followed } else { false },
+                () = self.heard.stream_ended() => self.is_silent_for(NEXT_STREAM_MAX).await,
+                () = sleep_until(heard_at() + patience), if !leads => heard_at().elapsed() >= patience,
+            };
+            if is_in_doubt {
+                let asked_at = Instant::now();
+                if let Some(followed) = followed
+                    && !self.leads(&followed, patience).await
+                {
+                    return Some(followed);
+                }
+                answered_at = asked_at;
+            }
+        }
+    }
+
+    /// Waits for `limit`, and returns whether no leader was heard in that time.
+    async fn is_silent_for(&self, limit: Duration) -> bool {
+        let began = Instant::now();
+        sleep_until(began + limit).await;
+        self.heard.last().is_none_or(|at| at <= began)
+    }
+
+    /// Returns the current leader, if this coordinator is a voter that follows and has heard a
+    /// leader.
+    fn followed(&self) -> Option<Followed> {
+        let raft = &self.members.raft;
+        let metrics = raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let leader = metrics.current_leader.filter(|leader| *leader != *raft.node_id())?;
+        let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == *raft.node_id());
+        let address = &metrics.membership_config.membership().get_node(&leader)?.peer;
+        (is_voter && self.heard.last().is_some()).then(|| Followed {
+            id: MemberId(leader),
+            address: address.clone(),
+            vote: metrics.vote,
+        })
+    }
+
+    /// Whether the leader confirms its leadership with a quorum within `limit`. If it is too busy
+    /// to respond, any message from it in the meantime suffices.
+    async fn leads(&self, leader: &Followed, limit: Duration) -> bool {
+        let (from, cluster_id) = (self.members.me.get(), self.members.cluster.get());
+        let header = v1::PeerHeader { cluster_id, from, to: leader.id.get() };
+        // A new handle opens a new connection: a broken one does not show whether the leader is
+        // still there.
+        let peer = self.members.transport.peer(leader.id, &leader.address, Lane::Control);
+        let asked = peer.read_index(v1::ReadIndexRequest { header: Some(header) });
+        let asked_at = Instant::now();
+        match timeout(limit, asked).await {
+            Ok(answer) => answer.is_ok_and(|it| matches!(it.result, Some(ReadAnswer::Index(_)))),
+            Err(_) => self.heard.last().is_some_and(|at| at > asked_at),
+        }
+    }
+
+    /// Campaigns until there is a leader. `None`: consensus has stopped.
+    async fn replace(&self, lost: &Followed) -> Option<()> {
+        let raft = &self.members.raft;
+        let lost_at = Instant::now();
+        self.heard.drop_lease();
+        // Only ends openraft's lease on this member, since the transfer's target is another member.
+        let end_of_lease = TransferLeaderRequest::new(lost.vote, lost.id.get(), None);
+        raft.handle_transfer_leader(end_of_lease).await.ok()?.ok();
+
+        let mut server = raft.server_metrics();
+        let (before, mut turn, mut seen) = (self.voters_before(lost.id), TURN, lost.vote);
+        // The other voters also need a moment to detect the failure.
+        let mut next_at = Instant::now() + turn * before + turn / 5;
+        while !self.is_settled(lost, lost_at) {
+            match timeout_at(next_at, server.changed()).await {
+                Ok(changed) => {
+                    changed.ok()?;
+                    let vote = server.borrow_watched().vote;
+                    if std::mem::replace(&mut seen, vote) == vote {
+                        continue;
+                    }
+                    // Another voter is campaigning; give it a turn.
+                }
+                Err(_) => {
+                    raft.trigger().elect(true).await.ok()?;
+                    turn = (2 * turn).min(self.silence_max);
+                }
+            }
+            next_at = Instant::now() + turn * (before + 1);
+        }
+        Some(())
+    }
+
+    /// Returns how many of the other voters campaign before this one.
+    fn voters_before(&self, lost: MemberId) -> u32 {
+        let voters = self.members.raft.voter_ids().filter(|voter| *voter != lost.get());
+        voters.map(|voter| u32::from(voter < self.members.me.get())).sum()
+    }
+
+    /// Whether there is a new leader, or the one that was lost is heard again.
+    fn is_settled(&self, lost: &Followed, lost_at: Instant) -> bool {
+        let metrics = self.members.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let is_new = metrics.current_leader.is_some() && metrics.vote != lost.vote;
+        is_new || self.heard.last().is_some_and(|at| at > lost_at)
+    }
+}

@@ -1,0 +1,113 @@
+//! Moves leadership to a voter that can serve more members than the leader does.
+//!
+//! A voter that is cut off from the leader keeps asking for pre-votes, and is refused by those that hear the leader.
+//! One of those may be connected to both. If it reaches more voters than the leader can be serving, it asks the
+//! leader for a transfer.
+//!
+//! With stable links each takeover serves more voters, so takeovers converge. A one-way link can
+//! distort the count, so the pause after a takeover doubles each time.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use quorate_core::MemberId;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{membership::Members, reachability::reachable, transfer};
+use crate::log;
+
+/// The longest pause between takeovers. After twice as long without one, it starts again from the shortest.
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// The voters whose pre-votes this member has refused because it has a leader.
+#[derive(Debug, Default)]
+pub(crate) struct Leaderless {
+    last_request: Mutex<BTreeMap<MemberId, Instant>>,
+    requested: Notify,
+}
+
+impl Leaderless {
+    pub(super) fn note(&self, candidate: MemberId) {
+        self.last_request.lock().insert(candidate, Instant::now());
+        self.requested.notify_one();
+    }
+
+    fn since(&self, start: Instant) -> Vec<MemberId> {
+        let mut requests = self.last_request.lock();
+        requests.retain(|_, at| *at >= start);
+        requests.keys().copied().collect()
+    }
+}
+
+/// The background task that requests leadership when this member reaches voters that are cut off
+/// from the leader.
+pub(crate) struct Takeover {
+    pub(crate) members: Members,
+    pub(crate) leaderless: Arc<Leaderless>,
+}
+
+impl Takeover {
+    /// Runs until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let watching = async {
+            let (mut pause, mut last) = (self.members.contact_max, Instant::now());
+            loop {
+                self.leaderless.requested.notified().await;
+                let Some(cut_off) = self.lasting_gain().await else { continue };
+                log::warn!(
+                    ?cut_off,
+                    "taking over leadership: voters that this member reaches are cut off from the leader"
+                );
+                let (me, limit) = (Some(self.members.me), 2 * self.members.contact_max);
+                if let Err(error) =
+                    transfer::transfer(&self.members, me, Instant::now() + limit).await
+                {
+                    log::warn!(%error, "the takeover failed");
+                }
+                let is_calm =
+                    std::mem::replace(&mut last, Instant::now()).elapsed() > 2 * PAUSE_MAX;
+                pause = if is_calm { self.members.contact_max } else { pause };
+                sleep(pause).await;
+                pause = (2 * pause).min(PAUSE_MAX);
+            }
+        };
+        stop.run_until_cancelled(watching).await;
+    }
+
+    /// Returns the voters that remain cut off from the leader, if this member would serve more
+    /// voters than the leader does.
+    async fn lasting_gain(&self) -> Option<Vec<MemberId>> {
+        let limit = self.members.contact_max;
+        let leader = self.members.contact.leader().filter(|it| *it != self.members.me)?;
+        // A false alarm ends with the next heartbeat. A voter without a leader asks in each of two windows.
+        sleep(limit / 4).await;
+        if self.next_window().await.is_empty() {
+            return None;
+        }
+        let (reached, cut_off) =
+            tokio::join!(reachable(&self.members, |_| true), self.next_window());
+        let voters: Vec<u64> = self.members.raft.voter_ids().collect();
+        let is_better = reached.len() + cut_off.len() > voters.len();
+        let may_lead = voters.contains(&self.members.me.get());
+        // Several voters may reach all. They take turns, since concurrent transfers split the vote.
+        let is_rival =
+            |id: &MemberId| *id < self.members.me && *id != leader && !cut_off.contains(id);
+        let before: u32 = voters.iter().map(|id| u32::from(is_rival(&MemberId(*id)))).sum();
+        sleep(limit / 4 * before).await;
+        (is_better && may_lead && self.members.contact.leader() == Some(leader)).then_some(cut_off)
+    }
+
+    /// Waits for longer than an election timeout, and returns the voters that requested a pre-vote
+    /// in that time.
+    async fn next_window(&self) -> Vec<MemberId> {
+        let start = Instant::now();
+        sleep(self.members.contact_max * 3 / 2).await;
+        let mut asking = self.leaderless.since(start);
+        asking.retain(|id| self.members.raft.voter_ids().any(|voter| voter == id.get()));
+        asking
+    }
+}

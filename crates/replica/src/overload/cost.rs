@@ -1,0 +1,301 @@
+//! Estimates what a request costs, before it is admitted.
+//!
+//! The unit is the work of replicating one byte. Ranges are probed in the local state, up to
+//! [`PROBED_MAX`] records per request; a request that touches more gets the maximum cost. The
+//! estimate only schedules work: the limits that decide outcomes are enforced by apply.
+
+use quorate_core::{
+    Command, KeyRange, Kind, Operation, Record, SessionId, State, Test, Transaction,
+    internal::etcd::{EtcdCommand, Op, Txn},
+};
+
+/// Maximum cost of applying one write, not counting its bytes.
+pub(crate) const WORK_MAX: u64 = 1 << 20;
+/// Maximum cost of one read.
+pub const READ_MAX: u64 = 256 << 10;
+/// A write above this cost is heavy.
+const LIGHT_MAX: u64 = 32 << 10;
+/// A read above this cost is heavy.
+const LIGHT_READ_MAX: u64 = 64 << 10;
+
+/// Cost of visiting a record.
+const VISIT: u64 = 16;
+/// Cost of returning a record, not counting its bytes.
+const RETURN: u64 = 64;
+/// Cost of changing a record, not counting its bytes.
+const CHANGE: u64 = 512;
+/// Comparing or hashing this many bytes costs one unit.
+const COMPARED_BYTES: u64 = 16;
+/// Sending this many bytes to one client costs one unit.
+const SENT_BYTES: u64 = 4;
+/// Cost of applying one byte of a command that describes records, such as a network or a report.
+const DESCRIBED_BYTE: u64 = 8;
+/// Maximum number of records that one estimate visits. Every request of a flood is estimated, even
+/// one that is then shed, so this must cost less than receiving it.
+const PROBED_MAX: usize = 256;
+/// A reply with more records is assumed to have the maximum size.
+const REPLY_PROBED_MAX: usize = 4_096;
+
+/// The scheduling class of a write. Each has its own queue and its own window in Raft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// Sessions, ownership, membership, access rights, and the leader's own commands.
+    Control,
+    /// Other cheap writes.
+    Light,
+    /// Large or expensive writes.
+    Heavy,
+}
+
+/// How a write is scheduled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Weight {
+    pub(crate) class: Class,
+    pub(crate) cost: u64,
+}
+
+impl Weight {
+    /// Weighs a command of `bytes` encoded bytes that the coordinator itself issues.
+    pub(crate) fn internal(bytes: usize) -> Self {
+        Self { class: Class::Control, cost: bytes as u64 + CHANGE }
+    }
+
+    /// Weighs a client's command of `bytes` encoded bytes.
+    pub(crate) fn of(state: &State, command: &Command, bytes: usize) -> Self {
+        let (bytes, mut probe) = (bytes as u64, Probe { state, left: PROBED_MAX });
+        let work = match command {
+            Command::Transaction(transaction) => probe.transaction(transaction),
+            Command::Etcd(EtcdCommand::Txn(txn)) => probe.etcd(txn),
+            Command::CloseSession { id } => probe.session(*id),
+            Command::DeleteNetwork { name } => [Kind::Partition, Kind::Connection]
+                .map(|kind| probe.sum(&KeyRange::in_network(kind, name), usize::MAX, |_| CHANGE))
+                .iter()
+                .sum(),
+            _ => bytes * DESCRIBED_BYTE,
+        };
+        let cost = bytes + work.clamp(CHANGE, WORK_MAX);
+        let class = match is_control(command) {
+            true if bytes <= LIGHT_MAX => Class::Control,
+            false if cost <= LIGHT_MAX => Class::Light,
+            _ => Class::Heavy,
+        };
+        Self { class, cost }
+    }
+}
+
+/// Estimates the cost of a read that returns up to `returned` records of a range and visits up to
+/// `visited`. Returns `None` if the read is light.
+pub fn heavy_read(state: &State, range: &KeyRange, returned: usize, visited: usize) -> Option<u64> {
+    let mut number = 0;
+    let cost = Probe { state, left: PROBED_MAX }.sum(range, visited, |record| {
+        number += 1;
+        if number <= returned { RETURN + record.size() / SENT_BYTES } else { VISIT }
+    });
+    (cost > LIGHT_READ_MAX).then_some(cost.min(READ_MAX))
+}
+
+/// Estimates the size of a write's reply. Each range has a record limit, where 0 means unlimited.
+pub fn reply_bytes(state: &State, ranges: &[(KeyRange, u64)]) -> usize {
+    let (max, mut bytes) = (state.settings().reply_bytes_max, 0);
+    let records = ranges.iter().flat_map(|(range, limit)| {
+        state
+            .range(range)
+            .take(usize::try_from(*limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX))
+    });
+    for (number, (key, record)) in records.enumerate() {
+        bytes += RETURN + key.bytes.len() as u64 + record.value.size();
+        if number == REPLY_PROBED_MAX || bytes > max {
+            bytes = max;
+            break;
+        }
+    }
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+/// Returns whether a command keeps sessions and ownership working, or lets an operator stop a
+/// flood.
+fn is_control(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::OpenSession { .. }
+            | Command::Etcd(EtcdCommand::Grant { .. })
+            | Command::CloseSession { .. }
+            | Command::Evict(_)
+            | Command::RegisterWorker(_)
+            | Command::DrainWorker { .. }
+            | Command::LeaveWorker { .. }
+            | Command::AssignPartitions { .. }
+            | Command::ReleasePartition { .. }
+            | Command::MovePartitions { .. }
+            | Command::ReleaseAllocation { .. }
+            | Command::ReportConnections { .. }
+            | Command::SetAlerts { .. }
+            | Command::SetAccess(_)
+            | Command::SetQuota(_)
+    )
+}
+
+/// A bounded scan of the records that one request touches.
+struct Probe<'a> {
+    state: &'a State,
+    /// Remaining number of records to visit.
+    left: usize,
+}
+
+impl Probe<'_> {
+    /// Estimates the preconditions plus the more expensive branch.
+    fn transaction(&mut self, transaction: &Transaction) -> u64 {
+        let tests = transaction.preconditions.iter().map(|it| self.test(&it.target, &it.test));
+        let tests: u64 = tests.sum();
+        let mut branch = |all: &[Operation]| all.iter().map(|it| self.operation(it)).sum::<u64>();
+        tests + branch(&transaction.success).max(branch(&transaction.failure))
+    }
+
+    /// Estimates the comparisons plus all branches.
+    fn etcd(&mut self, txn: &Txn) -> u64 {
+        let tests: u64 =
+            txn.all_compares().map(|it| RETURN + self.sum(it.keys(), usize::MAX, |_| VISIT)).sum();
+        let operations = txn.operations().into_iter().map(|op| match op {
+            Op::Range(_, selection) if selection.revision.is_some() => WORK_MAX,
+            Op::Range(range, _) => {
+                self.operation(&Operation::Get { range: range.clone(), limit: 0 })
+            }
+            Op::Delete { keys, return_previous } => self.operation(&Operation::Delete {
+                range: keys.clone(),
+                return_previous: *return_previous,
+            }),
+            Op::Put { .. } | Op::Txn(_) => CHANGE,
+        });
+        tests + operations.sum::<u64>()
+    }
+
+    fn test(&mut self, range: &KeyRange, test: &Test) -> u64 {
+        let each = match test {
+            _ if matches!(range, KeyRange::Single(_)) => return RETURN,
+            Test::Exists | Test::Absent => return RETURN,
+            Test::ModifiedAt(_) => VISIT,
+            Test::Value(value) => VISIT + value.len() as u64 / COMPARED_BYTES,
+        };
+        RETURN + self.sum(range, usize::MAX, |_| each)
+    }
+
+    fn operation(&mut self, operation: &Operation) -> u64 {
+        // A reply may be forwarded and is kept for retries, so its bytes count in full.
+        let reply = |record: &Record| RETURN + record.size();
+        match operation {
+            Operation::Put { return_previous: false, .. } => CHANGE,
+            Operation::Put { key, .. } => {
+                CHANGE + self.state.get(key).map_or(0, |previous| reply(&previous.value))
+            }
+            Operation::Get { range, limit } => {
+                let limit = if *limit == 0 { usize::MAX } else { *limit as usize };
+                RETURN + self.sum(range, limit, reply)
+            }
+            Operation::Delete { range, return_previous } => {
+                let divisor = if *return_previous { 1 } else { COMPARED_BYTES };
+                RETURN + self.sum(range, usize::MAX, |record| CHANGE + record.size() / divisor)
+            }
+        }
+    }
+
+    fn session(&self, id: SessionId) -> u64 {
+        self.state.bound_to(id).map_or(0, |keys| keys.len() as u64 * CHANGE)
+    }
+
+    /// Sums the cost of the first `limit` records of a range.
+    fn sum(&mut self, range: &KeyRange, limit: usize, mut each: impl FnMut(&Record) -> u64) -> u64 {
+        if let KeyRange::Single(key) = range {
+            return self.state.get(key).map_or(0, |record| each(&record.value));
+        }
+        let mut cost = 0;
+        for (_, record) in self.state.range(range).take(limit) {
+            let Some(left) = self.left.checked_sub(1) else { return WORK_MAX };
+            self.left = left;
+            cost += each(&record.value);
+        }
+        cost
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::{Key, Precondition, Stamp, apply, fixtures::empty_state};
+
+    use super::*;
+
+    fn put(key: String, bytes: usize) -> Operation {
+        let record = Record::Entry(vec![0; bytes].into());
+        Operation::Put { key: Key::entry(key), record, return_previous: false }
+    }
+
+    fn all(success: Vec<Operation>) -> Command {
+        Command::Transaction(Transaction { success, ..Transaction::default() })
+    }
+
+    /// Ten entries under `few/`, 3,000 under `many/`, and 500 kB at `large`.
+    fn state() -> State {
+        let mut state = empty_state();
+        let few = (0..10).map(|number| put(format!("few/{number}"), 4));
+        let many = (0..3_000).map(|number| put(format!("many/{number}"), 4));
+        for put in few.chain(many).chain([put("large".into(), 500_000)]) {
+            apply(&mut state, Stamp::at(0), &all(vec![put])).outcome.result.unwrap();
+        }
+        state
+    }
+
+    fn prefix(text: &'static str) -> KeyRange {
+        KeyRange::Prefix(Kind::Entry, text.into())
+    }
+
+    #[test]
+    fn a_write_is_classed_by_what_it_touches() {
+        let state = state();
+        let test = |target, test| {
+            let preconditions = vec![Precondition { target, test }];
+            Command::Transaction(Transaction { preconditions, ..Transaction::default() })
+        };
+        let delete = |range| Operation::Delete { range, return_previous: false };
+        let get = |range, limit| all(vec![Operation::Get { range, limit }]);
+        let failure = vec![delete(prefix("many/"))];
+        let cases = [
+            (all(vec![put("a".into(), 256)]), 300, Class::Light),
+            (all(vec![put("a".into(), 100_000)]), 100_000, Class::Heavy),
+            (all(vec![put("a".into(), 0); 1_000]), 9_000, Class::Heavy),
+            (test(prefix("few/"), Test::Value("done".into())), 50, Class::Light),
+            (test(prefix("many/"), Test::Value("done".into())), 50, Class::Heavy),
+            (test(prefix("many/"), Test::Exists), 50, Class::Light),
+            (get(prefix("many/"), 1), 50, Class::Light),
+            (get(prefix("many/"), 0), 50, Class::Heavy),
+            (get(KeyRange::Single(Key::entry("large")), 0), 50, Class::Heavy),
+            (all(vec![delete(prefix("few/"))]), 50, Class::Light),
+            (Command::Transaction(Transaction { failure, ..Default::default() }), 50, Class::Heavy),
+            (Command::OpenSession { ttl_ms: 1, label: String::new() }, 50, Class::Control),
+            (Command::OpenSession { ttl_ms: 1, label: String::new() }, 1 << 20, Class::Heavy),
+        ];
+        for (number, (command, bytes, class)) in cases.into_iter().enumerate() {
+            let weight = Weight::of(&state, &command, bytes);
+            assert_eq!(weight.class, class, "case {number}");
+            assert!(weight.cost <= bytes as u64 + WORK_MAX, "case {number}");
+        }
+    }
+
+    #[test]
+    fn a_reply_is_estimated_from_the_records_that_it_returns() {
+        let (state, many) = (state(), prefix("many/"));
+        let large = KeyRange::Single(Key::entry("large"));
+        assert!(reply_bytes(&state, &[(many.clone(), 1)]) < 200);
+        assert!((500_000..501_000).contains(&reply_bytes(&state, &[(large.clone(), 0)])));
+        assert_eq!(reply_bytes(&state, &vec![(large, 0); 100]), 16 << 20);
+        assert_eq!(reply_bytes(&state, &vec![(many, 0); 2]), 16 << 20);
+    }
+
+    #[test]
+    fn a_read_is_heavy_when_it_visits_or_returns_much() {
+        let (state, all) = (state(), usize::MAX);
+        assert_eq!(heavy_read(&state, &prefix("few/"), all, all), None);
+        assert_eq!(heavy_read(&state, &prefix("many/"), 10, 11), None);
+        assert_eq!(heavy_read(&state, &prefix("many/"), 0, all), Some(READ_MAX));
+        assert!(heavy_read(&state, &prefix("large"), 1, 1).is_some());
+        assert_eq!(heavy_read(&state, &prefix("large"), 0, all), None);
+    }
+}

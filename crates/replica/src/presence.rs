@@ -1,0 +1,252 @@
+//! The start and the graceful stop of a member, as its cluster sees them.
+//!
+//! ```text
+//! start: catches up --> reports that it runs --> waits for votes that are due --> ready
+//! stop:  not ready --> reports that it stops --> waits for votes that are due --> transfers leadership
+//! ```
+//!
+//! The reports are replicated state, from which any leader's autopilot derives who should vote. A
+//! member evaluates the same policy to know whether a change is due. So a rolling restart keeps the
+//! quorum if it stops one member at a time, and waits for readiness before it stops the next.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::FutureExt as _;
+use quorate_core::{
+    Level, MemberId, Origin, Request,
+    internal::{Presence, has_presences, presence, report_presence},
+};
+use quorate_storage::View;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    consensus::membership::{
+        policy::{self, Action, Liveness, Policy, SILENCE_MIN},
+        spares,
+    },
+    log,
+    members::{self, Standing},
+    other_members::OtherMembers,
+    outcome::{Freshness, Role},
+    seeds::Context,
+    store::Store,
+};
+
+/// What a member waits for. Each text completes "waiting for".
+const LEVEL: &str = "the leader to raise the feature level";
+const VOTE: &str = "the leader to reassign a vote";
+const STOPPING: &str = "its shutdown";
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+const CALL_MAX: Duration = Duration::from_secs(5);
+/// How long a stopping member tries to transfer its vote. If a quorum remains, the leader can
+/// finish that later.
+const VOTE_HANDOFF_MAX: Duration = Duration::from_secs(4);
+/// How long a stopping leader tries to transfer leadership.
+const TRANSFER_MAX: Duration = Duration::from_millis(1_500);
+
+/// A cloneable handle that manages this member's readiness, presence reports and graceful stop.
+#[derive(Clone)]
+pub(crate) struct Lifecycle {
+    store: Store,
+    others: OtherMembers,
+    /// `None`: this member has no seeds, and its id is configured.
+    seeds: Option<Arc<Context>>,
+    /// Ends [`Lifecycle::run`].
+    leaving: CancellationToken,
+}
+
+impl Lifecycle {
+    pub(crate) fn new(
+        store: &Store,
+        seeds: Option<Arc<Context>>,
+        stop: &CancellationToken,
+    ) -> Self {
+        let (others, leaving) = (OtherMembers::new(store), stop.child_token());
+        Self { store: store.clone(), others, seeds, leaving }
+    }
+
+    /// Makes this member ready, and keeps its report current until it stops.
+    pub(crate) async fn run(self) {
+        let running = async {
+            let mut starting = std::pin::pin!(self.start());
+            while timeout(LOG_INTERVAL, &mut starting).await.is_err() {
+                let pending = self.store.pending().borrow().unwrap_or_default();
+                log::warn!("not ready yet; waiting for {pending}");
+            }
+            self.set_pending(None);
+            loop {
+                self.report(self.running(false)).await;
+                self.store.tick(CHECK_INTERVAL).await;
+            }
+        };
+        self.leaving.run_until_cancelled(running).await;
+    }
+
+    /// Transfers this member's vote and leadership, as far as that is possible in a few seconds. A
+    /// failed member does not report a graceful stop.
+    pub(crate) async fn leave(&self, has_failed: bool) {
+        self.leaving.cancel();
+        self.store.pending().send_replace(Some(STOPPING));
+        let mut contact = self.store.in_contact();
+        tokio::select! {
+            biased;
+            () = contact.wait_for(|is_there| has_failed || !is_there).map(drop) => {}
+            () = self.announce_stop() => {}
+            () = sleep(VOTE_HANDOFF_MAX) => log::warn!(
+                "the leader did not complete this member's handoff in time; check `quorate health` \
+                 before you stop another"
+            ),
+        }
+        if self.store.status().role == Role::Leader
+            && let Err(error) =
+                self.store.transfer_leader(None, Instant::now() + TRANSFER_MAX).await
+        {
+            log::debug!(%error, "leadership was not transferred");
+        }
+    }
+
+    async fn start(&self) {
+        let read = || self.store.read(Freshness::Linearizable, Instant::now() + CALL_MAX);
+        while read().await.is_err() {
+            sleep(RETRY_INTERVAL).await;
+        }
+        if self.seeds.is_none() {
+            return;
+        }
+        self.set_pending(Some(LEVEL));
+        while self.is_level_due().await {
+            sleep(RETRY_INTERVAL).await;
+        }
+        self.set_pending(Some(VOTE));
+        let before = presence(&self.store.view().state, self.me());
+        let is_new = matches!(before, None | Some(Presence::Running { is_new: true, .. }));
+        self.report(self.running(is_new)).await;
+        while self.is_change_due(Standing::Learner).await {
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn announce_stop(&self) {
+        let view = self.store.view();
+        let is_stopped = |id| presence(&view.state, MemberId(id)) == Some(Presence::Stopped);
+        let voters: Vec<u64> = view.membership.voter_ids().collect();
+        let has_quorum = 2 * voters.iter().filter(|id| !is_stopped(**id)).count() > voters.len();
+        let is_fixed_voter = self.seeds.is_none() && voters.contains(&self.me().get());
+        if !has_quorum || is_fixed_voter || !has_presences(&view.state) {
+            return;
+        }
+        self.report(Some(Presence::Stopped)).await;
+        while self.is_change_due(Standing::Voter).await {
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    fn running(&self, is_new: bool) -> Option<Presence> {
+        let context = self.seeds.as_ref()?;
+        let seeds = u8::try_from(context.seeds.distinct().len()).unwrap_or(u8::MAX);
+        Some(Presence::Running { seeds, is_seed: context.is_seed(), is_new })
+    }
+
+    /// Proposes a presence report, and waits until the local state shows it or the cluster does not
+    /// accept it.
+    async fn report(&self, wanted: Option<Presence>) {
+        loop {
+            let view = self.store.view();
+            if !has_presences(&view.state) || presence(&view.state, self.me()) == wanted {
+                return;
+            }
+            drop(view);
+            let (origin, deadline) =
+                (Origin::new("member", "its presence"), Instant::now() + CALL_MAX);
+            let request = Request { origin, ..report_presence(self.me(), wanted).into() };
+            match self.store.propose(request, deadline).await.map(|it| it.outcome.result) {
+                Ok(Ok(_)) => drop(self.store.read(Freshness::Linearizable, deadline).await),
+                Ok(Err(rejection)) => return log::debug!(%rejection, "the report was rejected"),
+                Err(_) => sleep(RETRY_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Whether the leader is about to raise the level, which reports need.
+    async fn is_level_due(&self) -> bool {
+        let view = self.store.view();
+        if has_presences(&view.state) {
+            return false;
+        }
+        let (in_force, count) = (view.state.level(), view.membership.nodes().count());
+        drop(view);
+        let levels = self.responding().await;
+        levels.len() == count && levels.values().all(|level| *level > in_force)
+    }
+
+    /// Whether this member has the given standing, and the leader is going to change the voters.
+    async fn is_change_due(&self, standing: Standing) -> bool {
+        let (view, me) = (self.store.view(), self.me());
+        let is_joint = view.membership.membership().get_joint_config().len() > 1;
+        if is_joint || members::standing(&view, me) != Some(standing) {
+            return is_joint;
+        }
+        // Without learners only a spare vote can move, so no member needs to be probed.
+        let has_learners = view.membership.membership().learner_ids().next().is_some();
+        let responding = if has_learners { Some(self.responding().await) } else { None };
+        let Some(leader) = self.store.status().leader else { return true };
+        let responds = |id| responding.as_ref().is_none_or(|all| all.contains_key(&id));
+        let (asked, view) = (view, self.store.view());
+        let Some(seeds) = &self.seeds else { return false };
+        view.membership.log_id() != asked.membership.log_id()
+            || changes_voters(&view, seeds, (me, leader), responds).await
+    }
+
+    /// The members that respond, with the level that each supports.
+    async fn responding(&self) -> BTreeMap<MemberId, Level> {
+        let members = {
+            let (view, me) = (self.store.view(), self.me());
+            let mut members = members::list(&view);
+            members.retain(|it| {
+                it.id != me && presence(&view.state, it.id) != Some(Presence::Stopped)
+            });
+            members
+        };
+        let responses = self.others.ask(&members, false, self.store.contact_max()).await;
+        let levels = responses.into_iter().map(|(id, it)| (id, Level::told(it.level)));
+        levels.chain([(self.me(), self.store.level_known())]).collect()
+    }
+
+    fn set_pending(&self, pending: Option<&'static str>) {
+        // `leave` may run on another thread, and takes precedence.
+        self.store.pending().send_if_modified(|now| {
+            *now != Some(STOPPING) && std::mem::replace(now, pending) != pending
+        });
+    }
+
+    fn me(&self) -> MemberId {
+        self.store.member_id()
+    }
+}
+
+/// Whether the leader's policy changes the voters, once it sees what `me` sees.
+async fn changes_voters(
+    view: &View,
+    seeds: &Context,
+    (me, leader): (MemberId, MemberId),
+    responds: impl Fn(MemberId) -> bool,
+) -> bool {
+    let liveness = |id| Liveness {
+        // A member reports only after it has caught up.
+        is_caught_up: responds(id) && (id == me || presence(&view.state, id).is_some()),
+        silence: (!responds(id)).then_some(SILENCE_MIN),
+    };
+    let voters_min = match presence(&view.state, leader) {
+        Some(Presence::Running { seeds, .. }) => seeds.into(),
+        _ => 0,
+    };
+    let policy = Policy { voters_min, replace_voters_after: None };
+    let (observed, name) =
+        (policy::observe(&view.state, &view.membership, liveness), seeds.cluster_name());
+    let next = spares::next_action(policy, observed, view, (&seeds.client, &name)).await;
+    !matches!(next, None | Some(Action::RemoveLearner(_)))
+}

@@ -1,0 +1,246 @@
+//! Wires up the components and background tasks around openraft.
+
+use std::{
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
+
+use quorate_core::ClusterId;
+use quorate_storage::{Checkpoints, Published};
+use tokio::sync::{Semaphore, watch};
+
+use super::Replica;
+use crate::{
+    consensus::{
+        Raft,
+        clock_keeper::ClockKeeper,
+        compaction::Compaction,
+        contact::{self, Contact},
+        forward::Links,
+        heartbeat,
+        heartbeat_ack::HeartbeatAck,
+        membership::{AddressKeeper, AddressParts, LevelKeeper, Members, MembersParts},
+        peer::Serving,
+        proposer::{self, Proposer},
+        reachability::Reachability,
+        reads::{self, Reads},
+        step_down::{self, StepDown},
+        succession::Succession,
+        takeover::{Leaderless, Takeover},
+        ticker::Ticker,
+    },
+    session::{self, Sessions},
+    store::{CATCHING_UP, Parts},
+};
+
+/// Maximum log entries in flight per lane. More would gain nothing, since queued commands are
+/// batched.
+const ENTRIES_IN_FLIGHT: usize = 4;
+
+impl Replica {
+    /// Starts all components between callers, peers and openraft.
+    pub(super) fn start_parts(
+        &self,
+        raft: Raft,
+        cluster: ClusterId,
+        checkpoints: Checkpoints,
+        published: &Arc<Published>,
+    ) -> (Parts, Serving) {
+        let (tasks, stop, me) = (&self.tasks, &self.stop, self.config.node.id);
+        let transport = self.environment.transport.clone();
+        let heard = self.heard.clone();
+        let timing = contact::Timing {
+            limit: self.config.raft.contact_max(),
+            every: self.config.raft.heartbeat() / 2,
+        };
+        let acknowledgements = self.acknowledgements.clone();
+        let contact = Contact::start(
+            raft.clone(),
+            heard.clone(),
+            acknowledgements,
+            timing,
+            tasks,
+            stop.clone(),
+        );
+        let proposer = self.start_proposer(raft.clone(), cluster, contact.clone(), published);
+        let reads = self.start_reads(raft.clone(), cluster);
+        let members =
+            Members::new(self.members(&raft, cluster, (&proposer, &reads), &contact, published));
+        self.bound_log(&members, checkpoints.clone());
+        self.send_heartbeats(&members);
+        tasks.spawn(LevelKeeper::new(members.clone(), self.seeded.is_some()).run(stop.clone()));
+        let keeper = ClockKeeper::new(members.clone(), self.clock.clone());
+        tasks.spawn_lasting("clock", keeper.run(stop.clone()));
+        self.keep_addresses(&members);
+        let leaderless = self.supervise_leaders(&members);
+        let sessions = self.start_sessions(&members);
+        let (storage, stall_max) = (self.storage.clone(), self.config.raft.stall_max());
+        let serving = Serving {
+            heartbeats: HeartbeatAck::new(raft.clone(), storage, tasks.clone(), stall_max),
+            cluster,
+            raft: raft.clone(),
+            checkpoints,
+            heard,
+            leaderless,
+            proposer: proposer.clone(),
+            reads: reads.clone(),
+            keeper: Arc::new(sessions.keeper().clone()),
+            install_idle_max: Duration::from_millis(self.config.raft.install_idle_ms_max),
+            members: members.clone(),
+        };
+        let parts = Parts {
+            me,
+            cluster,
+            raft,
+            proposer,
+            reads,
+            contact,
+            transport,
+            members,
+            sessions,
+            tasks: tasks.clone(),
+            contact_max: self.config.raft.contact_max(),
+            leader_wait_max: self.config.raft.leader_wait_max(),
+            reads_asked: AtomicU64::new(0),
+            pending: watch::Sender::new(Some(CATCHING_UP)),
+        };
+        (parts, serving)
+    }
+
+    fn members(
+        &self,
+        raft: &Raft,
+        cluster: ClusterId,
+        (proposer, reads): (&Proposer, &Reads),
+        contact: &Contact,
+        published: &Arc<Published>,
+    ) -> MembersParts {
+        MembersParts {
+            me: self.config.node.id,
+            cluster,
+            cluster_name: self.config.cluster.name.to_string(),
+            raft: raft.clone(),
+            proposer: proposer.clone(),
+            reads: reads.clone(),
+            contact: contact.clone(),
+            published: published.clone(),
+            level_known: self.storage.level(),
+            transport: self.environment.transport.clone(),
+            tasks: self.tasks.clone(),
+            contact_max: self.config.raft.contact_max(),
+            ticker: Ticker::new(self.config.raft.heartbeat()),
+            turn: Semaphore::new(1),
+        }
+    }
+
+    /// Starts the tasks that replace a failed or unfit leader, whether it is this member or
+    /// another.
+    fn supervise_leaders(&self, members: &Members) -> Arc<Leaderless> {
+        let (tasks, stop, heard) = (&self.tasks, &self.stop, self.heard.clone());
+        let succession = Succession {
+            members: members.clone(),
+            heard: heard.clone(),
+            silence_max: self.silence_max,
+        };
+        tasks.spawn_lasting("succession", succession.run(stop.clone()));
+        let reachability = Reachability { members: members.clone(), heard };
+        tasks.spawn_lasting("reachability", reachability.run(stop.clone()));
+        let step_down = StepDown {
+            raft: members.raft.clone(),
+            acknowledgements: self.acknowledgements.clone(),
+            ticker: members.ticker,
+            limits: step_down::Limits::of(&self.config.raft),
+        };
+        tasks.spawn_lasting("step-down", step_down.run(stop.clone()));
+        let leaderless = Arc::<Leaderless>::default();
+        let takeover = Takeover { members: members.clone(), leaderless: leaderless.clone() };
+        tasks.spawn_lasting("takeover", takeover.run(stop.clone()));
+        leaderless
+    }
+
+    fn start_sessions(&self, members: &Members) -> Sessions {
+        Sessions::start(session::Parts {
+            raft: members.raft.clone(),
+            cluster: members.cluster,
+            published: members.published.clone(),
+            proposer: members.proposer.clone(),
+            reads: members.reads.clone(),
+            contact: members.contact.clone(),
+            transport: members.transport.clone(),
+            wait_max: members.contact_max,
+            tasks: self.tasks.clone(),
+            stop: self.stop.clone(),
+        })
+    }
+
+    /// Starts the task that tracks address changes of members.
+    fn keep_addresses(&self, members: &Members) {
+        let own = match &self.seeded {
+            Some(seeded) => seeded.context.own.subscribe(),
+            None => watch::channel(self.config.own_address()).1,
+        };
+        let parts = AddressParts {
+            transport: self.transport.clone(),
+            directory: self.directory.clone(),
+            announced: self.learned.announced.clone(),
+            own,
+            configured: self.config.cluster.peers(),
+            process: self.introduction.process(),
+        };
+        let keeper = AddressKeeper::new(members.clone(), parts);
+        self.tasks.spawn_lasting("addresses", keeper.run(self.stop.clone()));
+    }
+
+    fn start_proposer(
+        &self,
+        raft: Raft,
+        cluster: ClusterId,
+        contact: Contact,
+        published: &Arc<Published>,
+    ) -> Proposer {
+        let links = Links::new(
+            raft.clone(),
+            self.environment.transport.clone(),
+            (cluster, self.config.node.id),
+            self.config.raft.call_max(),
+            self.tasks.clone(),
+            self.stop.clone(),
+        );
+        let (clock, limits) = (self.clock.clone(), (self.limits(), self.storage.space()));
+        let dispatcher =
+            proposer::Dispatcher::new(raft, links, clock, contact, limits, &self.tasks);
+        dispatcher.start(published.clone(), self.stop.clone())
+    }
+
+    fn start_reads(&self, raft: Raft, cluster: ClusterId) -> Reads {
+        let (transport, round_max) =
+            (self.environment.transport.clone(), self.config.raft.call_max());
+        let (acknowledgements, stop) = (&self.acknowledgements, self.stop.clone());
+        reads::start(raft, acknowledgements, transport, cluster, round_max, &self.tasks, stop)
+    }
+
+    fn send_heartbeats(&self, members: &Members) {
+        let (raft, confirmed, stop) = (&members.raft, &self.learned.confirmed, &self.stop);
+        let beating =
+            heartbeat::keep(raft.clone(), confirmed.clone(), members.ticker, stop.clone());
+        self.tasks.spawn_lasting("heartbeats", beating);
+        let saving = confirmed.clone().keep(raft.clone(), stop.clone());
+        self.tasks.spawn_lasting("confirmations", saving);
+    }
+
+    fn bound_log(&self, members: &Members, checkpoints: Checkpoints) {
+        let (raft, published) = (members.raft.clone(), members.published.clone());
+        let (confirmed, config) = (self.learned.confirmed.clone(), self.config.raft.clone());
+        let compaction = Compaction { raft, checkpoints, published, confirmed, config };
+        self.tasks.spawn_lasting("compaction", compaction.run(self.stop.clone()));
+    }
+
+    fn limits(&self) -> proposer::Limits {
+        proposer::Limits {
+            queue: self.config.limits.proposals_max,
+            batch: self.config.raft.batch_commands_max,
+            batch_bytes: self.config.raft.batch_bytes_max,
+            in_flight: ENTRIES_IN_FLIGHT,
+        }
+    }
+}

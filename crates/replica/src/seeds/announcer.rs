@@ -1,0 +1,55 @@
+//! A running member probes its seeds.
+//!
+//! This tells wiped seeds that the cluster exists, so they join it instead of founding another. The
+//! member learns which seed it is, and whether it was removed.
+
+use std::time::Duration;
+
+use super::Context;
+use crate::{consensus::contact::Contact, log};
+
+/// Probe interval of a member that is not a seed, or has no leader.
+pub(super) const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(400);
+/// Probe interval of a seed with a leader. The other seeds probe it anyway.
+const SEED_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Probes the seeds until one reports that this member was removed, and returns that evidence as
+/// text.
+pub(crate) async fn announce(context: &Context, contact: &Contact) -> String {
+    let seeds = context.seeds.distinct();
+    if seeds.is_empty() {
+        return std::future::pending().await;
+    }
+    // One loop for each seed, so that an unreachable one does not delay the others.
+    let loops = seeds.iter().map(|seed| Box::pin(announce_to(seed, context, contact)));
+    futures::future::select_all(loops).await.0
+}
+
+async fn announce_to(seed: &str, context: &Context, contact: &Contact) -> String {
+    let (me, mut foreign) = (context.state.get(), 0);
+    loop {
+        if let Ok(there) = context.client.probe(seed, &context.state.request()).await {
+            if there.removed_sender {
+                return format!("member {} reported it", there.member_id);
+            }
+            if there.process == me.process && !context.is_seed() {
+                context.locate(Some(seed));
+            }
+            if ![0, me.cluster_id, foreign].contains(&there.cluster_id) {
+                foreign = there.cluster_id;
+                log::error!(
+                    seed,
+                    its_cluster = foreign,
+                    this_cluster = me.cluster_id,
+                    "a seed belongs to another cluster of the same name: stop the coordinators of \
+                     the wrong one and empty their data directories"
+                );
+            }
+        }
+        tokio::time::sleep(ANNOUNCE_INTERVAL).await;
+        if context.is_seed() {
+            // Either outcome leads to the next probe.
+            let _ = tokio::time::timeout(SEED_INTERVAL, contact.lost()).await;
+        }
+    }
+}

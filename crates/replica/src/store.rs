@@ -1,0 +1,496 @@
+//! The handle through which everything above consensus reads and writes.
+//!
+//! Services and controllers hold a [`Store`], which is cheap to clone. It routes
+//! each call to the responsible part of consensus, waits while there is no leader, and retries what
+//! was definitely not applied. It must not depend on who the caller is.
+
+mod membership;
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
+use quorate_core::{
+    ClusterId, Level, LogIndex, MemberId, Request, Revision, SessionId, Stamp, Term, apply_request,
+    mutation::{Mutation, planted},
+};
+use quorate_platform::backoff::Backoff;
+use quorate_storage::{EncodedRequest, LogId, Mark, Published, View};
+use tokio::{
+    sync::{oneshot, watch},
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    consensus::{
+        Raft,
+        contact::Contact,
+        membership::{Members, in_contact},
+        proposer::{Answer, Origin, Proposer},
+        reads::Reads,
+    },
+    members::MemberContact,
+    outcome::{Committed, Fate, Freshness, Role, Status, Unanswered},
+    overload::Flow,
+    session::Sessions,
+    tasks::Tasks,
+    transport::{Lane, Peer, Transport},
+};
+
+/// The first readiness condition after a start, as text that completes "waiting for".
+pub(crate) const CATCHING_UP: &str =
+    "a leader: a majority of the voters must run and reach each other";
+
+/// The shared state behind a [`Store`].
+pub(crate) struct Parts {
+    pub(crate) me: MemberId,
+    pub(crate) cluster: ClusterId,
+    pub(crate) raft: Raft,
+    pub(crate) proposer: Proposer,
+    pub(crate) reads: Reads,
+    pub(crate) contact: Contact,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) members: Members,
+    pub(crate) sessions: Sessions,
+    pub(crate) tasks: Tasks,
+    /// A member that has not responded for longer than this counts as unreachable.
+    pub(crate) contact_max: Duration,
+    /// How long a call waits for a leader.
+    pub(crate) leader_wait_max: Duration,
+    /// Number of reads requested from this coordinator.
+    pub(crate) reads_asked: AtomicU64,
+    /// What this coordinator waits for before it is ready: see `presence`. `None`: it is ready.
+    pub(crate) pending: watch::Sender<Option<&'static str>>,
+}
+
+/// A cloneable handle for reading and writing the replicated state through one coordinator.
+#[derive(Clone)]
+pub struct Store {
+    parts: Arc<Parts>,
+    published: Arc<Published>,
+}
+
+impl Store {
+    pub(crate) fn new(parts: Parts, published: Arc<Published>) -> Self {
+        Self { parts: Arc::new(parts), published }
+    }
+
+    /// Returns this coordinator's member id.
+    #[must_use]
+    pub fn member_id(&self) -> MemberId {
+        self.parts.me
+    }
+
+    /// Wraps a critical task. If it exits before `stop`, the coordinator fails with `name` as the
+    /// cause.
+    pub fn lasting(
+        &self,
+        name: &'static str,
+        stop: &CancellationToken,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        self.parts.tasks.lasting(name, stop.clone(), work)
+    }
+
+    /// Returns the highest feature level that this coordinator supports. The cluster's current
+    /// level is in the state.
+    #[must_use]
+    pub fn level_known(&self) -> Level {
+        self.parts.members.level_known
+    }
+
+    /// Returns the time without a response after which a member counts as unreachable.
+    pub(crate) fn contact_max(&self) -> Duration {
+        self.parts.contact_max
+    }
+
+    /// Returns the id of this coordinator's cluster.
+    #[must_use]
+    pub fn cluster_id(&self) -> ClusterId {
+        self.parts.cluster
+    }
+
+    /// Commits a request, forwarding it to the leader if necessary, and waits until the leader has
+    /// applied it.
+    ///
+    /// # Errors
+    /// Fails with [`Unanswered`], whose `fate` says whether the command may have been applied. It
+    /// fails by the deadline at the latest, and without a quorum within twice the maximum election
+    /// timeout.
+    pub async fn propose(
+        &self,
+        request: impl Into<Request>,
+        deadline: Instant,
+    ) -> Result<Committed, Unanswered> {
+        self.propose_as(None, request.into(), deadline).await
+    }
+
+    /// Like [`Store::propose`], but counts against the fair share of `flow`. `None`: this
+    /// process's own flow.
+    pub async fn propose_as(
+        &self,
+        flow: Option<Flow>,
+        request: Request,
+        deadline: Instant,
+    ) -> Result<Committed, Unanswered> {
+        if planted(Mutation::AckBeforeQuorum) && self.parts.raft.is_leader() {
+            return Ok(self.answer_early(request, deadline));
+        }
+        let (proposer, encoded) = (&self.parts.proposer, EncodedRequest::new(&request));
+        let weight = proposer.weigh(&request.command, encoded.len());
+        let flow = flow.unwrap_or_else(|| Flow::of(&self.parts.me));
+        drop(request);
+        let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
+        let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
+        loop {
+            self.wait_for_leader(patience).await?;
+            let waiting = proposer.submit_as(encoded.clone(), Origin::Here, flow, weight)?;
+            let refused = match self.noting_failure(self.outcome(waiting, deadline).await) {
+                Err(error) if error.is_worth_another_try() => error,
+                answer => return answer,
+            };
+            // Nothing was applied, because leadership was changing. Retry while there is time.
+            if Instant::now() + backoff.peek() >= patience {
+                return Err(refused);
+            }
+            backoff.wait().await;
+        }
+    }
+
+    /// Proposes a request, and returns its predicted outcome before it commits: the injected fault
+    /// [`Mutation::AckBeforeQuorum`].
+    fn answer_early(&self, request: Request, deadline: Instant) -> Committed {
+        let (view, here) = (self.view(), self.clone());
+        let at = Stamp { time_ms: 0, term: view.term };
+        let outcome = apply_request(&mut view.state.clone(), at, &request).outcome;
+        tokio::spawn(async move { here.propose_here(&request, deadline).await });
+        Committed { term: view.term, index: LogIndex(view.index.get() + 1), outcome }
+    }
+
+    /// Commits a request in the control lane, only if this coordinator leads: it is never forwarded.
+    ///
+    /// # Errors
+    /// Fails like [`Store::propose`], and immediately if another member leads.
+    pub async fn propose_here(
+        &self,
+        request: &Request,
+        deadline: Instant,
+    ) -> Result<Committed, Unanswered> {
+        let waiting =
+            self.parts.proposer.submit(EncodedRequest::new(request), Origin::Forwarded)?;
+        self.outcome(waiting, deadline).await
+    }
+
+    /// Returns the term in which this coordinator leads, once it has applied an entry of that term.
+    /// `None`: it does not lead as far as it knows, or has not yet applied all earlier commits.
+    pub fn leads(&self) -> Option<Term> {
+        let leads = self.parts.raft.is_leader();
+        let term = Term(self.parts.raft.metrics().borrow_watched().current_term);
+        (leads && self.view().term == term).then_some(term)
+    }
+
+    /// Returns the members that have not responded to this leader within the maximum election
+    /// timeout. Empty if this coordinator does not lead.
+    pub fn unheard(&self) -> Vec<MemberId> {
+        let limit = self.parts.contact_max;
+        let metrics = self.parts.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.heartbeat.is_none() {
+            return Vec::new();
+        }
+        let members = metrics.membership_config.membership().nodes().map(|(id, _)| *id);
+        members.filter(|id| !in_contact(&metrics, *id, limit)).map(MemberId).collect()
+    }
+
+    /// Returns the commit index, and the index that each voter has acknowledged. `None` if this
+    /// coordinator does not lead.
+    pub fn progress(&self) -> Option<(LogIndex, BTreeMap<MemberId, LogIndex>)> {
+        let metrics = self.parts.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let index = |id: Option<LogId>| LogIndex(id.map_or(0, |id| id.index));
+        let confirmed = metrics.replication.as_ref()?;
+        let voters = metrics.membership_config.voter_ids();
+        let of = |id: u64| (MemberId(id), index(confirmed.get(&id).copied().flatten()));
+        Some((index(metrics.cluster_committed), voters.map(of).collect()))
+    }
+
+    async fn outcome(&self, mut waiting: oneshot::Receiver<Answer>, deadline: Instant) -> Answer {
+        let unknown = |message: &str| {
+            let (fate, leader) = (Fate::Unknown, self.status().leader);
+            Err(Unanswered::Unavailable { fate, leader, message: message.to_owned() })
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = &mut waiting => answer,
+            () = tokio::time::sleep_until(deadline) => {
+                return unknown("the write was not committed in time; it may still be committed");
+            }
+            () = self.parts.contact.lost() => {
+                // A response that arrived together with the loss of contact still counts.
+                match waiting.try_recv() {
+                    Ok(answer) => return answer,
+                    Err(_) => return unknown(
+                        "contact with a quorum was lost; the write may still be committed",
+                    ),
+                }
+            }
+        };
+        answer.unwrap_or(Err(Unanswered::Stopped { fate: Fate::Unknown }))
+    }
+
+    /// Waits until the local state satisfies `freshness`, and returns its newest view.
+    ///
+    /// # Errors
+    /// Fails with [`Unanswered`] if that freshness is not reached by the deadline.
+    pub async fn read(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<Arc<View>, Unanswered> {
+        self.parts.reads_asked.fetch_add(1, Ordering::Relaxed);
+        match freshness {
+            Freshness::Local => Ok(self.view()),
+            Freshness::AtLeast(revision) => self.wait_for_revision(revision, deadline).await,
+            Freshness::Linearizable if planted(Mutation::StaleRead) => Ok(self.view()),
+            Freshness::Linearizable => {
+                let index = self.read_index(deadline).await?;
+                self.wait_for_index(index, deadline).await
+            }
+        }
+    }
+
+    /// Returns a read index: a log index that covers every write acknowledged, by any coordinator,
+    /// before this call.
+    ///
+    /// # Errors
+    /// Fails with [`Unanswered`] if no quorum confirms the index by the deadline, or within twice
+    /// the maximum election timeout.
+    pub async fn read_index(&self, deadline: Instant) -> Result<LogIndex, Unanswered> {
+        let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
+        let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
+        loop {
+            self.wait_for_leader(patience).await?;
+            let asked = tokio::time::timeout_at(deadline, self.parts.reads.index()).await;
+            let refused = match asked.map(|index| self.noting_failure(index)) {
+                Ok(Ok(index)) => return Ok(index),
+                Ok(Err(error)) => error,
+                Err(_) => return Err(self.no_leader("no quorum confirmed the read in time")),
+            };
+            if !refused.is_worth_another_try() || Instant::now() + backoff.peek() >= patience {
+                return Err(refused);
+            }
+            backoff.wait().await;
+        }
+    }
+
+    async fn wait_for_leader(&self, patience: Instant) -> Result<(), Unanswered> {
+        if self.parts.contact.leader().is_some() {
+            return Ok(());
+        }
+        match tokio::time::timeout_at(patience, self.parts.contact.regained()).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Unanswered::Stopped { fate: Fate::NotApplied }),
+            Err(_) => Err(self.no_leader("this coordinator knows of no leader with a quorum")),
+        }
+    }
+
+    fn noting_failure<T>(&self, result: Result<T, Unanswered>) -> Result<T, Unanswered> {
+        if matches!(result, Err(Unanswered::Unavailable { .. })) {
+            self.parts.contact.report_failed_call();
+        }
+        result
+    }
+
+    fn no_leader(&self, message: &str) -> Unanswered {
+        let (fate, leader) = (Fate::NotApplied, self.status().leader);
+        Unanswered::Unavailable { fate, leader, message: message.to_owned() }
+    }
+
+    async fn wait_for_index(
+        &self,
+        index: LogIndex,
+        deadline: Instant,
+    ) -> Result<Arc<View>, Unanswered> {
+        let view = self.view();
+        if view.index >= index {
+            return Ok(view);
+        }
+        let mut applied = self.published.subscribe();
+        tokio::select! {
+            biased;
+            reached = applied.wait_for(|applied| *applied >= index) => match reached {
+                Ok(_) => Ok(self.view()),
+                Err(_) => Err(Unanswered::Stopped { fate: Fate::NotApplied }),
+            },
+            () = tokio::time::sleep_until(deadline) => {
+                Err(self.no_leader("this coordinator did not catch up with the leader in time"))
+            }
+            () = self.parts.contact.lost() => {
+                Err(self.no_leader("contact with a quorum was lost while the read waited"))
+            }
+        }
+    }
+
+    async fn wait_for_revision(
+        &self,
+        wanted: Revision,
+        deadline: Instant,
+    ) -> Result<Arc<View>, Unanswered> {
+        let mut applied = self.published.subscribe();
+        loop {
+            applied.mark_unchanged();
+            let view = self.view();
+            let current = view.state.revision();
+            if current >= wanted {
+                return Ok(view);
+            }
+            match tokio::time::timeout_at(deadline, applied.changed()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(_)) => return Err(Unanswered::Stopped { fate: Fate::NotApplied }),
+                Err(_) => return Err(Unanswered::NotReached { wanted, current }),
+            }
+        }
+    }
+
+    /// Renews these sessions (leases) on the leader, and returns those that have ended. All others
+    /// were alive after this call began, and live for at least their time to live from then, minus
+    /// 1% for clock rate error.
+    ///
+    /// # Errors
+    /// Fails with [`Unanswered`] if no leader with a quorum is reached within about the maximum
+    /// election timeout. The state of the sessions is then unknown.
+    pub async fn keep_alive(&self, sessions: Vec<SessionId>) -> Result<Vec<SessionId>, Unanswered> {
+        self.noting_failure(self.parts.sessions.keep_alive(sessions).await)
+    }
+
+    /// Returns a session's remaining time to live, according to the leader. `None`: its timer has
+    /// not started, or it has ended.
+    pub async fn time_to_live(&self, id: SessionId) -> Result<Option<Duration>, Unanswered> {
+        self.parts.sessions.remaining.of(id).await
+    }
+
+    /// How many sessions this coordinator has expired, as the leader.
+    #[must_use]
+    pub fn sessions_expired(&self) -> u64 {
+        self.parts.sessions.keeper().expired()
+    }
+
+    /// How many batches of keep-alives this coordinator has served, as the leader.
+    #[must_use]
+    pub fn keep_alive_batches(&self) -> u64 {
+        self.parts.sessions.keeper().batches()
+    }
+
+    /// Returns what this coordinator waits for before it is ready. `None`: it is ready.
+    pub fn pending(&self) -> &watch::Sender<Option<&'static str>> {
+        &self.parts.pending
+    }
+
+    /// Waits at most `interval`, sharing a wakeup with consensus.
+    pub(crate) async fn tick(&self, interval: Duration) {
+        self.parts.members.ticker.every(interval).await;
+    }
+
+    /// Returns the number of reads requested from this coordinator.
+    pub(crate) fn reads_asked(&self) -> u64 {
+        self.parts.reads_asked.load(Ordering::Relaxed)
+    }
+
+    /// Returns the cell in which new views are published.
+    pub fn published(&self) -> Arc<Published> {
+        self.published.clone()
+    }
+
+    /// Returns the newest local view, which may be stale.
+    #[must_use]
+    pub fn view(&self) -> Arc<View> {
+        self.published.load()
+    }
+
+    /// Returns a receiver that is notified with the log index of each newer view.
+    #[must_use]
+    pub fn applied(&self) -> watch::Receiver<LogIndex> {
+        self.published.subscribe()
+    }
+
+    /// Returns hashes of the local state, now and at some earlier log entries, for comparison
+    /// between members.
+    #[must_use]
+    pub fn marks(&self) -> Vec<Mark> {
+        self.published.marks()
+    }
+
+    /// Returns a handle to another member on the control lane, for short calls.
+    pub(crate) fn peer(&self, id: MemberId, address: &str) -> Arc<dyn Peer> {
+        self.parts.transport.peer(id, address, Lane::Control)
+    }
+
+    /// Returns when this leader last heard from each other member. Empty if this coordinator does
+    /// not lead.
+    pub fn contacts(&self) -> Vec<MemberContact> {
+        let metrics = self.parts.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let Some(heard) = &metrics.heartbeat else { return Vec::new() };
+        let others = metrics.membership_config.membership().nodes().map(|(id, _)| *id);
+        let others = others.filter(|id| *id != metrics.id);
+        let contact = |id| {
+            let silent = heard.get(&id).copied().flatten().map(|at| at.elapsed());
+            let lost = silent.is_none_or(|silent| silent > self.parts.contact_max);
+            MemberContact { id: MemberId(id), silent, lost }
+        };
+        others.map(contact).collect()
+    }
+
+    /// Returns this coordinator's current Raft status. Without contact with a quorum, it reports
+    /// neither itself nor another member as the leader.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        let there = self.parts.contact.is_there();
+        let metrics = self.parts.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let index = |id: Option<LogId>| LogIndex(id.map_or(0, |id| id.index));
+        Status {
+            role: match metrics.state {
+                ServerState::Leader if there => Role::Leader,
+                ServerState::Leader | ServerState::Candidate => Role::Candidate,
+                ServerState::Learner => Role::Learner,
+                ServerState::Follower | ServerState::Shutdown => Role::Follower,
+            },
+            term: Term(metrics.current_term),
+            leader: metrics.current_leader.filter(|_| there).map(MemberId),
+            last_log_index: LogIndex(metrics.last_log_index.unwrap_or(0)),
+            checkpoint_index: index(metrics.snapshot),
+            committed_index: index(metrics.local_committed),
+            proposals_waiting: self.parts.proposer.waiting(),
+        }
+    }
+
+    /// Waits until the locally known leader differs from `known`, and returns it. Inner `None`:
+    /// there is no leader. Outer `None`: this coordinator has stopped.
+    pub async fn next_leader(&self, known: Option<MemberId>) -> Option<Option<MemberId>> {
+        let mut metrics = self.parts.raft.server_metrics();
+        loop {
+            let leader = metrics.borrow_watched().current_leader.map(MemberId);
+            if leader != known {
+                return Some(leader);
+            }
+            metrics.changed().await.ok()?;
+        }
+    }
+
+    /// Returns a receiver that is true while this coordinator is in contact with a leader. It turns
+    /// false after 1.5 times the maximum election timeout without a message from the leader (on the
+    /// leader: from a quorum), or at shutdown. Streams end then; an election that succeeds in time
+    /// ends none.
+    #[must_use]
+    pub fn in_contact(&self) -> watch::Receiver<bool> {
+        self.parts.contact.subscribe()
+    }
+}

@@ -1,0 +1,154 @@
+//! Computes a subscriber's next message from a view. Pure, except for the shared slice cache.
+//!
+//! ```text
+//! Walk ──last chunk at R──> Follow(R + 1) ──history no longer holds it──> lost
+//!   ^                                                                      │
+//!   └────────────────────── asked for resync ──────────────────────────────┤
+//!                                                                 else: Step::Lost
+//! ```
+//!
+//! Invariant: the subscriber has been sent the snapshot, if there was one, and every matching
+//! change after it (or from the requested start) and before `next`, once each and in order. A state
+//! installed from a checkpoint needs no special case: its history either contains the cursor's
+//! position or does not.
+
+use std::sync::Arc;
+
+use quorate_core::{
+    Revision,
+    mutation::{Mutation, planted},
+};
+use quorate_proto::encoded::EncodedEvent;
+use quorate_storage::View;
+
+use super::{
+    frame::Frame,
+    group::Seat,
+    walk::{Chunk, Walk},
+};
+
+/// What to do when a subscriber's position has been compacted out of the history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnLoss {
+    /// End the stream with an error.
+    End,
+    /// Notify the subscriber, and continue with a new snapshot.
+    Resync,
+}
+
+/// A subscriber's position in its stream.
+#[derive(Debug)]
+pub struct Cursor {
+    seat: Seat,
+    on_loss: OnLoss,
+    phase: Phase,
+}
+
+#[derive(Debug, Clone)]
+enum Phase {
+    Walk(Walk),
+    Follow { next: Revision },
+}
+
+/// The result of advancing a cursor.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Send this message, then step again.
+    Send(Frame),
+    /// As `Send`; the subscriber lost history and a new snapshot begins with this message.
+    Resync(Frame),
+    /// Nothing matched so far; step again.
+    Again,
+    /// Nothing to send until there is a newer view.
+    Idle,
+    /// The stream ends, because its next changes were compacted.
+    Lost {
+        /// The oldest revision from which a stream can start.
+        oldest: Revision,
+    },
+}
+
+impl Cursor {
+    /// Creates a cursor that starts at revision `next`.
+    pub fn follow(seat: Seat, on_loss: OnLoss, next: Revision) -> Self {
+        Self { seat, on_loss, phase: Phase::Follow { next } }
+    }
+
+    /// Creates a cursor that starts with a snapshot of `view`.
+    pub fn snapshot(seat: Seat, on_loss: OnLoss, view: Arc<View>) -> Self {
+        let walk = Walk::new(seat.pin(view), &seat.lens().filter, false);
+        Self { seat, on_loss, phase: Phase::Walk(walk) }
+    }
+
+    /// Whether there is nothing to do until the revision is larger than this one.
+    pub fn waits_beyond(&self, revision: Revision) -> bool {
+        matches!(&self.phase, Phase::Follow { next } if *next > revision)
+    }
+
+    /// Like [`Self::step`], but advances only if the message's size `fits`.
+    ///
+    /// # Errors
+    /// Fails with the size of a message that does not fit. The cursor has not moved.
+    pub fn step_within(
+        &mut self,
+        view: &Arc<View>,
+        fits: impl FnOnce(usize) -> bool,
+    ) -> Result<Step, usize> {
+        let before = self.phase.clone();
+        let step = self.step(view);
+        if let Step::Send(frame) | Step::Resync(frame) = &step
+            && !fits(frame.bytes.len())
+        {
+            self.phase = before;
+            return Err(frame.bytes.len());
+        }
+        Ok(step)
+    }
+
+    /// Advances the cursor by one step against `view`.
+    pub(super) fn step(&mut self, view: &Arc<View>) -> Step {
+        match &mut self.phase {
+            Phase::Walk(walk) => match walk.next(self.seat.lens(), self.seat.member()) {
+                Chunk::Part(frame) => Step::Send(frame),
+                Chunk::Nothing => Step::Again,
+                Chunk::Released => self.lose(view),
+                Chunk::Last(frame, revision) => {
+                    self.phase = Phase::Follow { next: revision.next() };
+                    Step::Send(frame)
+                }
+            },
+            Phase::Follow { next } if *next > view.state.revision() => Step::Idle,
+            Phase::Follow { next } if *next < view.state.history().oldest() => self.lose(view),
+            Phase::Follow { next } => {
+                let slice = self.seat.slice(*next, view);
+                *next = slice.through.next();
+                if planted(Mutation::WatchGap) && slice.frame.is_some() {
+                    *next = next.next();
+                }
+                slice.frame.map_or(Step::Again, Step::Send)
+            }
+        }
+    }
+
+    /// Returns a progress notice with the last revision fully delivered. `None` during a snapshot.
+    pub fn progress(&self, view: &View) -> Option<Frame> {
+        let Phase::Follow { next } = &self.phase else { return None };
+        let revision = Revision(next.get().saturating_sub(1));
+        let notice = vec![EncodedEvent::progress(revision)];
+        Some(Frame::new(self.seat.member(), view, notice, Some(revision)))
+    }
+
+    fn lose(&mut self, view: &Arc<View>) -> Step {
+        match self.on_loss {
+            OnLoss::End => Step::Lost { oldest: view.state.history().oldest() },
+            OnLoss::Resync => {
+                let pin = self.seat.pin(Arc::clone(view));
+                self.phase = Phase::Walk(Walk::new(pin, &self.seat.lens().filter, true));
+                match self.step(view) {
+                    Step::Send(frame) => Step::Resync(frame),
+                    step => step,
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! The gRPC interface as JSON over HTTP, for the web UI and for programs without gRPC.
+//!
+//! ```text
+//! POST /v1/store/put {"key": "a", "value": "b"}    any call
+//! GET  /v1/store/range?selector=a                  a call that changes nothing
+//! GET  /v1/watch?snapshot=true                     a stream: server-sent events
+//! GET  /v1                                         all calls, with the fields of their requests
+//! ```
+//!
+//! Invariant: each request becomes an in-process call of the gRPC services, so authentication,
+//! permissions, limits and errors are the same. Must not depend on any particular service.
+
+mod body;
+#[cfg(feature = "etcd")]
+pub(crate) mod etcd;
+mod events;
+mod failure;
+mod frames;
+
+use axum::{
+    Router,
+    body::{Body, Bytes},
+    extract::{Query, Request},
+    http::{HeaderMap, HeaderValue, Method as Verb, StatusCode, Uri, header},
+    response::{IntoResponse, Response},
+};
+use http_body_util::BodyExt as _;
+use quorate_core::Level;
+use quorate_grpc::{
+    metrics::Shedding,
+    rpc::response_memory::Share,
+    service::{connection_limit::OtherSide, request_memory::Pool},
+};
+use quorate_json::messages::{Method, Methods, Part, from_query};
+use quorate_proto::{ConvertError, ErrorDetails, Reason, level};
+use quorate_replica::vitals::Vitals;
+use serde_json::{Value, json};
+use tonic::{Code, Status, service::Routes};
+use tower::ServiceExt as _;
+
+use self::{
+    body::Bodies,
+    frames::{Frames, frame},
+};
+pub(super) use self::{events::refusal_for, failure::refuse};
+
+/// Path prefix of all calls.
+const PREFIX: &str = "/v1/";
+/// Size in bytes above which converting a response takes more than a few hundred microseconds.
+const LARGE: usize = 16 << 10;
+/// The header in which a reconnecting browser names the last event it received.
+const LAST_EVENT: &str = "last-event-id";
+
+/// Translates JSON requests into calls of the gRPC services.
+#[derive(Clone)]
+pub(crate) struct Gateway {
+    services: Router,
+    methods: Methods,
+    vitals: Vitals,
+    bodies: Bodies,
+}
+
+impl Gateway {
+    /// Creates a gateway to `services` that accepts requests of at most `bytes_max` bytes.
+    pub(crate) fn new(
+        services: Routes,
+        vitals: Vitals,
+        bytes_max: usize,
+        shedding: &Shedding,
+    ) -> Self {
+        let (services, methods) = (services.into_axum_router(), Methods::default());
+        let bodies = Bodies { memory: Pool::new(bytes_max, shedding), bytes_max };
+        Self { services, methods, vitals, bodies }
+    }
+
+    /// Returns the web UI addresses of the other coordinators.
+    pub(super) async fn pages(&self) -> Vec<String> {
+        let members = self.vitals.of_all().await;
+        members.into_iter().map(|it| it.page).filter(|page| !page.is_empty()).collect()
+    }
+
+    /// Lists all calls, for `GET /v1`.
+    pub(super) fn list(&self) -> Response {
+        let call = |(path, method): (&str, &Method)| {
+            let verbs = if method.only_reads() { vec!["GET", "POST"] } else { vec!["POST"] };
+            json!({ "path": format!("{PREFIX}{path}"), "methods": verbs, "fields": method.fields() })
+        };
+        json_response(format!("{}\n", self.methods.iter().map(call).collect::<Value>()))
+    }
+
+    /// Translates a request into a gRPC call, and its response into JSON.
+    pub(super) async fn serve(
+        &self,
+        other: OtherSide,
+        request: Request,
+    ) -> Result<Response, Status> {
+        let path = request.uri().path().trim_start_matches(PREFIX).to_owned();
+        let method = self.methods.get(&path).ok_or_else(|| {
+            let message = format!("there is no call {path}: GET /v1 lists all");
+            ErrorDetails::new(Reason::NotFound, message)
+        })?;
+        let headers = request.headers().clone();
+        // A token is not verified yet, so the body counts against its connection.
+        let sender = other.visitor.shown(None, None);
+        let (mut asked, _reservation) = match *request.method() {
+            Verb::POST => self.bodies.json(request, &sender).await?,
+            Verb::GET if method.only_reads() => (query(request.uri())?, None),
+            _ => return Ok(not_allowed(method)),
+        };
+        if path == "watch" {
+            go_on(&mut asked, &headers);
+        }
+        let framed = frame(&method.request(&asked).map_err(ErrorDetails::from)?);
+        drop(asked);
+        let share = other.outlet.json_share();
+        let response = self.call(method, framed, &headers, (other, share.clone())).await;
+        if let Some(status) = failure::of(response.headers()) {
+            return Err(status);
+        }
+        if method.is_stream() {
+            return Ok(events::response(method.clone(), response.into_body(), share));
+        }
+        let answer = first_message(response.into_body()).await?;
+        written(method, answer, &share, |parts| {
+            parts.iter().map(|it| format!("{}\n", it.json)).collect()
+        })
+        .await
+        .map(json_response)
+    }
+
+    /// Calls the gRPC services, attributing the call to the request's connection.
+    async fn call(
+        &self,
+        method: &Method,
+        framed: Bytes,
+        headers: &HeaderMap,
+        (other, share): (OtherSide, Share),
+    ) -> Response {
+        let mut request = Request::new(Body::from(framed));
+        *request.method_mut() = Verb::POST;
+        *request.uri_mut() = Uri::try_from(method.grpc_path()).expect("names are letters and dots");
+        let passed = [header::AUTHORIZATION, header::HeaderName::from_static("grpc-timeout")];
+        for name in passed {
+            if let Some(value) = headers.get(&name) {
+                request.headers_mut().insert(name, value.clone());
+            }
+        }
+        let grpc = HeaderValue::from_static("application/grpc");
+        request.headers_mut().insert(header::CONTENT_TYPE, grpc);
+        let known = HeaderValue::from(u32::from(Level::NEWEST.get()));
+        request.headers_mut().insert(level::HEADER, known);
+        request.extensions_mut().insert(other);
+        request.extensions_mut().insert(share);
+        match self.services.clone().oneshot(request).await {
+            Ok(response) => response,
+            Err(never) => match never {},
+        }
+    }
+}
+
+/// Reads a response to its end and returns the first message. Further ones, as from a pipeline, are
+/// discarded.
+async fn first_message(mut body: Body) -> Result<Bytes, Status> {
+    let (mut frames, mut first) = (Frames::default(), None);
+    while let Some(piece) = body.frame().await {
+        let piece = piece.map_err(|error| Status::internal(error.to_string()))?;
+        if let Some(status) = piece.trailers_ref().and_then(failure::of) {
+            return Err(status);
+        }
+        if let (Ok(data), None) = (piece.into_data(), &first) {
+            frames.add(data);
+            first = frames.next();
+        }
+    }
+    Ok(first.unwrap_or_default())
+}
+
+fn query(uri: &Uri) -> Result<Value, Status> {
+    let pairs = Query::<Vec<(String, String)>>::try_from_uri(uri)
+        .map_err(|error| ErrorDetails::from(ConvertError::new("query", error.to_string())))?;
+    Ok(from_query(pairs.0))
+}
+
+/// Rewrites a watch request to resume after the browser's `Last-Event-ID`.
+fn go_on(asked: &mut Value, headers: &HeaderMap) {
+    let last = headers.get(LAST_EVENT).and_then(|id| id.to_str().ok());
+    if let (Some(last), Value::Object(fields)) = (last, asked) {
+        for start in ["now", "from_revision", "snapshot"] {
+            fields.remove(start);
+        }
+        fields.insert("resume".to_owned(), last.into());
+    }
+}
+
+fn not_allowed(method: &Method) -> Response {
+    let (allowed, hint) = match method.only_reads() {
+        true => ("GET, POST", "use GET or POST"),
+        false => ("POST", "this call may change something: use POST"),
+    };
+    let json = format!("{}\n", json!({ "error": hint }));
+    (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, allowed), JSON], json).into_response()
+}
+
+fn unreadable(error: ConvertError) -> Status {
+    Status::internal(format!("cannot encode the response as JSON: {error}"))
+}
+
+const JSON: (header::HeaderName, &str) = (header::CONTENT_TYPE, "application/json");
+
+fn json_response(answer: impl IntoResponse) -> Response {
+    ([JSON, (header::CACHE_CONTROL, "no-store")], answer).into_response()
+}
+
+/// Converts a response to JSON parts and formats them with `write`.
+async fn written(
+    method: &Method,
+    answer: Bytes,
+    share: &Share,
+    write: impl FnOnce(Vec<Part>) -> String + Send + 'static,
+) -> Result<Bytes, Status> {
+    let method = method.clone();
+    converted(answer, share, move |answer| {
+        Ok(write(method.answer(&answer).map_err(unreadable)?).into())
+    })
+    .await
+}
+
+/// Converts a message to JSON and charges the text to the response memory budget. A large message
+/// is converted on a blocking thread, so that it does not delay heartbeats.
+async fn converted(
+    message: Bytes,
+    share: &Share,
+    convert: impl FnOnce(Bytes) -> Result<Vec<u8>, Status> + Send + 'static,
+) -> Result<Bytes, Status> {
+    if message.len() <= LARGE {
+        return Ok(share.charge(convert(message)?.into()));
+    }
+    let (turn, share) = (share.conversion_turn(message.len()).await, share.clone());
+    // The thread owns the share, so the memory stays reserved if the caller is cancelled.
+    let converting = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        Ok(share.charge(convert(message)?.into()))
+    });
+    converting.await.map_err(|error| Status::internal(error.to_string()))?
+}
+
+/// Returns the error that every call gets until this coordinator has joined its cluster.
+pub(super) fn joining() -> Status {
+    Status::new(Code::Unavailable, "this coordinator has not joined its cluster yet")
+}

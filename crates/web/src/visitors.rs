@@ -1,0 +1,210 @@
+//! Access rules for the web UI and the API. They do not apply to metrics and probes.
+//!
+//! A browser sends requests on behalf of any page it shows, even to addresses that only its own
+//! machine can reach. So cross-origin requests are rejected, and so are requests for an unknown
+//! host name (DNS rebinding).
+
+use axum::http::{HeaderMap, Uri, uri::Authority};
+use quorate_grpc::identity::Visitor;
+use quorate_proto::{ErrorDetails, Reason};
+use tonic::Status;
+
+/// The configured HTTP access rules.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Rules {
+    /// Whether the address is reachable only from this machine.
+    pub(crate) is_local: bool,
+    /// Whether any client that reaches the address may use the web UI and the API.
+    pub(crate) is_open: bool,
+    /// Host names under which this coordinator is reached.
+    pub(crate) names: Vec<String>,
+}
+
+impl Rules {
+    /// Checks whether a request may be served. Authentication and permissions are checked later.
+    ///
+    /// # Errors
+    /// Fails with a status that gives the reason and the remedy.
+    pub(super) fn check(
+        &self,
+        visitor: &Visitor,
+        uri: &Uri,
+        headers: &HeaderMap,
+    ) -> Result<(), Status> {
+        let is_known = !visitor.gate.is_open || visitor.account().is_some();
+        if !is_known && !self.is_local && !self.is_open {
+            return Err(refused(
+                "this address serves only metrics and probes: enable TLS (docs/security.md), or \
+                 set listen.http_data = true if only trusted machines reach it",
+            ));
+        }
+        // HTTP/2 has the host in the URI, and no Host header.
+        let host = uri.authority().map(Authority::as_str).or_else(|| text(headers, "host"));
+        let host = host.unwrap_or_default();
+        // With TLS, the browser has compared the name with the certificate.
+        if !visitor.is_secured && !self.is_own(host) {
+            return Err(refused(&format!(
+                "this coordinator is not known as {host:?}: use its address, or add the name to listen.http_names"
+            )));
+        }
+        // Other sites request images and scripts without an Origin header.
+        let is_foreign = text(headers, "sec-fetch-site") == Some("cross-site");
+        if is_foreign && text(headers, "sec-fetch-mode") != Some("navigate") {
+            return Err(refused("cross-site requests are refused"));
+        }
+        match headers.get("origin").map(|origin| origin.to_str().unwrap_or_default()) {
+            Some(origin) if !self.is_same_origin(origin, host, visitor, headers) => {
+                Err(refused(&format!(
+                    "cross-origin request from {origin:?} to {host:?} refused. Behind a proxy, pass on the Host header and \
+                     set X-Forwarded-Proto (docs/http.md)"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether the browser sent the request to `origin` itself, which may be a proxy.
+    ///
+    /// A foreign page cannot forge the headers used here: `Sec-Fetch-Site` is the browser's own, and the others need a
+    /// CORS preflight, which is never granted.
+    fn is_same_origin(
+        &self,
+        origin: &str,
+        host: &str,
+        visitor: &Visitor,
+        headers: &HeaderMap,
+    ) -> bool {
+        let Some((scheme, authority)) = origin.split_once("://") else { return false };
+        // This also holds behind a proxy that drops the port or rewrites the host.
+        if text(headers, "sec-fetch-site") == Some("same-origin")
+            && (self.is_own(authority) || name_of(authority) == name_of(host))
+        {
+            return true;
+        }
+        // Each proxy of a chain appends its value.
+        let forwarded = |name: &str| Some(text(headers, name)?.split(',').next()?.trim());
+        let own_scheme = if visitor.is_secured { "https" } else { "http" };
+        let default_port = if scheme == "https" { ":443" } else { ":80" };
+        let is_it = |host: &str| {
+            host.strip_suffix(default_port).unwrap_or(host).eq_ignore_ascii_case(authority)
+        };
+        let forwarded_host = forwarded("x-forwarded-host").filter(|it| self.is_own(it));
+        scheme == forwarded("x-forwarded-proto").unwrap_or(own_scheme)
+            && (is_it(host) || forwarded_host.is_some_and(is_it))
+    }
+
+    fn is_own(&self, host: &str) -> bool {
+        let Some(name) = name_of(host) else { return false };
+        let is_address = name.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
+        is_address
+            || name == "localhost"
+            || self.names.iter().any(|it| it.eq_ignore_ascii_case(&name))
+    }
+}
+
+/// Returns the lowercase host name without the port.
+pub(crate) fn name_of(host: &str) -> Option<String> {
+    let authority: Authority = host.parse().ok()?;
+    Some(authority.host().to_ascii_lowercase())
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
+}
+
+fn refused(message: &str) -> Status {
+    ErrorDetails::new(Reason::PermissionDenied, message).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::header;
+
+    use super::*;
+    use quorate_replica::security::Gate;
+
+    fn check(
+        rules: &Rules,
+        is_secured: bool,
+        headers: &[(header::HeaderName, &str)],
+    ) -> Result<(), String> {
+        let gate = Gate { is_open: !is_secured, ..Gate::open() };
+        let visitor = Visitor { holder: None, is_secured, gate, from: None };
+        let headers = headers.iter().map(|(name, value)| (name.clone(), value.parse().unwrap()));
+        rules
+            .check(&visitor, &Uri::default(), &headers.collect())
+            .map_err(|status| status.message().to_owned())
+    }
+
+    #[test]
+    fn only_this_machine_may_unless_the_configuration_says_otherwise() {
+        let (local, open) = (
+            Rules { is_local: true, ..Rules::default() },
+            Rules { is_open: true, ..Rules::default() },
+        );
+        let host = [(header::HOST, "10.0.0.1:7301")];
+        assert_eq!((check(&local, false, &host), check(&open, false, &host)), (Ok(()), Ok(())));
+        assert_eq!(check(&Rules::default(), true, &host), Ok(()), "who it is is asked later");
+        assert!(check(&Rules::default(), false, &host).unwrap_err().contains("http_data"));
+    }
+
+    #[test]
+    fn foreign_names_and_pages_are_refused() {
+        let rules =
+            Rules { is_local: true, names: vec!["node1.example".into()], ..Rules::default() };
+        let host = |name| check(&rules, false, &[(header::HOST, name)]);
+        for name in
+            ["127.0.0.1:7301", "[::1]:7301", "localhost:7301", "localhost", "Node1.Example:7301"]
+        {
+            assert_eq!(host(name), Ok(()), "{name}");
+        }
+        for name in ["evil.example:7301", "localhost.evil.example", "", "127.0.0.1.evil.example"] {
+            assert!(host(name).unwrap_err().contains("http_names"), "{name}");
+        }
+        let from = |origin| {
+            check(&rules, false, &[(header::HOST, "localhost:7301"), (header::ORIGIN, origin)])
+        };
+        assert_eq!(from("http://localhost:7301"), Ok(()));
+        for origin in
+            ["http://evil.example", "null", "http://localhost:7302", "https://localhost:7301"]
+        {
+            assert!(from(origin).unwrap_err().contains("cross-origin"), "{origin}");
+        }
+        let fetched = |mode| {
+            let name = header::HeaderName::from_static;
+            let sent = [(name("sec-fetch-site"), "cross-site"), (name("sec-fetch-mode"), mode)];
+            check(&rules, false, &[&[(header::HOST, "localhost:7301")], &sent[..]].concat())
+        };
+        assert_eq!(fetched("navigate"), Ok(()), "a link");
+        assert!(fetched("no-cors").unwrap_err().contains("cross-site"), "a picture");
+    }
+
+    #[test]
+    fn a_proxy_may_change_scheme_port_and_host_but_admits_no_foreign_origin() {
+        let rules = Rules { is_local: true, names: vec!["ops.test".into()], ..Rules::default() };
+        let allows = |headers: &str| {
+            let pairs = headers.split(' ').map(|pair| pair.split_once('=').unwrap());
+            let pairs: Vec<_> = pairs.map(|(name, value)| (name.parse().unwrap(), value)).collect();
+            check(&rules, false, &pairs).is_ok()
+        };
+        for headers in [
+            "origin=https://ops.test host=ops.test x-forwarded-proto=https",
+            "origin=https://ops.test host=ops.test:443 x-forwarded-proto=https,http",
+            "origin=http://ops.test:8080 host=127.0.0.1:7301 x-forwarded-host=ops.test:8080",
+            "origin=https://ops.test:8443 host=ops.test sec-fetch-site=same-origin",
+            "origin=https://ops.test host=127.0.0.1:7301 sec-fetch-site=same-origin",
+        ] {
+            assert!(allows(headers), "{headers}");
+        }
+        for headers in [
+            "origin=http://ops.test host=ops.test x-forwarded-proto=https",
+            "origin=https://ops.test:8443 host=ops.test x-forwarded-proto=https sec-fetch-site=same-site",
+            "origin=https://other.test host=ops.test x-forwarded-proto=https",
+            "origin=http://other.test host=127.0.0.1:7301 x-forwarded-host=other.test",
+            "origin=http://other.test host=other.test x-forwarded-host=ops.test",
+            "origin=https://other.test host=127.0.0.1:7301 sec-fetch-site=same-origin",
+        ] {
+            assert!(!allows(headers), "{headers}");
+        }
+    }
+}
