@@ -125,6 +125,20 @@ async fn the_member_that_reaches_all_takes_over_and_stays() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_takeover_cuts_no_voter_off() {
+    let (cluster, leader, others) = start(5, 3).await;
+    let (network, candidate) = (cluster.network(), others[1]);
+    // Only the candidate reaches the first follower, and the last one cannot connect to the candidate.
+    network.partition(&others[..1], &[leader, others[2], others[3]]);
+    network.block(others[3], candidate);
+    let before = term(&cluster, leader);
+    sleep(30 * SECOND).await;
+    assert_eq!(term(&cluster, leader), before);
+    serves_within(&cluster, &others[1..], SECOND).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_blocked_follower_is_not_ready_but_still_makes_a_quorum_when_needed() {
     let (mut cluster, leader, others) = start(3, 3).await;
     cluster.crash(others[1]);

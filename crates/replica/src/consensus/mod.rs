@@ -52,8 +52,8 @@
 //! - **Stepping down** (`step_down`). A leader resigns if no quorum acknowledges it, or if its disk
 //!   stalls or is much slower than a quorum's. It stops confirming reads, then votes for nobody in
 //!   the next term, which makes it a follower and only uses up its own vote in that term.
-//! - **Takeover** (`takeover`). In a partial partition, a voter that reaches more voters than the
-//!   leader does requests a leadership transfer (`transfer`), which first lets it catch up.
+//! - **Takeover** (`takeover`). In a partial partition, a voter that can serve all those that the
+//!   leader serves, and more, requests a transfer (`transfer`), which first lets it catch up.
 //!
 //! All three only decide *when* an election happens. The winner still needs a quorum of votes and
 //! an up-to-date log, and no read relies on a leader lease, so a false alarm costs only time.

@@ -31,6 +31,7 @@ use super::{
     install,
     membership::{Announced, Members},
     proposer::Proposer,
+    reachability,
     readmission::Notices,
     reads::Reads,
     succession,
@@ -303,6 +304,9 @@ impl Peer for PeerService {
     ) -> Result<v1::IdentifyResponse, PeerError> {
         let mut answer = self.introduction.identify(&request)?;
         if request.cluster_id != 0 && request.cluster_id == answer.cluster_id {
+            if let Ok(serving) = self.serving() {
+                reachability::probe_back(&serving.members, &request).await?;
+            }
             answer.sender_confirmed = self.learned.confirmed.of(MemberId(request.from));
             if let Some(sender) = request.sender.filter(|sender| sender.id == request.from) {
                 self.learned.announced.take(sender);

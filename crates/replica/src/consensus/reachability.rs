@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     log,
-    transport::{Lane, Peer},
+    transport::{Lane, Peer, PeerError, PeerErrorKind},
 };
 
 /// The interval of probes while nothing fails, in contact timeouts.
@@ -104,7 +104,7 @@ impl Reachability {
         // On a slow link, the first probe may spend all its time on handshakes.
         let mut is_first = true;
         loop {
-            let cause = probe(&self.members, leader, peer).await.err()?;
+            let cause = probe(&self.members, leader, peer, Direction::Outbound).await.err()?;
             if !self.heard.within(limit / 2) {
                 return None;
             }
@@ -129,7 +129,7 @@ impl Reachability {
             }
         };
         let probing = async {
-            while probe(&self.members, leader, peer).await.is_err() {
+            while probe(&self.members, leader, peer, Direction::Outbound).await.is_err() {
                 sleep(RETRY_AFTER).await;
             }
         };
@@ -141,16 +141,43 @@ impl Reachability {
     }
 
     async fn reaches_quorum_without(&self, leader: MemberId) -> bool {
-        let reached = reachable(&self.members, |id| id != leader).await;
+        let reached = reachable(&self.members, |id| id != leader, Direction::Outbound).await;
         let stored = self.members.raft.server_metrics().borrow_watched().membership_config.clone();
         reached_by_quorum(stored.membership(), |id| reached.get(&id)).is_some()
     }
 }
 
-/// Returns the selected voters to which this member can connect, including itself.
+/// Which connections a probe checks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Direction {
+    /// From this member to the other.
+    Outbound,
+    /// Also from the other to this member. Releases before 0.3 check only the outbound one.
+    Both,
+}
+
+/// Serves a probe of both directions, which is marked by a `sender` with id 0: fails unless this
+/// member can connect to the one that sent it.
+pub(super) async fn probe_back(
+    members: &Members,
+    request: &v1::IdentifyRequest,
+) -> Result<(), PeerError> {
+    if request.sender.as_ref().is_none_or(|sender| sender.id != 0) {
+        return Ok(());
+    }
+    let from = request.from;
+    if reachable(members, |id| id.get() == from, Direction::Outbound).await.is_empty() {
+        let message = format!("member {} cannot connect to member {from}", members.me);
+        return Err(PeerError::new(PeerErrorKind::NotReady, message));
+    }
+    Ok(())
+}
+
+/// Returns the selected voters to which this member is connected, including itself.
 pub(super) async fn reachable(
     members: &Members,
     select: impl Fn(MemberId) -> bool,
+    direction: Direction,
 ) -> BTreeSet<u64> {
     let stored = members.raft.server_metrics().borrow_watched().membership_config.clone();
     let voters = stored.voter_ids().map(MemberId).filter(|id| select(*id));
@@ -158,16 +185,23 @@ pub(super) async fn reachable(
         voters.filter_map(|id| Some((id, stored.get_node(&id.get())?))).collect();
     let probes = addresses.into_iter().map(|(id, address)| async move {
         let peer = members.transport.peer(id, &address.peer, Lane::Control);
-        let is_reached = id == members.me || probe(members, id, peer.as_ref()).await.is_ok();
+        let is_reached =
+            id == members.me || probe(members, id, peer.as_ref(), direction).await.is_ok();
         is_reached.then_some(id.get())
     });
     join_all(probes).await.into_iter().flatten().collect()
 }
 
 /// Checks connectivity with a call that needs neither the disk nor a quorum.
-async fn probe(members: &Members, id: MemberId, peer: &dyn Peer) -> Result<(), String> {
+async fn probe(
+    members: &Members,
+    id: MemberId,
+    peer: &dyn Peer,
+    direction: Direction,
+) -> Result<(), String> {
     let (from, to, cluster_id) = (members.me.get(), id.get(), members.cluster.get());
-    let request = v1::IdentifyRequest { from, to, cluster_id, ..Default::default() };
+    let sender = (direction == Direction::Both).then(v1::PeerMember::default);
+    let request = v1::IdentifyRequest { from, to, cluster_id, sender, ..Default::default() };
     let limit = members.contact_max;
     let response = timeout(limit, peer.identify(request)).await;
     let response = response.map_err(|_| format!("no response within {limit:?}"))?;

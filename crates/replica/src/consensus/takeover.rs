@@ -1,11 +1,11 @@
 //! Moves leadership to a voter that can serve more members than the leader does.
 //!
 //! A voter that is cut off from the leader keeps asking for pre-votes, and is refused by those that hear the leader.
-//! One of those may be connected to both. If it reaches more voters than the leader can be serving, it asks the
-//! leader for a transfer.
+//! One of those may be connected to both. If it is connected in both directions to such a voter, and
+//! to every voter that the leader may be serving, it asks the leader for a transfer.
 //!
-//! With stable links each takeover serves more voters, so takeovers converge. A one-way link can
-//! distort the count, so the pause after a takeover doubles each time.
+//! So a takeover cuts no voter off, and with stable links takeovers converge. Links may also flap,
+//! so the pause after a takeover doubles each time.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -17,7 +17,11 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{membership::Members, reachability::reachable, transfer};
+use super::{
+    membership::Members,
+    reachability::{Direction, reachable},
+    transfer,
+};
 use crate::log;
 
 /// The longest pause between takeovers. After twice as long without one, it starts again from the shortest.
@@ -78,8 +82,8 @@ impl Takeover {
         stop.run_until_cancelled(watching).await;
     }
 
-    /// Returns the voters that remain cut off from the leader, if this member would serve more
-    /// voters than the leader does.
+    /// Returns the voters that remain cut off from the leader, if this member would serve one of
+    /// them and all the others.
     async fn lasting_gain(&self) -> Option<Vec<MemberId>> {
         let limit = self.members.contact_max;
         let leader = self.members.contact.leader().filter(|it| *it != self.members.me)?;
@@ -89,9 +93,10 @@ impl Takeover {
             return None;
         }
         let (reached, cut_off) =
-            tokio::join!(reachable(&self.members, |_| true), self.next_window());
+            tokio::join!(reachable(&self.members, |_| true, Direction::Both), self.next_window());
         let voters: Vec<u64> = self.members.raft.voter_ids().collect();
-        let is_better = reached.len() + cut_off.len() > voters.len();
+        let is_better = cut_off.iter().any(|id| reached.contains(&id.get()))
+            && voters.iter().all(|id| reached.contains(id) || cut_off.contains(&MemberId(*id)));
         let may_lead = voters.contains(&self.members.me.get());
         // Several voters may reach all. They take turns, since concurrent transfers split the vote.
         let is_rival =
