@@ -32,9 +32,10 @@ use crate::{
     consensus::{
         Raft,
         contact::Contact,
-        membership::{Members, in_contact},
+        membership::Members,
         proposer::{Answer, Origin, Proposer},
         reads::Reads,
+        responses::in_contact,
     },
     members::MemberContact,
     outcome::{Committed, Fate, Freshness, Role, Status, Unanswered},

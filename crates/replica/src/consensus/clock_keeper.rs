@@ -36,20 +36,6 @@ const REST_MAX: Duration = Duration::from_millis(50);
 /// Tolerated clock skew. Unsynchronized clocks drift apart by seconds.
 const DIFFERENCE_MS_MAX: u64 = 5_000;
 
-/// Waits until a new leader's clock has started, or this coordinator no longer leads.
-pub(crate) async fn started(raft: &Raft, clock: &LeaderClock) {
-    let (mut start, mut server) = (clock.subscribe(), raft.server_metrics());
-    while start.borrow_and_update().is_none() && server.borrow_watched().state.is_leader() {
-        let changed = tokio::select! {
-            changed = start.changed() => changed.is_ok(),
-            changed = server.changed() => changed.is_ok(),
-        };
-        if !changed {
-            return;
-        }
-    }
-}
-
 /// The background task that starts, checks and stops the leader's clock.
 pub(crate) struct ClockKeeper {
     members: Members,

@@ -15,11 +15,10 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, stream::BoxStream};
+use futures::StreamExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use quorate_core::{ClusterId, LogIndex, MemberId, Outcome, Term, codec};
 use quorate_proto::v1::{self, forwarded_reply::Result as Wire};
-use quorate_storage::EncodedRequest;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -27,14 +26,14 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Raft,
     lanes::FORWARDED_MAX,
-    proposer::{Answer, Batch, Origin, Permit, Proposer, fail, retry_after},
+    peer_errors::from_wire,
+    queue::{Answer, Batch, Permit, fail, retry_after},
 };
 use crate::{
     log,
     outcome::{Committed, Fate, Unanswered},
-    overload::Flow,
     tasks::Tasks,
-    transport::{Lane, Peer, PeerError, PeerErrorKind, PeerStream, Transport},
+    transport::{Lane, Peer, PeerStream, Transport},
 };
 
 /// Grace period for a replaced leader's outstanding responses. Short, since its machine may be
@@ -42,7 +41,7 @@ use crate::{
 const LAST_ANSWERS_MAX: Duration = Duration::from_millis(100);
 
 /// The capacity of a link's channels: more than the windows of all lanes together.
-const BATCHES_MAX: usize = 4 * FORWARDED_MAX;
+pub(super) const BATCHES_MAX: usize = 4 * FORWARDED_MAX;
 
 /// A cloneable handle to the link to the current leader.
 #[derive(Clone)]
@@ -260,118 +259,4 @@ impl LinkTask {
             message: format!("the connection to the leader, member {}, was lost", self.leader),
         }
     }
-}
-
-/// Decodes the leader's error for a forwarded command.
-pub(crate) fn from_wire(error: v1::ForwardError) -> Unanswered {
-    if error.overloaded {
-        let retry_after = Duration::from_millis(50);
-        return Unanswered::Overloaded { limit: 0, retry_after };
-    }
-    let fate = if error.outcome_unknown { Fate::Unknown } else { Fate::NotApplied };
-    let leader = (error.leader_id != 0).then_some(MemberId(error.leader_id));
-    Unanswered::Unavailable { fate, leader, message: error.message }
-}
-
-/// Encodes the error for a forwarded command.
-pub(super) fn to_wire(error: &Unanswered) -> v1::ForwardError {
-    let (fate, leader) = match error {
-        Unanswered::Unavailable { fate, leader, .. } => (*fate, *leader),
-        Unanswered::Stopped { fate } => (*fate, None),
-        Unanswered::Overloaded { .. }
-        | Unanswered::TooLarge { .. }
-        | Unanswered::LevelTooLow { .. }
-        | Unanswered::NotReached { .. } => (Fate::NotApplied, None),
-    };
-    v1::ForwardError {
-        outcome_unknown: fate == Fate::Unknown,
-        not_leader: false,
-        overloaded: matches!(error, Unanswered::Overloaded { .. }),
-        leader_id: leader.map_or(0, MemberId::get),
-        message: error.to_string(),
-    }
-}
-
-/// Serves another coordinator's link. Its commands are proposed locally and never forwarded again.
-pub(super) fn serve(
-    mut requests: BoxStream<'static, v1::ProposeRequest>,
-    proposer: Proposer,
-    tasks: &Tasks,
-    stop: CancellationToken,
-) -> PeerStream<v1::ProposeResponse> {
-    let (replies, outgoing) = mpsc::channel(BATCHES_MAX);
-    let inner = tasks.clone();
-    tasks.spawn(async move {
-        loop {
-            let request = tokio::select! {
-                biased;
-                () = stop.cancelled() => break,
-                () = replies.closed() => break,
-                request = requests.next() => request,
-            };
-            let Some(request) = request else { break };
-            // One permit per message bounds what a link can have in flight.
-            let Ok(permit) = replies.clone().reserve_owned().await else { break };
-            let submitted = request.commands.into_iter().map(|one| submit(one, &proposer));
-            let submitted: Vec<_> = submitted.collect();
-            if submitted.is_empty() {
-                continue;
-            }
-            inner.spawn(async move {
-                let finished = futures::future::join_all(submitted.into_iter().map(finish)).await;
-                permit.send(Ok(v1::ProposeResponse { replies: finished }));
-            });
-        }
-    });
-    ReceiverStream::new(outgoing).boxed()
-}
-
-type Submitted = (u64, Result<oneshot::Receiver<Answer>, Unanswered>);
-
-fn submit(one: v1::ForwardedCommand, proposer: &Proposer) -> Submitted {
-    let waiting = EncodedRequest::decode(one.command)
-        .map_err(|error| Unanswered::Unavailable {
-            fate: Fate::NotApplied,
-            leader: None,
-            message: format!("a forwarded command cannot be read: {error}"),
-        })
-        .and_then(|(encoded, request)| {
-            let weight = proposer.weigh(&request.command, encoded.len());
-            proposer.submit_as(encoded, Origin::Forwarded, Flow::from_high_bits(one.id), weight)
-        });
-    (one.id, waiting)
-}
-
-async fn finish((id, waiting): Submitted) -> v1::ForwardedReply {
-    let answer = match waiting {
-        Ok(waiting) => waiting.await.unwrap_or(Err(Unanswered::Stopped { fate: Fate::Unknown })),
-        Err(refused) => Err(refused),
-    };
-    let result = match answer {
-        Ok(Committed { term, index, outcome }) => {
-            Wire::Committed(codec::encode(&(term, index, outcome)).into())
-        }
-        Err(error) => Wire::Error(to_wire(&error)),
-    };
-    v1::ForwardedReply { id, result: Some(result) }
-}
-
-/// Rejects a message that has no header, or is addressed to another cluster or member.
-pub(super) fn check_header(
-    header: Option<v1::PeerHeader>,
-    cluster: ClusterId,
-    me: MemberId,
-) -> Result<(), PeerError> {
-    let header = header
-        .ok_or_else(|| PeerError::new(PeerErrorKind::Invalid, "the peer header is missing"))?;
-    if header.cluster_id != cluster.get() {
-        let theirs = ClusterId(header.cluster_id);
-        let message = format!("this is cluster {cluster}, the message is for cluster {theirs}");
-        return Err(PeerError::new(PeerErrorKind::WrongCluster, message));
-    }
-    if header.to != me.get() {
-        let message = format!("this is member {me}, the message is for member {}", header.to);
-        return Err(PeerError::new(PeerErrorKind::WrongCluster, message));
-    }
-    Ok(())
 }

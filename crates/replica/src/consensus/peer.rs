@@ -26,13 +26,14 @@ use super::{
     Raft,
     confirmed::Confirmed,
     contact::{LeaderHeard, LeaderStream},
-    forward::{self, check_header},
+    forwarded,
     heartbeat_ack::HeartbeatAck,
     install,
     membership::{Announced, Members},
+    notices::Notices,
+    peer_errors::{self, check_header},
     proposer::Proposer,
     reachability,
-    readmission::Notices,
     reads::Reads,
     succession,
     takeover::Leaderless,
@@ -331,7 +332,7 @@ impl Peer for PeerService {
         self.serving()?;
         let greeting = requests.next().await;
         let serving = self.checked(greeting.and_then(|request| request.header))?;
-        Ok(forward::serve(requests, serving.proposer.clone(), &self.tasks, self.stop.clone()))
+        Ok(forwarded::serve(requests, serving.proposer.clone(), &self.tasks, self.stop.clone()))
     }
 
     async fn read_index(
@@ -342,7 +343,7 @@ impl Peer for PeerService {
         let index = serving.reads.index_as_leader().await;
         let result = match index {
             Ok(index) => ReadAnswer::Index(index.get()),
-            Err(error) => ReadAnswer::Error(forward::to_wire(&error)),
+            Err(error) => ReadAnswer::Error(peer_errors::to_wire(&error)),
         };
         Ok(v1::ReadIndexResponse { result: Some(result) })
     }
@@ -355,7 +356,7 @@ impl Peer for PeerService {
         let sessions: Vec<_> = request.sessions.into_iter().map(Into::into).collect();
         let result = match serving.keeper.keep_alive(&sessions).await {
             Ok(kept) => KeepAnswer::Kept(kept),
-            Err(error) => KeepAnswer::Error(forward::to_wire(&error)),
+            Err(error) => KeepAnswer::Error(peer_errors::to_wire(&error)),
         };
         Ok(v1::ForwardedKeepAlivesResponse { result: Some(result) })
     }
@@ -394,7 +395,7 @@ impl Peer for PeerService {
         let deadline = Instant::now() + Duration::from_millis(request.wait_ms_max);
         let result = match transfer::hand_over(&serving.raft, target, deadline).await {
             Ok(leader) => HandOverAnswer::LeaderId(leader.get()),
-            Err(error) => HandOverAnswer::Error(forward::to_wire(&error)),
+            Err(error) => HandOverAnswer::Error(peer_errors::to_wire(&error)),
         };
         Ok(v1::HandOverResponse { result: Some(result) })
     }

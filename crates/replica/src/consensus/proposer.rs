@@ -14,7 +14,7 @@
 //! The commands of one entry share its log index. Each has a revision of its own, so that (log index,
 //! revision) orders them.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use openraft::{
     async_runtime::watch::WatchReceiver as _, errors::ClientWriteError, impls::ProgressResponder,
@@ -29,13 +29,18 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use super::lanes::Limits;
 use super::{
-    Raft, clock_keeper,
+    Raft,
     contact::Contact,
     forward::Links,
-    lanes::{Lanes, Next, Route, Slot},
+    lanes::{Lanes, Route},
     leader_of,
+    peer_errors::not_leader,
+    queue::{Batch, Pending, Queue, fail, retry_after},
+};
+pub(crate) use super::{
+    lanes::Limits,
+    queue::{Answer, Origin},
 };
 use crate::{
     clock::{Clock as _, LeaderClock},
@@ -47,57 +52,13 @@ use crate::{
     tasks::Tasks,
 };
 
-/// The result that the submitter of a command receives.
-pub(crate) type Answer = Result<Committed, Unanswered>;
-
 /// Maximum encoded size of a command. Far below the limit of a log entry, since a command may be
 /// added to an almost full batch.
 pub(crate) const COMMAND_BYTES_MAX: usize = 32 << 20;
 
-/// A queued command and its response channel.
-#[derive(Debug)]
-pub(super) struct Pending {
-    pub(super) command: EncodedRequest,
-    origin: Origin,
-    /// The flow whose fair share the command counts against.
-    pub(super) flow: Flow,
-    pub(super) answer: oneshot::Sender<Answer>,
-}
-
 /// An entry of at least this size holds its window slot until it is durable on the leader's own
 /// disk.
 const LARGE_BYTES_MIN: usize = 256 << 10;
-
-/// Where a command came from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
-    /// A client of this coordinator.
-    Here,
-    /// Another coordinator that believes this one leads, or a task of the leader. Such a command is
-    /// never forwarded.
-    Forwarded,
-}
-
-/// Commands of one class that go into one log entry, or one message to the leader.
-pub(super) struct Batch {
-    pub(super) commands: Vec<Pending>,
-    pub(super) permit: Permit,
-}
-
-/// A batch's slot in the in-flight window of its lane. Released on drop.
-pub(super) struct Permit {
-    queue: Arc<Queue>,
-    slot: Slot,
-}
-
-/// What callers and the dispatcher share.
-#[derive(Debug)]
-struct Queue {
-    /// None: the dispatcher has stopped.
-    lanes: Mutex<Option<Lanes<Pending>>>,
-    /// Notifies the dispatcher that a batch may be ready.
-    changed: Notify,
-}
 
 /// A cloneable handle for submitting commands.
 #[derive(Debug, Clone)]
@@ -118,56 +79,6 @@ pub(crate) struct Dispatcher {
     queue: Arc<Queue>,
     space: Arc<Space>,
     tasks: Tasks,
-}
-
-impl Permit {
-    /// The class of its batch.
-    pub(super) fn class(&self) -> Class {
-        self.slot.class
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        let waiting = self.queue.lanes.lock().as_mut().map_or(0, |lanes| {
-            lanes.settle(self.slot);
-            lanes.waiting_in(self.slot.class)
-        });
-        if waiting > 0 {
-            self.queue.changed.notify_one();
-        }
-    }
-}
-
-impl Queue {
-    fn waiting(&self) -> usize {
-        self.lanes.lock().as_ref().map_or(0, Lanes::waiting)
-    }
-
-    /// Takes the next batch. If none is ready, the error holds the time at which lingering ends, if
-    /// any.
-    fn next(self: &Arc<Self>, route: Route) -> Result<Batch, Option<Instant>> {
-        let next = self.lanes.lock().as_mut().map(|lanes| lanes.next(route, Instant::now()));
-        match next.unwrap_or(Next::Blocked(None)) {
-            Next::Batch(commands, slot) => {
-                Ok(Batch { commands, permit: Permit { queue: self.clone(), slot } })
-            }
-            Next::Blocked(until) => Err(until),
-        }
-    }
-
-    /// Waits until the dispatcher has stopped.
-    async fn closed(&self) {
-        while self.lanes.lock().is_some() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    }
-
-    /// Fails all queued commands with `reason`.
-    fn refuse(&self, reason: &Unanswered) {
-        let waiting = self.lanes.lock().as_mut().map(Lanes::drain);
-        waiting.into_iter().flatten().for_each(|pending| fail(pending, reason.clone()));
-    }
 }
 
 impl Proposer {
@@ -310,7 +221,7 @@ impl Dispatcher {
     async fn propose_next(&self) -> Result<(), Option<Instant>> {
         tokio::select! {
             biased;
-            () = clock_keeper::started(&self.raft, &self.clock) => {}
+            () = clock_started(&self.raft, &self.clock) => {}
             () = self.contact.lost() => return Err(None),
         }
         let Batch { commands, permit } = self.queue.next(Route::Log)?;
@@ -390,9 +301,18 @@ impl Drop for Dispatcher {
     }
 }
 
-/// How long a caller should pause after a command of this class was shed.
-pub(super) fn retry_after(class: Class) -> Duration {
-    Duration::from_millis(if class == Class::Heavy { 250 } else { 50 })
+/// Waits until a new leader's clock has started, or this coordinator no longer leads.
+async fn clock_started(raft: &Raft, clock: &LeaderClock) {
+    let (mut start, mut server) = (clock.subscribe(), raft.server_metrics());
+    while start.borrow_and_update().is_none() && server.borrow_watched().state.is_leader() {
+        let changed = tokio::select! {
+            changed = start.changed() => changed.is_ok(),
+            changed = server.changed() => changed.is_ok(),
+        };
+        if !changed {
+            return;
+        }
+    }
 }
 
 /// Delivers the outcomes of one log entry to the callers, in order.
@@ -424,20 +344,6 @@ fn deliver(outcome: Option<ClientWriteResult<TypeConfig>>, answers: Vec<oneshot:
     for answer in answers {
         drop(answer.send(Err(failure.clone())));
     }
-}
-
-/// Fails a queued command with `reason`.
-pub(super) fn fail(pending: Pending, reason: Unanswered) {
-    drop(pending.answer.send(Err(reason)));
-}
-
-/// Returns the error for a command that was not accepted because this coordinator does not lead.
-pub(crate) fn not_leader(leader: Option<MemberId>) -> Unanswered {
-    let message = match leader {
-        Some(id) => format!("this coordinator is not the leader; member {id} is"),
-        None => "there is no leader".to_owned(),
-    };
-    Unanswered::Unavailable { fate: Fate::NotApplied, leader, message }
 }
 
 fn no_quorum() -> Unanswered {

@@ -24,6 +24,7 @@ use quorate_storage::{Membership, StoredMembership};
 use super::{
     Raft,
     confirmed::Confirmed,
+    notices::Notices,
     peer::{PeerService, Serving},
     wire,
 };
@@ -37,31 +38,6 @@ use crate::{
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// How long the wait may last before it is logged. The address keeper names the unreachable members.
 const LOG_AFTER: Duration = Duration::from_secs(5);
-
-/// The last membership that each of the others has sent.
-#[derive(Default)]
-pub(crate) struct Notices(Mutex<BTreeMap<MemberId, StoredMembership>>);
-
-impl Notices {
-    const SENDERS_MAX: usize = 100;
-
-    /// Stores a notice. The caller has checked its header.
-    pub(super) fn take(&self, notice: v1::MembershipNotice) -> Result<(), PeerError> {
-        let from = MemberId(notice.header.map_or(0, |header| header.from));
-        let membership = wire::stored_membership(notice.log_id, notice.membership)?;
-        let mut notices = self.0.lock();
-        if notices.len() < Self::SENDERS_MAX || notices.contains_key(&from) {
-            notices.insert(from, membership);
-        }
-        Ok(())
-    }
-
-    fn newer_than(&self, own: &StoredMembership) -> Vec<Electorate> {
-        let notices = self.0.lock();
-        let newer = notices.iter().filter(|(_, it)| it.log_id() > own.log_id());
-        newer.map(|(from, it)| Electorate::new(*from, it.membership())).collect()
-    }
-}
 
 /// One membership whose responses can readmit this member.
 struct Electorate {
@@ -159,7 +135,10 @@ impl Readmission {
             own.addresses = self.initial.iter().map(|it| (it.id, it.peer.clone())).collect();
             own.voters = vec![own.addresses.keys().copied().collect()];
         }
-        std::iter::once(own).chain(self.notices.newer_than(&logged)).collect()
+        let newer = self.notices.newer_than(&logged).into_iter();
+        std::iter::once(own)
+            .chain(newer.map(|(from, it)| Electorate::new(from, it.membership())))
+            .collect()
     }
 
     /// Queries one member. `None`: it did not respond for this cluster. Never returns if it reports

@@ -28,7 +28,7 @@ use quorate_proto::v1::{self, read_index_response::Result as Wire};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, acknowledgements::Acknowledgements, forward, leader_of, leading_term};
+use super::{Raft, acknowledgements::Acknowledgements, leader_of, leading_term, peer_errors};
 use crate::{
     outcome::{Fate, Unanswered},
     tasks::Tasks,
@@ -173,7 +173,7 @@ impl Rounds {
         let answer = answer.map_err(|error| no_quorum(Some(leader), error.to_string()))?;
         match answer.result {
             Some(Wire::Index(index)) => Ok(LogIndex(index)),
-            Some(Wire::Error(error)) => Err(forward::from_wire(error)),
+            Some(Wire::Error(error)) => Err(peer_errors::from_wire(error)),
             None => Err(no_quorum(Some(leader), "empty response".into())),
         }
     }

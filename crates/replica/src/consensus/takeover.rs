@@ -18,9 +18,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    membership::Members,
+    membership::{Members, transfer_leadership},
     reachability::{Direction, reachable},
-    transfer,
 };
 use crate::log;
 
@@ -68,7 +67,7 @@ impl Takeover {
                 );
                 let (me, limit) = (Some(self.members.me), 2 * self.members.contact_max);
                 if let Err(error) =
-                    transfer::transfer(&self.members, me, Instant::now() + limit).await
+                    transfer_leadership(&self.members, me, Instant::now() + limit).await
                 {
                     log::warn!(%error, "the takeover failed");
                 }

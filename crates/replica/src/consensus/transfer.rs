@@ -1,84 +1,27 @@
-//! Transfers leadership to another voter.
-//!
-//! Only the leader can start a transfer, so a follower forwards the request.
+//! The leader's side of a leadership transfer.
 
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use quorate_core::MemberId;
-use quorate_proto::v1::{self, hand_over_response::Result as Wire};
 use tokio::time::Instant;
 
 use super::{
-    Raft, forward, leader_of,
-    membership::{Members, in_contact, never_heard},
-    proposer::not_leader,
+    Raft, leader_of,
+    peer_errors::not_leader,
+    responses::{in_contact, never_heard},
 };
 use crate::{
     log,
     outcome::{Fate, Unanswered},
-    transport::Lane,
 };
 
-/// Transfers leadership from any coordinator, and waits until the target leads. Without a target,
-/// the leader picks one.
-pub(crate) async fn transfer(
-    members: &Members,
-    target: Option<MemberId>,
-    deadline: Instant,
-) -> Result<MemberId, Unanswered> {
-    check_voter(&members.raft, target)?;
-    match leader_of(&members.raft) {
-        Some((leader, address)) if leader != members.me => {
-            if target == Some(leader) {
-                return Ok(leader);
-            }
-            ask(members, (leader, &address), target, deadline).await
-        }
-        _ => hand_over(&members.raft, target, deadline).await,
-    }
-}
-
-fn check_voter(raft: &Raft, target: Option<MemberId>) -> Result<(), Unanswered> {
+pub(super) fn check_voter(raft: &Raft, target: Option<MemberId>) -> Result<(), Unanswered> {
     match target.filter(|target| !raft.voter_ids().any(|voter| voter == target.get())) {
         Some(id) => {
             Err(refused(raft, format!("target_id: member {id} is not a voter of this cluster")))
         }
         None => Ok(()),
-    }
-}
-
-async fn ask(
-    members: &Members,
-    (leader, address): (MemberId, &str),
-    target: Option<MemberId>,
-    deadline: Instant,
-) -> Result<MemberId, Unanswered> {
-    let wait = deadline.saturating_duration_since(Instant::now());
-    let request = v1::HandOverRequest {
-        header: Some(v1::PeerHeader {
-            cluster_id: members.cluster.get(),
-            from: members.me.get(),
-            to: leader.get(),
-        }),
-        target_id: target.map_or(0, MemberId::get),
-        wait_ms_max: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
-    };
-    let peer = members.transport.peer(leader, address, Lane::Control);
-    let answer = tokio::time::timeout_at(deadline, peer.hand_over(request)).await;
-    let unknown = |message: String| Unanswered::Unavailable {
-        fate: Fate::Unknown,
-        leader: Some(leader),
-        message,
-    };
-    match answer {
-        Ok(Ok(answer)) => match answer.result {
-            Some(Wire::LeaderId(id)) => Ok(MemberId(id)),
-            Some(Wire::Error(error)) => Err(forward::from_wire(error)),
-            None => Err(unknown("the leader's response is empty".into())),
-        },
-        Ok(Err(error)) => Err(unknown(error.to_string())),
-        Err(_) => Err(unknown(format!("the leader, member {leader}, did not respond in time"))),
     }
 }
 

@@ -19,7 +19,7 @@ use tokio::{
 
 use super::{KeepAliveOutcome, Keeper, Parts};
 use crate::{
-    consensus::{Raft, forward, leader_of},
+    consensus::{Raft, leader_of, peer_errors},
     outcome::{Fate, Unanswered},
     transport::{Lane, Peer},
 };
@@ -172,7 +172,7 @@ impl Batches {
         };
         match answer.result {
             Some(Wire::Kept(kept)) => Ok(kept.into()),
-            Some(Wire::Error(error)) => Err(forward::from_wire(error)),
+            Some(Wire::Error(error)) => Err(peer_errors::from_wire(error)),
             None => Err(unavailable(Some(leader), "empty response".into())),
         }
     }

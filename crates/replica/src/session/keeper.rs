@@ -35,7 +35,8 @@ use crate::{
     consensus::{
         RoleChanges, leader_of, leading_term,
         peer::SessionKeeper,
-        proposer::{self, Answer, not_leader},
+        peer_errors::not_leader,
+        proposer::{self, Answer},
     },
     log,
     outcome::{Fate, Unanswered},

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{Fate, Store, Unanswered};
 use crate::{
-    consensus::transfer,
+    consensus::membership::transfer_leadership,
     members::{MemberChange, MemberInfo},
 };
 
@@ -49,7 +49,7 @@ impl Store {
         let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
         loop {
             self.wait_for_leader(patience).await?;
-            let refused = match transfer::transfer(&self.parts.members, target, deadline).await {
+            let refused = match transfer_leadership(&self.parts.members, target, deadline).await {
                 Err(error) if error.is_worth_another_try() => error,
                 answer => return answer,
             };

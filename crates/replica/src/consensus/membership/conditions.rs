@@ -3,30 +3,14 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use openraft::Instant as _;
 use quorate_core::{MemberId, Reason, Rejection};
-use quorate_storage::{Membership, TypeConfig};
+use quorate_storage::Membership;
+
+use crate::consensus::responses::{Metrics, in_contact, never_heard};
 
 /// Maximum lag, in entries, at which a learner may be promoted. A leader always has a few entries
 /// in flight, so voters lag this much too.
 const LAG_ENTRIES_MAX: u64 = 50;
-
-type Metrics = openraft::RaftMetrics<TypeConfig>;
-
-/// Whether a member has responded to this leader within `limit`.
-pub(crate) fn in_contact(metrics: &Metrics, id: u64, limit: Duration) -> bool {
-    if metrics.id == id {
-        return true;
-    }
-    let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(&id).cloned().flatten());
-    heard.is_some_and(|at| at.elapsed() <= limit)
-}
-
-/// Whether this leader has never heard from a member, perhaps because it was only just elected.
-pub(crate) fn never_heard(metrics: &Metrics, id: u64) -> bool {
-    metrics.id != id
-        && metrics.heartbeat.as_ref().is_none_or(|heard| heard.get(&id).is_none_or(Option::is_none))
-}
 
 /// Whether a member has stored the entry that made the current membership. The allowed lag alone
 /// would let an empty learner of a young cluster count as caught up.

@@ -18,6 +18,7 @@ mod admission;
 mod autopilot;
 mod conditions;
 mod enrollment;
+mod leadership;
 mod level;
 mod replaced;
 mod steps;
@@ -41,10 +42,13 @@ use tokio::{
 
 pub(crate) use addresses::{AddressKeeper, AddressParts, Announced};
 pub(crate) use autopilot::{Autopilot, policy, spares};
-pub(crate) use conditions::{in_contact, never_heard};
+pub(crate) use leadership::transfer_leadership;
 pub(crate) use level::LevelKeeper;
 
-use super::{Raft, contact::Contact, forward, leader_of, proposer::Proposer, reads::Reads};
+use super::{
+    Raft, contact::Contact, leader_of, peer_errors, proposer::Proposer, reads::Reads,
+    responses::in_contact,
+};
 use crate::{
     members::{MemberChange, MemberInfo, Standing},
     outcome::{Fate, Unanswered},
@@ -166,7 +170,7 @@ impl Members {
         match tokio::time::timeout_at(deadline, peer.change_members(request)).await {
             Ok(Ok(answer)) => match answer.result {
                 Some(WireAnswer::Member(member)) => Ok(Ok(from_member(member))),
-                Some(WireAnswer::Error(error)) => Err(forward::from_wire(error)),
+                Some(WireAnswer::Error(error)) => Err(peer_errors::from_wire(error)),
                 Some(WireAnswer::Rejection(bytes)) => match codec::decode(&bytes) {
                     Ok(rejection) => Ok(Err(rejection)),
                     Err(error) => unknown(format!("invalid response from the leader: {error}")),
@@ -191,7 +195,7 @@ impl Members {
         let result = match self.change_here(change, origin, deadline).await {
             Ok(Ok(member)) => WireAnswer::Member(to_member(&member)),
             Ok(Err(rejection)) => WireAnswer::Rejection(codec::encode(&rejection).into()),
-            Err(error) => WireAnswer::Error(forward::to_wire(&error)),
+            Err(error) => WireAnswer::Error(peer_errors::to_wire(&error)),
         };
         Ok(v1::ChangeMembersResponse { result: Some(result) })
     }

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::{Changed, Members, conditions};
 use crate::{
     config::is_address,
-    consensus::{leader_of, proposer, transfer},
+    consensus::{leader_of, peer_errors, proposer, transfer},
     log,
     members::{self, MemberChange, MemberInfo, Standing},
     outcome::{Fate, Unanswered},
@@ -193,7 +193,7 @@ impl Members {
         if id == self.me {
             // A leader does not remove itself: the caller retries on the next leader.
             let target = transfer::hand_over(&self.raft, None, deadline).await?;
-            return Err(proposer::not_leader(Some(target)));
+            return Err(peer_errors::not_leader(Some(target)));
         }
         // Retire the id first, so that even an initial member's id is recorded as used if the
         // removal is interrupted.
