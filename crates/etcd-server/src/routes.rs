@@ -21,11 +21,7 @@ use quorate_etcd_api::{
 };
 use quorate_grpc::{
     metrics::RpcMetricsExt,
-    service::{
-        Context, SharedServices, admission::AUTHENTICATE, audit::Audit, call::CallLayer,
-        sessions::Sessions,
-    },
-    watch::Watches,
+    service::{Context, SharedServices, admission::AUTHENTICATE},
 };
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
 use quorate_replica::config::EtcdLimits;

@@ -59,6 +59,7 @@ pub struct Gate {
 /// When one certificate of this coordinator's chain expires.
 #[derive(Debug)]
 pub struct Expiry {
+    /// When it expires.
     pub at: SystemTime,
     /// The longer of this certificate's lifetime and that of the coordinator's own: a renewal on
     /// schedule would come too late.

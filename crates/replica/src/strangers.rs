@@ -53,6 +53,7 @@ pub struct Stranger {
 pub struct Guarded<S, T> {
     stream: S,
     control: Arc<Control>,
+    /// The resources that are released when the connection closes.
     pub held: T,
 }
 
@@ -82,6 +83,7 @@ impl<S, T: ConnectionInfo> Connected for Guarded<S, T> {
 }
 
 impl Control {
+    /// Creates the handle of a connection from this remote address.
     pub fn new(from: Option<SocketAddr>) -> Arc<Self> {
         Arc::new(Self { from, ..Self::default() })
     }
@@ -92,6 +94,7 @@ impl Control {
         self.task.wake();
     }
 
+    /// Whether the connection was closed through this handle.
     pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
     }
@@ -127,6 +130,7 @@ impl Strangers {
         Arc::new(Stranger { number, among: self.clone(), is_known: AtomicBool::new(false) })
     }
 
+    /// Returns the number of unauthenticated connections.
     pub fn count(&self) -> usize {
         self.0.lock().strangers.len()
     }
@@ -152,6 +156,7 @@ impl Drop for Stranger {
 }
 
 impl<S, T> Guarded<S, T> {
+    /// Wraps `stream`, so that `control` can close it.
     pub fn new(stream: S, control: Arc<Control>, held: T) -> Self {
         Self { stream, control, held }
     }

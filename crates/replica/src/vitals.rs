@@ -30,6 +30,7 @@ pub struct Vitals {
 }
 
 impl Vitals {
+    /// `page` is the URL of the web UI, or empty.
     pub fn new(store: &Store, data_dir: PathBuf, page: String) -> Self {
         Self { others: OtherMembers::new(store), data_dir, page }
     }

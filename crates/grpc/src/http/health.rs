@@ -1,7 +1,7 @@
 //! The JSON body of `/health`.
 
 use quorate_control::coordinator::Coordinator;
-use quorate_replica::{outcome::Role, vitals::role_name};
+use quorate_replica::vitals::role_name;
 
 use crate::service::is_serving;
 

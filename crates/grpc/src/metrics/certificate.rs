@@ -22,6 +22,7 @@ pub struct CertificateCollector {
 }
 
 impl CertificateCollector {
+    /// Creates a collector for the certificates in use.
     pub fn new(security: Security) -> Self {
         Self { security, desc: desc(UNTIL.0, UNTIL.1) }
     }

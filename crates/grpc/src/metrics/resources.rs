@@ -31,6 +31,7 @@ struct DiskProbe {
 }
 
 impl ResourceCollector {
+    /// Creates a collector for this process, and the disk of `data_dir`.
     pub fn new(data_dir: PathBuf) -> Self {
         Self { data_dir, disk: Arc::default(), desc: desc(FREE.0, FREE.1) }
     }

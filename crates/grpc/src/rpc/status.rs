@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use quorate_control::planner::NoPlan;
-use quorate_core::level::too_low;
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
-use quorate_replica::outcome::{Fate, Unanswered, details};
-use tonic::{Code, Status};
+use quorate_replica::outcome::{Unanswered, details};
+use tonic::Status;
 
 /// The retry delay when the planner is at capacity.
 const PLAN_AGAIN: Duration = Duration::from_secs(1);
@@ -40,6 +39,8 @@ pub(crate) fn reason(unanswered: &Unanswered) -> &'static str {
 #[cfg(test)]
 mod tests {
     use quorate_core::{MemberId, Revision};
+    use quorate_replica::outcome::Fate;
+    use tonic::Code;
 
     use super::*;
 

@@ -33,6 +33,7 @@ use crate::{
 /// Wraps a service in [`Called`].
 #[derive(Clone)]
 pub struct CallLayer {
+    /// The counters of calls.
     pub metrics: RpcMetrics,
     pub(super) panics: Panics,
     pub(super) memory: RequestMemory,

@@ -15,7 +15,9 @@ use crate::{
 /// The context of a call: the caller's identity, its deadline and its response memory.
 #[derive(Debug, Clone)]
 pub struct Caller {
+    /// The authenticated identity.
     pub identity: Identity,
+    /// When the client stops waiting.
     pub deadline: Instant,
     /// Its share of the memory budget for responses.
     pub share: Share,

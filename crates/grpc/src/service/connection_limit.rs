@@ -18,7 +18,7 @@ use quorate_replica::{
 };
 use quorate_tls::{Accepted, Acceptor, Stream as Secured};
 use tokio::net::TcpStream;
-use tonic::{Status, transport::server::Connected};
+use tonic::Status;
 
 use super::call_places::CallPlaces;
 use crate::{
@@ -36,7 +36,9 @@ const UNSENT_BYTES_MAX: u32 = 64 << 10;
 /// The resource budgets shared by a coordinator's client and HTTP listeners.
 #[derive(Debug, Clone)]
 pub struct Budgets {
+    /// The budget of file descriptors.
     pub descriptors: Descriptors,
+    /// The budget of memory for responses.
     pub responses: Arc<ResponseMemory>,
 }
 

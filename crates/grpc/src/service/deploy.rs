@@ -3,7 +3,7 @@
 use quorate_control::{
     coordinator::HasStore,
     network::{
-        AppliedNetwork, ApplyError, Planned, Wanted, apply_definition,
+        AppliedNetwork, ApplyError, Wanted, apply_definition,
         deployment::{self, Route},
         planned_numbers, summary,
     },

@@ -36,7 +36,9 @@ const UNDER_WAY_MAX: usize = 32;
 #[derive(Clone)]
 pub struct Sessions {
     pub(super) coordinator: Coordinator,
+    /// Serves its reads.
     pub reader: Reader,
+    /// Commits its writes.
     pub writer: Writer,
     pub(super) metrics: SessionMetrics,
     pub(super) shutdown: CancellationToken,

@@ -199,9 +199,11 @@ impl Writer {
 /// The context of a write: its caller, deduplication id and origin.
 #[derive(Debug, Clone)]
 pub struct Sender {
+    /// Who sent the write.
     pub caller: Caller,
     /// Set if the write must be applied at most once.
     pub call: Option<Call>,
+    /// The attribution that is stored with the revision.
     pub origin: Origin,
 }
 

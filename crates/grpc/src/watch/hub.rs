@@ -105,6 +105,7 @@ impl Ticks {
         tick.ended.map_or(Ok(tick.revision), |ended| Err(self.0.ending(ended)))
     }
 
+    /// Waits for the next notification.
     pub async fn changed(&mut self) {
         // It cannot fail: the hub has the sender.
         let _ = self.1.changed().await;

@@ -55,6 +55,7 @@ pub struct EtcdLimits {
 
 #[cfg(feature = "etcd")]
 impl EtcdLimits {
+    /// The largest write, in bytes.
     pub fn write_bytes_max(self) -> usize {
         self.write_bytes_max.unwrap_or(quorate_etcd_api::request::WRITE_BYTES_DEFAULT)
     }

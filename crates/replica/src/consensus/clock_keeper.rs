@@ -20,7 +20,7 @@ use quorate_storage::EncodedRequest;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, membership::Members, proposer};
+use super::{membership::Members, proposer};
 use crate::{
     clock::{Clock as _, LeaderClock, agreed},
     log,

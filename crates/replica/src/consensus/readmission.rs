@@ -16,22 +16,20 @@ use std::{
 };
 
 use openraft::async_runtime::watch::WatchReceiver;
-use parking_lot::Mutex;
 use quorate_core::{ClusterId, MemberId};
 use quorate_proto::v1;
-use quorate_storage::{Membership, StoredMembership};
+use quorate_storage::Membership;
 
 use super::{
     Raft,
     confirmed::Confirmed,
     notices::Notices,
     peer::{PeerService, Serving},
-    wire,
 };
 use crate::{
     config::Member,
     log,
-    transport::{Lane, Peer, PeerError, Transport},
+    transport::{Lane, Peer, Transport},
 };
 
 /// Delay before retrying the members that did not respond.

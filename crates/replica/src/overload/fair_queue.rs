@@ -81,6 +81,7 @@ impl<T> FairQueue<T> {
         self.cost
     }
 
+    /// Whether nothing is queued.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }

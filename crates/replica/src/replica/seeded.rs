@@ -99,6 +99,7 @@ impl Applicant {
         Ok(replica)
     }
 
+    /// Returns the storage metrics.
     pub fn storage_metrics(&self) -> Arc<quorate_storage::Metrics> {
         self.storage.metrics()
     }
